@@ -1,5 +1,7 @@
 # Two commands: `make run` and `make test`. Both set up .venv from requirements.lock first.
-PYTHON ?= python3
+# The system's Python is the default if it is fit: distributions build it with optimizations, and pyenv doesn't.
+PYTHON ?= $(shell /usr/bin/python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
+	&& echo /usr/bin/python3 || echo python3)
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
@@ -56,17 +58,8 @@ nightly: $(READY)
 	FUZZ=100 $(BIN)/python -m pytest tests/http/server/test_fuzz.py -k refused_body
 
 # Against etcd; as root on Debian it installs etcd-server and wrk: make bench ARGS="--rounds 5 --json bench.json"
-# Debian's own Python, if it is there and no other was asked for: like Debian's etcd it was built with its optimizations,
-# and it is up to a quarter faster than one that wasn't.
-ifeq ($(origin PYTHON),file)
-BENCH_PYTHON = $(shell /usr/bin/python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
-	&& echo /usr/bin/python3 || echo $(PYTHON))
-else
-BENCH_PYTHON = $(PYTHON)
-endif
-bench:
-	@$(MAKE) --no-print-directory VENV=.venv-bench PYTHON=$(BENCH_PYTHON) setup
-	@.venv-bench/bin/python -m tests.bench $(ARGS)
+bench: $(READY)
+	@$(BIN)/python -m tests.bench $(ARGS)
 
 lint: $(READY)
 	$(BIN)/ruff check .
