@@ -106,6 +106,8 @@ class MemberStatus:
     came."""
     refused: str = ""
     """Why this node refuses the member's connections: its disk went back in time."""
+    moves_to: str = ""
+    """The address at which the member says that it has started, if the log has another one. It isn't validated."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -189,6 +189,8 @@ def _describe(node: Node) -> Status:
 
 def _member(node: Node, member: Member) -> MemberStatus:
     engine = node.engine
+    asked = node.peers.moves.asked_by(member.name)
+    moves_to = asked if asked != member.address else ""
     if member.name == node.options.name:
         meta = dict(node.options.meta)
         known = Member(member.name, member.address, member.incarnation, member.voter, meta)
@@ -200,6 +202,7 @@ def _member(node: Node, member: Member) -> MemberStatus:
             0 if leads else None,
             0.0 if leads else None,
             last_meta=meta,
+            moves_to=moves_to,
         )
     info = node.transport.peer_info(member.name)
     known = Member(member.name, member.address, member.incarnation, member.voter, info.meta if info else {})
@@ -207,7 +210,7 @@ def _member(node: Node, member: Member) -> MemberStatus:
     last_meta = known.meta or node.peers.last_meta(member.name)
     refused = node.peers.refused.get(member.name, "")
     if not engine.leads or (progress := engine.progress.get(member.name)) is None:
-        return MemberStatus(known, connected, last_meta=last_meta, refused=refused)
+        return MemberStatus(known, connected, last_meta=last_meta, refused=refused, moves_to=moves_to)
     match = engine.match_index(member.name)
     return MemberStatus(
         known,
@@ -218,4 +221,5 @@ def _member(node: Node, member: Member) -> MemberStatus:
         snapshot_progress=node.snapshotting.progress_of(member.name),
         last_meta=last_meta,
         refused=refused,
+        moves_to=moves_to,
     )

@@ -15,6 +15,7 @@ from cluster.net.transport import Transport
 from cluster.node import lost_logs
 from cluster.node.host import Host
 from cluster.node.lost_logs import Known
+from cluster.node.moves import Moves
 from cluster.raft.engine import CONFIGURATION
 from cluster.raft.membership import Configuration
 from cluster.storage.identity import Refusal
@@ -60,6 +61,7 @@ class Peers:
         self.card = {
             **host.options.meta, outsiders.ADDRESS: host.options.advertise, "configuration": "0", ECHOES: "1"
         }  # fmt: skip
+        self.moves = Moves(host.options.name, host.options.advertise, self.card)
         self.adopted: Configuration | None = None
         self.leaving: tuple[Member, ...] = ()
         self.recognised = False
@@ -96,6 +98,7 @@ class Peers:
             known = before.member(own.name) if before is not None else None
             if own.address != host.options.advertise and (known is None or known.address != own.address):
                 host.log.warning("found_elsewhere", members_look_at=own.address, advertised=host.options.advertise)
+        self.moves.follow(before, configuration)
         self._staying.clear()
         for member in before.members if before is not None else ():
             # The log learns the disks of the first members only when they connect.
@@ -219,6 +222,7 @@ class Peers:
     def _let_in(self, name: str, incarnation: bytes, meta: Mapping[str, str]) -> None:
         self._incarnations[name] = incarnation
         self._metas[name] = meta
+        self.moves.heard(name, meta)
         self.refused.pop(name, None)
         if self._outsiders.pop(name, None) is not None:
             # From now on, no message of the outsider may count as the member's.

@@ -38,17 +38,17 @@ class Plan:
 
 async def plan(disk: Disk, keys: Keyring) -> Plan:
     """Preview `recover`. Raises LogError if it is impossible, or if a node runs on the directory."""
-    return await _with_survivor(disk, keys, None)
+    return await _with_survivor(disk, keys, None, "")
 
 
-async def recover(disk: Disk, keys: Keyring, random: Random) -> Plan:
-    """Recover. Returns the plan with the new cluster's id. `keys` are the directory's encryption keys. Raises LogError
-    if it fails; it may then be repeated.
+async def recover(disk: Disk, keys: Keyring, random: Random, address: str = "") -> Plan:
+    """Recover. Returns the plan with the new cluster's id. `keys` are the directory's encryption keys. `address`
+    replaces the member's own, unless it is empty. Raises LogError if it fails; it may then be repeated.
     """
-    return await _with_survivor(disk, keys, random)
+    return await _with_survivor(disk, keys, random, address)
 
 
-async def _with_survivor(disk: Disk, keys: Keyring, random: Random | None) -> Plan:
+async def _with_survivor(disk: Disk, keys: Keyring, random: Random | None, address: str) -> Plan:
     try:
         disk.lock()
     except BlockingIOError as error:
@@ -60,7 +60,7 @@ async def _with_survivor(disk: Disk, keys: Keyring, random: Random | None) -> Pl
         seal_snapshots(disk, keys, who.incarnation)
         journal = Journal.open(disk, reserve_bytes=0, keys=keys, owner=who.incarnation)
         try:
-            return await _survivor(disk, keys, who, journal, random)
+            return await _survivor(disk, keys, who, journal, random, address)
         finally:
             await journal.close()
     except (JournalError, OSError) as error:
@@ -69,7 +69,9 @@ async def _with_survivor(disk: Disk, keys: Keyring, random: Random | None) -> Pl
         disk.unlock()
 
 
-async def _survivor(disk: Disk, keys: Keyring, who: DataIdentity, journal: Journal, random: Random | None) -> Plan:
+async def _survivor(
+    disk: Disk, keys: Keyring, who: DataIdentity, journal: Journal, random: Random | None, address: str
+) -> Plan:
     snapshot = _newest_snapshot(SealedDisk(disk, keys, who.incarnation), journal)
     members = _members(journal, snapshot)
     mine = next((m for m in members if m.name == who.name and m.incarnation == who.incarnation), None)
@@ -83,7 +85,7 @@ async def _survivor(disk: Disk, keys: Keyring, who: DataIdentity, journal: Journ
         # The id first: a crash in between leaves a node that waits for its lost peers, and this can be repeated.
         who = DataIdentity(random.randbytes(8).hex(), who.name, who.incarnation)
         identity.replace(disk, who)
-        alone = Configuration((Member(mine.name, mine.address, mine.incarnation),))
+        alone = Configuration((Member(mine.name, address or mine.address, mine.incarnation),))
         journal.set_vote(journal.term + 1, None)
         journal.append(bytes([CONFIGURATION]) + alone.encode(), journal.term)
         await journal.sync()

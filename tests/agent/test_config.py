@@ -88,6 +88,7 @@ EXAMPLES: dict[str, tuple[str, str, Any]] = {
     "http_names": ("a.example,b", '["a.example", "b"]', ("a.example", "b")),
     "min_heartbeat_ttl": ("1s", '"1s"', 1.0),
     "heartbeat_grace": ("2s", '"2s"', 2.0),
+    "follow_moves": ("true", "true", True),
     "remove_dead_after": ("72h", '"72h"', 259200.0),
     "backup_to": ("s3://backups/x", '"s3://backups/x"', "s3://backups/x"),
     "backup_every": ("2h", '"2h"', 7200.0),

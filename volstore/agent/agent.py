@@ -309,7 +309,7 @@ class Agent:
             always.append(self.admin.scheduled.run())
         self._in_background = [asyncio.create_task(work) for work in always]
         self.admin.begin_joining(self._members)
-        self.admin.begin_removing_the_dead()
+        self.admin.begin_autopilot()
         return address
 
     def reload(self, config: AgentConfig) -> None:

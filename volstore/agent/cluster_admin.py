@@ -16,8 +16,8 @@ from cluster.storage import identity
 from cluster.storage.disk import RealDisk, Room
 from cluster.storage.sealing import Keyring
 from volstore.agent import joining, logs
+from volstore.agent.autopilot import follow_moves, remove_the_dead
 from volstore.agent.config import AgentConfig
-from volstore.agent.dead_members import remove_the_dead
 from volstore.agent.retention import Retention
 from volstore.agent.scheduled_backups import ScheduledBackups
 from volstore.agent.tls import Tls
@@ -102,8 +102,7 @@ class LogAdmin:
         self._keys = keys
         self._last_backup: float | None = None
         self.scheduled: ScheduledBackups | None = None
-        self._joining: asyncio.Task[None] | None = None
-        self._removing: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
 
     def node(self) -> NodeView:
         status = self._log.status()
@@ -187,7 +186,7 @@ class LogAdmin:
         present = next((m.member for m in self._log.status().members if m.member.name == peer.name), None)
         if present is not None and present.voter and present.incarnation == peer.incarnation:
             if present.address != peer.address:
-                await self._changed(self._log.move_member(peer.name, peer.address, deadline))
+                await self._move_peer(peer.name, peer.address, deadline)
             return
         if peer.level < (used := self._used_level()):
             raise ApiError(
@@ -217,6 +216,9 @@ class LogAdmin:
         if await self._changed(self._log.remove_member(name, deadline)) is not None:
             raise LeadershipMoved
 
+    async def _move_peer(self, name: str, address: str, deadline: float) -> None:
+        await self._changed(self._log.move_member(name, address, deadline))
+
     def _must_lead(self) -> None:
         if self._log.status().role is not Role.LEADER:
             raise LeadershipMoved
@@ -232,7 +234,7 @@ class LogAdmin:
         finally:
             change.close()
 
-    # Joining.
+    # Work in the background.
 
     def begin_joining(self, members: MembersClient) -> None:
         """Unless this node is a voter at its address: ask the configured members to add or move it, in the
@@ -240,17 +242,22 @@ class LogAdmin:
         if self._config.join and not self._has_its_vote():
             peer = NewPeer(self._config.name, self._config.raft_advertise, self._log.incarnation, LEVEL)
             asking = joining.ask_to_be_added(self._config.join, peer, self._has_its_vote, members, self._log.introduce)
-            self._joining = asyncio.create_task(asking, name="joining")
-            self._joining.add_done_callback(self._ended)
+            self._begin(asking, "joining")
 
-    def begin_removing_the_dead(self) -> None:
-        """Remove dead members in the background while this node leads, if the settings say so."""
+    def begin_autopilot(self) -> None:
+        """While this node leads: remove dead members and follow moved ones, as far as the settings say so."""
         if self._config.remove_dead_after:
-            removing = remove_the_dead(
-                lambda: self._log.status().members, self.remove_peer, self._config.remove_dead_after
-            )
-            self._removing = asyncio.create_task(removing, name="removing the dead")
-            self._removing.add_done_callback(self._ended)
+            self._begin(remove_the_dead(self._members, self.remove_peer, self._config.remove_dead_after), "removals")
+        if self._config.follow_moves:
+            self._begin(follow_moves(self._members, self._move_peer), "moves")
+
+    def _members(self) -> tuple[MemberStatus, ...]:
+        return self._log.status().members
+
+    def _begin(self, work: Coroutine[Any, Any, None], name: str) -> None:
+        task = asyncio.create_task(work, name=name)
+        task.add_done_callback(self._ended)
+        self._tasks.append(task)
 
     @property
     def removes_the_dead(self) -> bool:
@@ -262,10 +269,9 @@ class LogAdmin:
 
     async def stop(self) -> None:
         """End the background tasks."""
-        tasks = [task for task in (self._joining, self._removing) if task is not None]
-        for task in tasks:
+        for task in self._tasks:
             task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def _has_its_vote(self) -> bool:
         mine = (self._config.name, self._config.raft_advertise, self._log.incarnation, True)

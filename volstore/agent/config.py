@@ -85,6 +85,7 @@ class AgentConfig:
     snapshot_threshold: int
     snapshot_trailing_entries: int
     remove_dead_after: float
+    follow_moves: bool
     backup_to: str | None
     backup_every: float
     backup_keep: float
@@ -164,6 +165,7 @@ def _build(settings: Mapping[str, Given], given: Mapping[str, Given], dev: bool,
         "raft_advertise": raft,
         "http_advertise": values.get("http_advertise") or _http_advertise(values["http_addr"], raft),
         "servers": servers,
+        "follow_moves": values.get("follow_moves", values["tls_ca_file"] is not None),
         "join": values.get("join", ()),
         "http_names": values.get("http_names", ()),
         "cluster_id": values.get("cluster_id") or _cluster_id(servers),

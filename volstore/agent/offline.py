@@ -78,17 +78,18 @@ def plan_recovery(directory: Path, key_file: Path | None = None) -> str:
     )
 
 
-def recover(directory: Path, key_file: Path | None = None) -> str:
-    """Make a cluster of one, and say what was done. Raises OfflineError."""
-    plan = _plan(directory, key_file, for_real=True)
+def recover(directory: Path, key_file: Path | None = None, address: str = "") -> str:
+    """Make a cluster of one, at `address` if one is given, and say what was done. Raises OfflineError."""
+    plan = _plan(directory, key_file, for_real=True, address=address)
+    how = f"with --raft-advertise {address}" if address else "as before"
     return (
-        f"{plan.name} is a cluster of one now, with the new cluster id {plan.cluster_id}. Start it as before (if its "
+        f"{plan.name} is a cluster of one now, with the new cluster id {plan.cluster_id}. Start it {how} (if its "
         "configuration has a cluster_id, put the new one there), check its state, then start new nodes with empty "
         "data directories and --join."
     )
 
 
-def _plan(directory: Path, key_file: Path | None, *, for_real: bool) -> disaster.Plan:
+def _plan(directory: Path, key_file: Path | None, *, for_real: bool, address: str = "") -> disaster.Plan:
     try:
         keys = node_keyring(key_file, os.environ)
     except KeysError as error:
@@ -96,7 +97,7 @@ def _plan(directory: Path, key_file: Path | None, *, for_real: bool) -> disaster
     _open(directory).close()  # check that it exists and can be read
     disk = RealDisk(directory)
     try:
-        work = disaster.recover(disk, keys, random.SystemRandom()) if for_real else disaster.plan(disk, keys)
+        work = disaster.recover(disk, keys, random.SystemRandom(), address) if for_real else disaster.plan(disk, keys)
         return asyncio.run(work)
     except LogError as error:
         raise OfflineError(f"{directory}: {error}") from None

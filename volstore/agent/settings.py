@@ -262,6 +262,15 @@ SETTINGS: tuple[Setting, ...] = (
         number=True,
     ),
     Setting(
+        "follow_moves",
+        "BOOL",
+        switch,
+        "As the leader, change the address of a member that starts with its disk and another raft_advertise.",
+        "true with TLS",
+        True,
+        switch=True,
+    ),
+    Setting(
         "remove_dead_after",
         "DURATION",
         never_or(between(parse_duration, "10m", "9000h")),

@@ -194,19 +194,24 @@ def _configuration(client: SyncClient) -> dict[str, Any]:
     type=click.Path(path_type=Path),
     help="The keys that encrypt its data. [none, or VOLSTORE_ENCRYPTION_KEYS]",
 )
+@click.option("--raft-advertise", metavar="HOST:PORT", help="Where new members reach this node. [as before]")
 @click.option("-y", "--yes", is_flag=True, help="Don't ask.")
-def recover(directory: Path, key_file: Path | None, yes: bool) -> None:
+def recover(directory: Path, key_file: Path | None, raft_advertise: str | None, yes: bool) -> None:
     """Make a cluster of one from the stopped node in DATA_DIR, after the permanent loss of a majority.
 
     Writes that never reached this node are lost. Do this on one node only, the one with the longest log (`volstore
     journal verify` shows it). The others must never run again with their old data.
     """
-    from volstore.agent import offline
+    from volstore.agent import offline, values
 
+    try:
+        address = "" if raft_advertise is None else values.reachable(raft_advertise)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--raft-advertise") from None
     try:
         echo(offline.plan_recovery(directory, key_file))
         if not yes and not click.confirm("Make a cluster of one out of it?", err=True):
             raise Failed("nothing was changed")
-        echo(offline.recover(directory, key_file))
+        echo(offline.recover(directory, key_file, address))
     except offline.OfflineError as error:
         raise Failed(str(error)) from None

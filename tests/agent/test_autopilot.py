@@ -9,7 +9,7 @@ import pytest
 from cluster.api import Member, MemberStatus
 from tests.cluster.node.group import STEADY, Members, running
 from tests.process.agents import until
-from volstore.agent.dead_members import remove_the_dead, to_remove
+from volstore.agent.autopilot import remove_the_dead, to_remove
 
 AWAY = 60.0
 

@@ -1,4 +1,4 @@
-"""Removes members that have been away for too long, so that a majority needs fewer of the others."""
+"""The leader's own changes of the members: it removes dead ones, and follows those that moved."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 
 from cluster.api import MemberStatus
+from volstore.agent.values import reachable
 from volstore.core.errors import ApiError
 from volstore.http.cluster_admin import LeadershipMoved
 
@@ -16,6 +17,8 @@ _FEWEST = 3
 _LOOKS = 10
 """The number of checks within the time that a member may be away."""
 _DEADLINE = 10.0
+_MOVES_EVERY = 0.5
+"""Seconds between two looks for members that moved."""
 
 _log = structlog.get_logger("volstore.agent")
 
@@ -53,3 +56,28 @@ async def remove_the_dead(
             _log.warning("dead_member_stays", name=name, reason=str(error) or "another node leads")
         else:
             _log.warning("dead_member_removed", name=name, away_seconds=away_seconds)
+
+
+async def follow_moves(
+    members: Callable[[], Sequence[MemberStatus]], move: Callable[[str, str, float], Awaitable[None]]
+) -> None:
+    """`move` each member (name, address, deadline in loop time) to the address at which it started, until cancelled."""
+    obstacles: dict[str, str] = {}
+    while True:
+        await asyncio.sleep(_MOVES_EVERY)
+        for status in members():
+            if not status.moves_to or status.refused:
+                continue
+            name = status.member.name
+            try:
+                await move(name, reachable(status.moves_to), asyncio.get_running_loop().time() + _DEADLINE)
+            except LeadershipMoved:
+                break  # The leader hears the same request.
+            except (ApiError, ValueError) as error:
+                if obstacles.get(name) != str(error):
+                    obstacles[name] = str(error)
+                    _log.warning("member_not_moved", name=name, address=status.moves_to, reason=str(error))
+            else:
+                obstacles.pop(name, None)
+                _log.warning("member_moved", name=name, address=status.moves_to, before=status.member.address)
+                break  # The change took time: look at the members again.

@@ -1,0 +1,46 @@
+"""Members that started at another address than the log has for them. They say so in their handshakes. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from cluster.raft.membership import Configuration
+
+MOVES_TO = "moves_to"
+"""Key of a handshake's meta: the address that the log should have for its sender."""
+
+
+class Moves:
+    """The moves that members ask for, this node included. `card` is its meta for handshakes; it is changed in place.
+
+    A node asks only until the log has named its address once since its start. A later change is an operator's, who is
+    about to restart the node there: it must not be undone.
+    """
+
+    def __init__(self, name: str, advertised: str, card: dict[str, str]) -> None:
+        self._name = name
+        self._advertised = advertised
+        self._card = card
+        self._arrived = False
+        self._asked: dict[str, str] = {}
+
+    def asked_by(self, name: str) -> str:
+        """The address that a member asks for; "" if it doesn't ask."""
+        return self._card.get(MOVES_TO, "") if name == self._name else self._asked.get(name, "")
+
+    def heard(self, name: str, meta: Mapping[str, str]) -> None:
+        """A member with the right disk has passed a handshake."""
+        self._asked[name] = meta.get(MOVES_TO, "")
+
+    def follow(self, before: Configuration | None, configuration: Configuration) -> None:
+        """Forget the requests that a new configuration has met or overruled."""
+        for was in before.members if before is not None else ():
+            member = configuration.member(was.name)
+            if member is None or member.address != was.address:
+                self._asked.pop(was.name, None)
+        own = configuration.member(self._name)
+        if own is not None and own.address == self._advertised:
+            self._arrived = True
+            self._card.pop(MOVES_TO, None)
+        elif own is not None and not self._arrived:
+            self._card[MOVES_TO] = self._advertised
