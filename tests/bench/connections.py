@@ -46,8 +46,8 @@ class Connection(asyncio.Protocol):
             if not head.startswith(b"HTTP/1.1 200 "):
                 self._failed(RuntimeError(f"a request of the bench failed: {self._head[:500]!r}"))
                 return
-            self.index = int(_header(head, b"X-Nomad-Index: ") or b"0")
-            self._missing = int(_header(head, b"Content-Length: ")) - len(body)
+            self.index = int(header(head, b"X-Nomad-Index: ") or b"0")
+            self._missing = int(header(head, b"Content-Length: ")) - len(body)
         if self._missing == 0:
             self._head = b""
             self._answered(self)
@@ -67,7 +67,7 @@ class Connection(asyncio.Protocol):
             self._transport.close()
 
 
-def _header(head: bytes, name: bytes) -> bytes:
+def header(head: bytes, name: bytes) -> bytes:
     return head.partition(name)[2].partition(b"\r\n")[0]
 
 
