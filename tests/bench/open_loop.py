@@ -82,7 +82,7 @@ class Client:
         async with asyncio.TaskGroup() as tasks:
             for number in range(times):
                 due = start + number * seconds / times
-                while (early := due - time.monotonic()) > 0:
+                while (early := due - time.monotonic()) > 0:  # noqa: ASYNC110  timers may fire a little early
                     await asyncio.sleep(max(early, 0.001))
                 tasks.create_task(one(number, due))
 

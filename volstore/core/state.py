@@ -227,10 +227,10 @@ class State:
     def volume_moved_since(self, namespace: str, id: str, index: int) -> bool:
         return self._volumes.moved_since(namespace, id, index)
 
-    def volumes_moved_since(self, query: VolumeQuery, index: int) -> bool:
+    def volumes_moved_since(self, query: VolumeQuery, index: int, *, plugins: bool = True) -> bool:
         """The cost for an unfiltered list depends on the number of plugins; for a filtered one, on its rows and recent
-        departures."""
-        return self._volumes.list_moved_since(query, index)
+        departures. `plugins`: whether changes of the volumes' plugins count."""
+        return self._volumes.list_moved_since(query, index, plugins)
 
     def plugin_moved_since(self, id: str, index: int) -> bool:
         plugin = self.plugin(id)

@@ -94,26 +94,26 @@ class Volumes:
             return self.touched(volume) > index
         return self._departures.last(departures.VOLUME, id, namespace) > index
 
-    def list_moved_since(self, query: VolumeQuery, index: int) -> bool:
+    def list_moved_since(self, query: VolumeQuery, index: int, plugins: bool) -> bool:
         if self._departures.floor > index:
             return True
-        if not self._whole_list_moved(query.namespace, index):
+        if not self._whole_list_moved(query.namespace, index, plugins):
             return False
         if query.whole:
             return True
         return any(_concerns(departure, query) for departure in self._departures.since(index)) or any(
-            self.touched(volume) > index for volume in self.matching(query)
+            (self.touched(volume) if plugins else volume.touch_index) > index for volume in self.matching(query)
         )
 
-    def _whole_list_moved(self, namespace: str | None, index: int) -> bool:
+    def _whole_list_moved(self, namespace: str | None, index: int, plugins: bool) -> bool:
         if namespace is None:
             moved = any(touched > index for touched in self._touched.values())
         else:
             moved = self._touched.get(namespace, 0) > index
-        return (
-            moved
-            or self._departures.last_of(departures.VOLUME, namespace) > index
-            or any(row.touch_index > index and self._index.uses_plugin(row.id, namespace) for row in self._plugins)
+        if moved or self._departures.last_of(departures.VOLUME, namespace) > index:
+            return True
+        return plugins and any(
+            row.touch_index > index and self._index.uses_plugin(row.id, namespace) for row in self._plugins
         )
 
     def counts(self, volume: Volume) -> ClaimCounts:

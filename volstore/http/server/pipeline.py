@@ -106,13 +106,18 @@ class Pipeline:
         so no change is missed.
         """
         registry, loop, caller = call.service.registry, asyncio.get_running_loop(), call.caller
-        while registry.state.restored_at <= index and not question.moved_since(registry.state, index):
-            if caller.rights_moved_since(registry.state, index):
-                break
+        woken = False
+        while registry.state.restored_at <= index and not caller.rights_moved_since(registry.state, index):
             if loop.time() >= until or registry.watch.closed:
                 break
+            moved = question.moved_since(registry.state, index)
+            if moved and woken:
+                break
             topic, plugin_id = question.topic(registry.state)
+            if moved and not registry.watch.defers(registry.state, topic, plugin_id, index):
+                break
             await registry.watch.wait(topic, until, plugin_id, caller.sources(registry.state))
+            woken = True
             contact = await self._barrier(call)
         return contact
 

@@ -4,6 +4,10 @@ After a wake-up the waiter checks in the state whether its answer changed. Wake-
 They are exact for one volume, plugin or node, and as exact for lists as the event allows. Waiters wake in FIFO order
 (dicts keep order; sets don't across processes).
 
+Each volume shows its plugin's version and its counts of instances. An update of the plugin changes them twice for each
+host, and would wake all waiters of all its volumes each time. So these *recounts* wake at a limited rate. A change of
+the volume itself, or of whether it is schedulable, wakes at once.
+
 Nothing here knows HTTP. All methods belong to one event loop, and nothing is awaited between the check of the state and
 joining a group.
 """
@@ -11,6 +15,7 @@ joining a group.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import TypeVar
@@ -33,7 +38,9 @@ from volstore.core.events import (
 )
 from volstore.core.model import Volume
 from volstore.core.queries import VolumeQuery, claimed_nodes
+from volstore.core.state import State
 from volstore.http.server.deadlines import Deadlines, wake
+from volstore.http.server.pacing import Pacer
 from volstore.http.server.prefixes import ByPrefixes, InNamespaces
 
 Key = TypeVar("Key")
@@ -208,6 +215,9 @@ class Watch:
         self._allocation_lists: InNamespaces[AllocationsTopic] = InNamespaces()
         self._readers: dict[Source, dict[asyncio.Future[None], None]] = {}
         self._deadlines = Deadlines()
+        self._recounts: Pacer[str | Topic, Topic] = Pacer(self._showing, self._wake)
+        self._only_recounts_after = math.inf
+        """An FSM index after which plugins had no other changes that volumes show."""
 
     def __len__(self) -> int:
         """The number of waiters."""
@@ -246,19 +256,56 @@ class Watch:
 
     def notify(self, events: Iterable[Event]) -> None:
         """Wake the groups that these events may concern."""
-        if not self._groups and not self._readers:
-            return
         for event in events:
-            if isinstance(event, Restored):
+            if type(event) is PluginChanged:
+                self._wake_volumes_of(event)
+            elif type(event) is Restored:
                 self.wake_all()
+            if not self._groups and not self._readers:
                 continue
             for topic in list(self._concerned(event)):
                 self._wake(topic)
             if isinstance(event, AccessChanged):
                 wake(self._readers.get((event.kind, event.id), ()))
 
+    def defers(self, state: State, topic: Topic, plugin_id: str, index: int) -> bool:
+        """Whether a query whose answer has changed since `index` must `wait` all the same: only recounts changed it,
+        and their rate is used up. Otherwise clients that are slower than the recounts would never wait again."""
+        if index < self._only_recounts_after:
+            return False
+        match topic:
+            case VolumeTopic() if plugin_id:
+                volume = state.volume(topic.namespace, topic.id)
+                urgent = volume is None or volume.touch_index > index
+            case VolumeQuery():
+                urgent = state.volumes_moved_since(topic, index, plugins=False)
+            case _:
+                urgent = True
+        return not urgent and self._recounts.defers(topic)
+
+    def _wake_volumes_of(self, event: PluginChanged) -> None:
+        old, new = event.old, event.new
+        if old and new and old.touch_index == new.touch_index:
+            return  # no change that shows in its volumes
+        if old and new and (old.schedulable, old.controller_required) == (new.schedulable, new.controller_required):
+            self._only_recounts_after = min(self._only_recounts_after, new.touch_index)
+            if self._groups:
+                self._recounts.owe(new.id)
+        elif plugin := new or old:
+            self._only_recounts_after = math.inf
+            for topic in self._showing(plugin.id):
+                self._wake(topic)
+
+    def _showing(self, cause: str | Topic) -> list[Topic]:
+        """For a plugin's ID, the topics that show its volumes. A topic stands for itself."""
+        if isinstance(cause, str):
+            return [*self._volumes_of_plugin.get(cause, ()), *self._lists.over(cause)]
+        return [cause]
+
     def wake_all(self) -> None:
         """Wake all waiters: a snapshot replaced the state, so any answer may have changed."""
+        self._only_recounts_after = math.inf
+        self._recounts.clear()
         for topic in list(self._groups):
             self._wake(topic)
 
@@ -284,10 +331,6 @@ class Watch:
                     return
                 yield PluginTopic(plugin.id)
                 yield ALL_PLUGINS
-                if event.old and event.new and event.old.touch_index == event.new.touch_index:
-                    return  # no change that shows in its volumes
-                yield from self._volumes_of_plugin.get(plugin.id, ())
-                yield from self._lists.over(plugin.id)
             case NodeChanged():
                 node = event.new or event.old
                 if node is None:
@@ -322,12 +365,14 @@ class Watch:
                 for allocation in rows:
                     yield from self._allocation_lists.matching(allocation.namespace, allocation.id)
 
-    def _wake(self, topic: Topic) -> None:
+    def _wake(self, topic: Topic) -> int:
+        """Returns the number of waiters."""
         group = self._groups.get(topic)
         if group is None:
-            return
+            return 0
         self._forget(topic, group)
         wake(group.waiters)
+        return len(group.waiters)
 
     def _join(self, topic: Topic, plugin_id: str, waiter: asyncio.Future[None]) -> None:
         group = self._groups.get(topic)

@@ -1,4 +1,4 @@
-"""Buffers the latest changes by FSM index, and wakes the streams that wait for the next one.
+"""Buffers the latest changes by FSM index, and wakes the streams that they concern.
 
 The state machine adds rows. The first listener that needs an entry renders it, for all others, too. So without
 listeners each index costs only a few references. All methods belong to one event loop.
@@ -8,20 +8,22 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from volstore.core.errors import Overloaded
 from volstore.core.events import Event, HostChanged, VolumeChanged
 from volstore.core.model import Plugin
 from volstore.core.state import State
-from volstore.http.server.deadlines import Deadlines, Waiter
+from volstore.http.stream.sleepers import Place, Sleepers, Subject
 
 MOST_INDEXES = 100_000
 MOST_BYTES = 64 * 1024 * 1024
 MOST_STREAMS = 20_000
-WOKEN_AT_ONCE = 256
-"""Streams woken in one turn of the loop: some 5 ms of work."""
+PIECE_BYTES = 64 * 1024
+"""Bytes rendered or sent in one turn of the loop. One line may exceed them."""
+ENTRIES_AT_ONCE = 128
+"""Entries handled in one turn of the loop: rendering them takes some 5 ms."""
 _ENTRY_BYTES = 1_024
 """Bytes of an entry with a small row, before it is rendered."""
 _CLAIM_BYTES = 100
@@ -80,9 +82,9 @@ class EventBuffer:
         self._entries: deque[Entry] = deque()
         self._date = 0
         self._bytes = 0
-        self._waiting: dict[Waiter, None] = {}
-        self._woken: deque[Waiter] = deque()
-        self._deadlines = Deadlines()
+        self._sleepers = Sleepers()
+        self._subjects_of: Callable[[Entry], Iterable[Subject]] | None = None
+        self._announcing = False
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -130,8 +132,8 @@ class EventBuffer:
         self._bytes += size
         if len(self._entries) > self.most_indexes or self._bytes > self.most_bytes:
             self._trim()
-        if self._waiting:
-            self._wake()
+        if self._sleepers.groups:
+            self._announce_soon()
 
     def grew(self, entry: Entry, size: int) -> None:
         """The entry was rendered and has `size` bytes now."""
@@ -146,7 +148,7 @@ class EventBuffer:
         self._bytes = 0
         self.floor = index
         self.installed += 1
-        self._wake()
+        self._sleepers.wake_all()
 
     def _trim(self) -> None:
         while len(self._entries) > self.most_indexes or (self._bytes > self.most_bytes and len(self._entries) > 1):
@@ -162,36 +164,39 @@ class EventBuffer:
         if self.streams >= MOST_STREAMS:
             raise Overloaded(f"too many event streams: this node serves at most {MOST_STREAMS} at a time")
 
-    async def wait(self, until: float) -> bool:
-        """Wait for the next change (returns True), or until soon after `until`, in seconds of the loop's clock
-        (False)."""
-        waiter: Waiter = asyncio.get_running_loop().create_future()
-        self._waiting[waiter] = None
-        self._deadlines.add(until, waiter)
-        try:
-            await waiter
-        finally:
-            self._deadlines.discard(until, waiter)
-            late = self._waiting.pop(waiter, waiter) is None
-        return not late
+    def wait(
+        self, subjects: frozenset[Subject], subjects_of: Callable[[Entry], Iterable[Subject]], until: float
+    ) -> Awaitable[Place]:
+        """For a stream that has read all entries: wait for one with any of `subjects`, or until soon after `until`, in
+        seconds of the loop's clock. `subjects_of` must give the same answers for all streams."""
+        if not self._sleepers.groups:
+            self._sleepers.place, self._subjects_of = Place(self.end, 0), subjects_of
+        return self._sleepers.sleep(subjects, until)
 
     def close(self) -> None:
         """End all streams: the node stops."""
         self.closed = True
-        self._wake()
-        self._deadlines.close()
+        self._sleepers.close()
 
-    def _wake(self) -> None:
-        """Wake all waiting streams in FIFO order, a few in each turn of the loop."""
-        if not self._woken and self._waiting:
-            asyncio.get_running_loop().call_soon(self._wake_some)
-        self._woken.extend(self._waiting)
-        self._waiting.clear()
+    def _announce_soon(self) -> None:
+        if not self._announcing:
+            self._announcing = True
+            asyncio.get_running_loop().call_soon(self._announce)
 
-    def _wake_some(self) -> None:
-        for _ in range(min(WOKEN_AT_ONCE, len(self._woken))):
-            waiter = self._woken.popleft()
-            if not waiter.done():
-                waiter.set_result(None)
-        if self._woken:
-            asyncio.get_running_loop().call_soon(self._wake_some)
+    def _announce(self) -> None:
+        """Wake the streams that the new entries concern."""
+        assert self._subjects_of is not None
+        self._announcing = False
+        sleepers, size = self._sleepers, 0
+        if sleepers.place.number < self.first:
+            sleepers.wake_all()  # Each finds out by itself what it has missed.
+        for _ in range(ENTRIES_AT_ONCE):
+            if not sleepers.groups or sleepers.place.number == self.end:
+                return
+            entry = self.entry(sleepers.place.number)
+            sleepers.wake(self._subjects_of(entry))
+            sleepers.place = Place(sleepers.place.number + 1, entry.index)
+            size += len(entry.line)
+            if size >= PIECE_BYTES:
+                break
+        self._announce_soon()

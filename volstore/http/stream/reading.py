@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import structlog
 
 from volstore.core.acl.rights import Acl
 from volstore.core.state import State
 from volstore.http.server.caller import Denied, HttpCaller
-from volstore.http.stream.buffer import EventBuffer
+from volstore.http.stream.buffer import ENTRIES_AT_ONCE, PIECE_BYTES, Entry, EventBuffer
 from volstore.http.stream.lines import HEARTBEAT, line_of, missed_line, render
-from volstore.http.stream.topics import Topics, sees
+from volstore.http.stream.sleepers import Subject
+from volstore.http.stream.topics import Topics, sees, subjects_of
 
 HEARTBEAT_EVERY = 10.0
 """Seconds without an event after which a stream sends a heartbeat."""
-PIECE_BYTES = 64 * 1024
-"""The size of a piece, which may exceed it by one line."""
-ENTRIES_AT_ONCE = 128
-"""Entries handled in one turn of the loop: rendering them takes some 5 ms."""
 
 _log = structlog.get_logger("volstore.http")
 
@@ -79,7 +76,8 @@ class EventStream:
             self._greeted = self._opened = True
             buffer.streams += 1
             return self._frame(HEARTBEAT) + self._missed()
-        until = asyncio.get_running_loop().time() + HEARTBEAT_EVERY
+        loop = asyncio.get_running_loop()
+        until = loop.time() + HEARTBEAT_EVERY
         while not buffer.closed and self._may_go_on():
             if self._installed != buffer.installed:
                 self._installed, self._next = buffer.installed, buffer.first
@@ -92,9 +90,15 @@ class EventStream:
                 return piece
             if self._next < buffer.end:
                 await asyncio.sleep(0)
-            elif not await buffer.wait(until):
+            elif loop.time() >= until:
                 return self._frame(HEARTBEAT)
+            else:
+                place = await buffer.wait(self._topics.subjects, self._subjects_of, until)
+                self._next, self._seen = max(self._next, place.number), max(self._seen, place.seen)
         return b""
+
+    def _subjects_of(self, entry: Entry) -> Iterator[Subject]:
+        return subjects_of(render(self._buffer, entry, self._state()))
 
     def close(self) -> None:
         if self._opened:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from volstore.core.acl.check import HOST_VOLUME_READ, READ_JOB
 from volstore.core.acl.rights import Acl
@@ -11,6 +11,7 @@ from volstore.core.state import State
 from volstore.http.json.shape import printable
 from volstore.http.server.rights import EVERY, READ_VOLUME, allows_somewhere, sees_namespace
 from volstore.http.stream.buffer import Rendered
+from volstore.http.stream.sleepers import Subject
 from volstore.topics import TOPICS
 
 ANY = "*"
@@ -21,13 +22,19 @@ _NEVER_HERE = (
     "Service",
 )
 """Topics that only Nomad has. Clients may ask for them, and get no events."""
+_EVERYBODY = ("", "")
+"""The subject that wakes all streams."""
+_RIGHTS = frozenset(("ACLToken", "ACLPolicy", "ACLRole", "ACLAuthMethod", "Namespace"))
+"""Topics whose events may take a reader's rights away."""
+_MOST_KEYS = 16
+"""A stream with more keys for a topic wakes for all of its events: each key costs time whenever the stream waits."""
 _IN_NAMESPACES = {"Allocation": READ_JOB, "CSIVolume": READ_VOLUME, "HostVolume": (HOST_VOLUME_READ,)}
 
 
 class Topics:
     """The topics and keys of a stream, in one namespace or (EVERY) in all visible ones."""
 
-    __slots__ = ("_keys", "_namespace")
+    __slots__ = ("_keys", "_namespace", "subjects")
 
     def __init__(self, asked: Iterable[str], namespace: str) -> None:
         """Each of `asked` is `Topic`, `Topic:key`, `Topic:*`, `*` or `*:key`; none is everything. Raises ApiError."""
@@ -49,6 +56,9 @@ class Topics:
             self._keys[topic] = self._keys.get(topic, frozenset()) | {key if colon and key else ANY}
         if not self._keys:
             self._keys[ANY] = frozenset((ANY,))
+        few = {topic: keys if len(keys) <= _MOST_KEYS else (ANY,) for topic, keys in self._keys.items()}
+        self.subjects = frozenset((_EVERYBODY, *((topic, key) for topic, keys in few.items() for key in keys)))
+        """Each event that `match` takes has one of these."""
 
     def match(self, event: Rendered) -> bool:
         """Whether the stream includes this event. Keys for `*` count for every topic."""
@@ -78,6 +88,16 @@ class Topics:
         if topic == "Namespace":
             return any(sees_namespace(acl, row.name) for row in state.namespaces())
         return False
+
+
+def subjects_of(events: Iterable[Rendered]) -> Iterator[Subject]:
+    """The subjects of the streams that these events may concern."""
+    for event in events:
+        if event.for_all or event.topic in _RIGHTS:
+            yield _EVERYBODY
+        for key in (ANY, event.key, *event.filter_keys):
+            yield event.topic, key
+            yield ANY, key
 
 
 def sees(acl: Acl, event: Rendered) -> bool:
