@@ -1,6 +1,6 @@
 """Every bench in turn, as one Markdown table and one JSON document, with the machine and the versions.
 
-    python -m tests.bench [--rounds 3] [--seconds 5] [--kills 10] [--largest 1000000] [--json FILE]
+    python -m tests.bench [--rounds 3] [--seconds 5] [--kills 10] [--largest 1000000] [--json FILE] [--write]
 
 As root on Debian it installs `wrk` and `etcd-server` where they are missing (no service is started); otherwise it says
 how to, and ends with exit code 2. A million volumes take some 3 GiB; --largest asks for fewer. A budget that is missed
@@ -14,6 +14,7 @@ import asyncio
 import json
 import os
 import platform
+import subprocess
 import sys
 from collections.abc import Iterator
 from importlib.metadata import version
@@ -27,13 +28,18 @@ from tests.bench.report import Row, markdown
 
 VOLUMES = 100_000
 WAITERS = 5000
+README = Path(__file__).with_name("README.md")
+_MARK = "<!-- written by make bench ARGS=--write -->\n"
+"""Stands before and after the table in README."""
 
 
 def machine() -> dict[str, Any]:
     """The machine and the versions of the figures."""
     names = Path("/proc/cpuinfo").read_text() if Path("/proc/cpuinfo").exists() else ""
     models = [line.partition(":")[2].strip() for line in names.splitlines() if line.startswith("model name")]
+    described = ["git", "-C", str(README.parent), "describe", "--always", "--dirty"]
     return {
+        "commit": subprocess.run(described, capture_output=True, text=True).stdout.strip() or "unknown",
         "cores": os.cpu_count(),
         "processor": models[0] if models else platform.machine(),
         "kernel": platform.release(),
@@ -96,6 +102,7 @@ def main() -> int:
     parser.add_argument("--kills", type=int, default=10)
     parser.add_argument("--largest", type=int, default=1_000_000, help="volumes of the bench of growth")
     parser.add_argument("--json", type=Path, help="where the JSON goes; after the table if absent")
+    parser.add_argument("--write", action="store_true", help="also put the table into tests/bench/README.md")
     given = parser.parse_args()
     if ensure():
         return 2
@@ -108,13 +115,16 @@ def main() -> int:
     rows += waiting(streams.run(WAITERS), "event streams, the last one told", "event streams")
     rows += growing(growth.run(tuple(size for size in growth.SIZES if size <= given.largest)))
     rows.append(outages(asyncio.run(failover.run(given.kills, "KILL", 2))))
-    print("; ".join(f"{name} {value}" for name, value in found["machine"].items()))
-    print(f"\n{markdown(rows)}", flush=True)
+    table = "; ".join(f"{name} {value}" for name, value in found["machine"].items()) + f"\n\n{markdown(rows)}\n\n"
+    print(table, end="", flush=True)
+    if given.write:
+        before, _, after = README.read_text().split(_MARK)
+        README.write_text(_MARK.join((before, table, after)))
     if unmeasured := BUDGETS.keys() - {row.case for row in rows}:
         print(f"budgets that nothing was held against: {', '.join(sorted(unmeasured))}", file=sys.stderr)
     text = json.dumps({**found, "rounds": given.rounds, "cases": [row.json() for row in rows]}, indent=2)
     if given.json is None:
-        print(f"\n{text}")
+        print(text)
     else:
         given.json.write_text(text + "\n")
     return 0

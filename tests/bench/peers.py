@@ -131,6 +131,8 @@ def report(ours: list[dict[str, Figures]], theirs: list[dict[str, Figures]]) -> 
     """Medians, and the medians of the ratios in each round."""
     found = {"volstore": median(ours), "etcd": median(theirs)}
     for case in VOLSTORE:
+        rates = [one[case.name]["per_s"] for one in ours]
+        found["volstore"][case.name] |= {"least_per_s": min(rates), "most_per_s": max(rates)}
         if case.peer is not None:
             for what in ("per_s", "p50_ms", "p99_ms"):
                 ratios = [one[case.name][what] / two[case.peer][what] for one, two in zip(ours, theirs, strict=True)]
