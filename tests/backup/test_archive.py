@@ -6,6 +6,7 @@ import gzip
 import io
 import json
 import tarfile
+import tracemalloc
 from base64 import b64decode
 from dataclasses import replace
 from hashlib import sha256
@@ -136,3 +137,17 @@ def test_a_backup_that_is_cut_off_is_none(end: int) -> None:
 def test_what_is_no_backup_is_refused_with_the_reason(packed: bytes, text: str) -> None:
     with pytest.raises(BadBackup, match=text):
         unpack(packed)
+
+
+@pytest.mark.parametrize("kind", [tarfile.REGTYPE, tarfile.XHDTYPE, tarfile.GNUTYPE_LONGNAME])
+def test_a_small_file_that_unpacks_to_much_is_refused_without_holding_it(kind: bytes) -> None:
+    entry = tarfile.TarInfo("state.bin")
+    entry.type, entry.size = kind, 32 << 20
+    bomb = gzip.compress(entry.tobuf()) + gzip.compress(bytes(1 << 20)) * 32 + gzip.compress(bytes(1024))
+    tracemalloc.start()
+    try:
+        with pytest.raises(BadBackup):
+            unpack(bomb)
+        assert tracemalloc.get_traced_memory()[1] < 12 << 20
+    finally:
+        tracemalloc.stop()

@@ -30,6 +30,7 @@ _ROW = b"\x80v\xc6"
 """How a snapshot of Nomad's begins: an empty map, in MessagePack; then for each row a byte for its type ("v" is none of
 Nomad's) and its value. Our state is one row: a byte string, whose length follows.
 """
+_FOREIGN = "the archive holds something that doesn't belong to a backup"
 _length = struct.Struct(">I")
 
 
@@ -100,48 +101,75 @@ def digest_header(packed: bytes) -> str:
 
 
 def unpack(packed: bytes) -> tuple[BackupMeta, bytes]:
-    """A file's meta and state, checked against its SHA256SUMS. Raises BadBackup."""
-    entries = _entries(packed)
+    """A file's meta and state, checked against its SHA256SUMS. Raises BadBackup.
+
+    The file is read twice. A small one can unpack to gigabytes, so the state takes memory only after all checks.
+    """
+    try:
+        with _Unpacked(fileobj=io.BytesIO(packed)) as unpacked:
+            meta, start = _checked(_entries(unpacked))
+        with gzip.GzipFile(fileobj=io.BytesIO(packed)) as again:
+            again.seek(start)
+            return meta, again.read(meta.size)
+    except gzip.BadGzipFile:
+        raise BadBackup("this is not a backup of volstore") from None
+    except (tarfile.TarError, OSError, EOFError, zlib.error, RecursionError) as error:
+        raise BadBackup(f"this is not a backup of volstore, or it is cut off: {error}") from None
+
+
+class _Unpacked(gzip.GzipFile):
+    """Refuses long reads: tarfile reads an extended header at once, however long it claims to be."""
+
+    def read(self, size: int | None = -1) -> bytes:
+        if size is None or not 0 <= size <= _LARGEST_TEXT:
+            raise BadBackup(_FOREIGN)
+        return super().read(size)
+
+
+@dataclass(frozen=True, slots=True)
+class _Entry:
+    """A file in the archive. `head`: its first _LARGEST_TEXT bytes. `start`: its place in the unpacked archive."""
+
+    head: bytes
+    start: int
+    size: int
+    digest: str
+
+
+def _checked(entries: dict[str, _Entry]) -> tuple[BackupMeta, int]:
+    """The meta, and the state's place in the unpacked archive."""
     missing = [name for name in (_META, _STATE, _SUMS) if name not in entries]
     if missing:
         raise BadBackup(f"the backup has no {' and no '.join(missing)} in it")
-    expected = _sums(entries[_SUMS])
+    expected = _sums(entries[_SUMS].head)
     for name in (_META, _STATE):
-        if expected.get(name) != sha256(entries[name]).hexdigest():
+        if expected.get(name) != entries[name].digest:
             raise BadBackup(f"the backup is damaged: the SHA-256 of {name} is not what SHA256SUMS says")
-    meta = _meta(entries[_META])
-    state = entries[_STATE]
-    if state.startswith(_ROW):  # older backups have only the state
-        state = state[len(_ROW) + _length.size :]
-    if meta.size != len(state):
-        raise BadBackup(f"the backup is damaged: its state has {len(state)} bytes, not {meta.size}")
-    return meta, state
+    meta, state = _meta(entries[_META].head), entries[_STATE]
+    before = len(_ROW) + _length.size if state.head.startswith(_ROW) else 0  # older backups have only the state
+    if meta.size != state.size - before:
+        raise BadBackup(f"the backup is damaged: its state has {state.size - before} bytes, not {meta.size}")
+    return meta, state.start + before
 
 
-def _entries(packed: bytes) -> dict[str, bytes]:
-    found: dict[str, bytes] = {}
-    try:
-        with (
-            gzip.GzipFile(fileobj=io.BytesIO(packed)) as unpacked,
-            tarfile.open(fileobj=unpacked, mode="r:") as archive,
-        ):
-            for entry in archive:
-                limit = LARGEST_STATE if entry.name == _STATE else _LARGEST_TEXT
-                if entry.name in found or not entry.isreg() or entry.name not in (_META, _STATE, _SUMS):
-                    raise BadBackup("the archive holds something that doesn't belong to a backup")
-                if entry.size > limit:
-                    raise BadBackup(f"{entry.name} has {entry.size} bytes, more than the {limit} that are read")
-                content = archive.extractfile(entry)
-                found[entry.name] = content.read() if content is not None else b""
-                if len(found[entry.name]) != entry.size:
-                    raise BadBackup("the backup is cut off")
-            # Read to the end: gzip's checksum is there. After the end of the tar there is only padding.
-            if len(unpacked.read(_LARGEST_TEXT)) == _LARGEST_TEXT:
-                raise BadBackup("the archive holds something that doesn't belong to a backup")
-    except gzip.BadGzipFile:
-        raise BadBackup("this is not a backup of volstore") from None
-    except (tarfile.TarError, OSError, EOFError, zlib.error) as error:
-        raise BadBackup(f"this is not a backup of volstore, or it is cut off: {error}") from None
+def _entries(unpacked: _Unpacked) -> dict[str, _Entry]:
+    found: dict[str, _Entry] = {}
+    with tarfile.open(fileobj=unpacked, mode="r:") as archive:
+        for entry in archive:
+            limit = LARGEST_STATE if entry.name == _STATE else _LARGEST_TEXT
+            if entry.name in found or not entry.isreg() or entry.issparse() or entry.name not in (_META, _STATE, _SUMS):
+                raise BadBackup(_FOREIGN)
+            if entry.size > limit:
+                raise BadBackup(f"{entry.name} has {entry.size} bytes, more than the {limit} that are read")
+            content = archive.extractfile(entry)
+            assert content is not None
+            digest = sha256(head := content.read(_LARGEST_TEXT))
+            while piece := content.read(_LARGEST_TEXT):
+                digest.update(piece)
+            found[entry.name] = _Entry(head, entry.offset_data, entry.size, digest.hexdigest())
+    # Read to the end: gzip's checksum is there. After the end of the tar there is only padding.
+    if len(unpacked.read(_LARGEST_TEXT)) == _LARGEST_TEXT:
+        raise BadBackup(_FOREIGN)
     return found
 
 
