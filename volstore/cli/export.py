@@ -97,7 +97,9 @@ def _write(directory: Path, volume: dict[str, Any], as_json: bool, *, private: b
         if private:
             write_private(file, text)
         else:
-            file.write_bytes(text)
+            file.unlink(missing_ok=True)  # Somebody may have laid a link there.
+            with file.open("xb") as new:
+                new.write(text)
     except OSError as error:
         raise Failed(f"Error writing {file}: {error.strerror}") from None
     return file

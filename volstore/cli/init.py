@@ -182,7 +182,8 @@ def _write(files: Mapping[Path, str]) -> None:
     try:
         for path, text in files.items():
             path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(text, encoding="utf-8")
+            with path.open("x", encoding="utf-8") as file:  # never through a link that somebody laid there
+                file.write(text)
             echo(f"Wrote {path}")
     except OSError as error:
         raise Failed(f"can't write {error.filename}: {error.strerror}") from None
