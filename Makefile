@@ -6,7 +6,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 
-.PHONY: setup run cluster drill test check simulate nightly bench lint lint-ui lock clean dist deb zipapp try-deb try-guide audit
+.PHONY: setup run cluster drill test check simulate nightly bench lint lint-ui lock pin-base clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
 
@@ -55,6 +55,7 @@ nightly: $(READY)
 	$(BIN)/python -m tests.simulation --seeds 5000 --jobs $(or $(JOBS),1)
 	$(BIN)/python -m tests.bench.soak
 	$(BIN)/python -m tests.http.mutations
+	$(BIN)/python -m tests.bench.costs
 	FUZZ=100 $(BIN)/python -m pytest tests/http/server/test_fuzz.py -k refused_body
 
 # Against etcd; as root on Debian it installs etcd-server and wrk: make bench ARGS="--rounds 5 --json bench.json"
@@ -85,6 +86,11 @@ lock:
 		--generate-hashes --no-header --no-annotate --output-file deploy/packages/runtime.lock
 	echo pip-audit | uv pip compile - --universal --python-version 3.11 --upgrade \
 		--generate-hashes --no-header --no-annotate --output-file .ci/audit.lock
+	@$(MAKE) --no-print-directory pin-base
+
+# Names the image's base by its present digest; needs `skopeo` on PATH.
+pin-base:
+	@$(PYTHON) deploy/container/pin_base.py deploy/container/Containerfile
 
 # Known holes in our libraries, as OSV's service tells them.
 audit:

@@ -1,0 +1,28 @@
+"""Writes the present digest of the image's base into the Containerfile. `make lock` runs it; it needs `skopeo`."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+_BASE = re.compile(r"^ARG PYTHON=([^@\s]+)\S*$", re.MULTILINE)
+
+
+def pin(containerfile: Path) -> None:
+    text = containerfile.read_text()
+    (tag,) = _BASE.findall(text)
+    try:
+        # The raw manifest lists all architectures, and a digest is the hash of these bytes.
+        manifest = subprocess.check_output(["skopeo", "inspect", "--raw", f"docker://{tag}"], timeout=120)
+    except (OSError, subprocess.SubprocessError) as error:
+        sys.exit(f"The image's base stays as it is. Pinning it needs skopeo and the registry of {tag}: {error}")
+    pinned = f"{tag}@sha256:{hashlib.sha256(manifest).hexdigest()}"
+    containerfile.write_text(_BASE.sub(f"ARG PYTHON={pinned}", text))
+    sys.stdout.write(f"The image's base is {pinned}\n")
+
+
+if __name__ == "__main__":
+    pin(Path(sys.argv[1]))

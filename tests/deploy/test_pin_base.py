@@ -1,0 +1,21 @@
+"""`make pin-base` writes the digest of the manifest that skopeo fetched, and nothing if it fetched none."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from hashlib import sha256
+from pathlib import Path
+
+CONTAINER = Path(__file__).parents[2] / "deploy/container"
+
+
+def test_the_base_is_pinned_again_and_stays_without_a_registry(tmp_path: Path) -> None:
+    file, skopeo = tmp_path / "Containerfile", tmp_path / "skopeo"
+    file.write_text((CONTAINER / "Containerfile").read_text())
+    for script, code, manifest in (("printf one", 0, b"one"), ("printf two", 0, b"two"), ("exit 1", 1, b"two")):
+        skopeo.write_text(f'#!/bin/sh\ncase "$3" in *@*) exit 2;; esac\n{script}\n')
+        skopeo.chmod(0o700)
+        done = subprocess.run([sys.executable, CONTAINER / "pin_base.py", file], env={"PATH": tmp_path}, check=False)
+        assert done.returncode == code
+        assert f"-slim@sha256:{sha256(manifest).hexdigest()}\nFROM" in file.read_text()
