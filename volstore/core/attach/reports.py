@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from volstore.core.attach.calls import settle
 from volstore.core.attach.commands import ReportAttachments, VolumeState
-from volstore.core.attach.rows import ATTACHED, ATTACHING, Attachment, Host, HostClaim, RevokedVolume, UnexpectedMount
+from volstore.core.attach.rows import ATTACHED, ATTACHING, Attachment, Host, HostClaim, UnexpectedMount
 from volstore.core.attach.tables import LONGEST_UNEXPECTED
 from volstore.core.claim_changes import ClaimChanges
 from volstore.core.rules import Refusal, short
@@ -32,9 +32,10 @@ def says_nothing_new(state: State, command: ReportAttachments) -> bool:
     host = state.attachments.host(command.node_id)
     if host is None or check_report(state, command) is not None or host.reported_index < state.restored_at:
         return False
-    rows = state.attachments.on_node(host.id)
+    rows, volumes = state.attachments.on_node(host.id), _by_disk(command)
     return (
-        all(_reported(row, command, host, state.index) == row for row in rows) and _host(state, host, command) == host
+        all(_reported(row, volumes, command, host, state.index) == row for row in rows)
+        and _host(state, host, command) == host
     )
 
 
@@ -42,9 +43,9 @@ def take_report(state: State, command: ReportAttachments) -> Refusal | None:
     refusal, host = check_report(state, command), state.attachments.host(command.node_id)
     if refusal is not None or host is None:
         return refusal
-    changes = ClaimChanges(state)
+    changes, volumes = ClaimChanges(state), _by_disk(command)
     for row in state.attachments.on_node(host.id):
-        moved = _reported(row, command, host, state.index)
+        moved = _reported(row, volumes, command, host, state.index)
         if moved == row:
             continue
         left = {claim.allocation_id for claim in moved.claims}
@@ -63,11 +64,13 @@ def take_report(state: State, command: ReportAttachments) -> Refusal | None:
     return None
 
 
-def _reported(row: Attachment, command: ReportAttachments, host: Host, index: int) -> Attachment:
+def _reported(
+    row: Attachment, volumes: dict[tuple[str, str], VolumeState], command: ReportAttachments, host: Host, index: int
+) -> Attachment:
     """The row as reported, without the claims that have ended."""
     # An index beyond this registry's is from another one: then missing claims prove nothing.
     knows = command.work_index if command.work_index <= index else 0
-    volume = next((one for one in command.volumes if _names(one, row)), None)
+    volume = volumes.get((row.plugin_id, row.external_id))
     targets = {target.allocation_id: target for target in volume.targets} if volume is not None else {}
     claims: list[HostClaim] = []
     for claim in row.claims:
@@ -92,8 +95,9 @@ def _reported(row: Attachment, command: ReportAttachments, host: Host, index: in
     return moved
 
 
-def _names(one: VolumeState, row: Attachment | RevokedVolume) -> bool:
-    return (one.plugin_id, one.external_id) == (row.plugin_id, row.external_id)
+def _by_disk(command: ReportAttachments) -> dict[tuple[str, str], VolumeState]:
+    """The reported volumes by plugin and external ID. If one is there twice, the first counts."""
+    return {(one.plugin_id, one.external_id): one for one in reversed(command.volumes)}
 
 
 def _host(state: State, host: Host, command: ReportAttachments) -> Host:
@@ -112,10 +116,11 @@ def _targets(one: VolumeState) -> list[str]:
 def _unlisted(state: State, host: Host, command: ReportAttachments) -> list[UnexpectedMount]:
     """Volumes that the node has but the registry doesn't list, for example after a restore."""
     found = []
+    revoked = {(note.plugin_id, note.external_id) for note in host.revoked}
     known = {(one.plugin_id, one.external_id, one.allocation_id) for one in command.unexpected}
     for one in command.volumes:
         row = state.attachments.get((one.plugin_id, one.external_id, host.id))
-        if any(_names(one, note) for note in host.revoked):
+        if (one.plugin_id, one.external_id) in revoked:
             continue
         claims = {claim.allocation_id for claim in row.claims} if row is not None else set()
         for item in [item for item in _targets(one) if item not in claims] or (
