@@ -30,8 +30,8 @@ from volstore.agent.agent import Agent
 from volstore.agent.config import load
 from volstore.agent.sample import sample_nodes
 from volstore.http.server.admission import Ticket
-from volstore.http.server.bodies import Turns
 from volstore.http.server.outgoing import Outgoing
+from volstore.http.server.pace import Pace
 from volstore.http.server.plain_requests import PlainConnection, PlainConnections
 from volstore.http.server.settings import HttpSettings
 
@@ -123,7 +123,7 @@ async def _serve(clients: int, requests: int) -> None:
         for command in sample_nodes():
             await agent.submit(command, deadline)
         registers = _Registers(requests)
-        connections = PlainConnections(agent.http.answer, _no_other, Outgoing(), Turns())
+        connections = PlainConnections(agent.http.answer, _no_other, Outgoing(), Pace().bulk)
         settings = HttpSettings(head_deadline=600.0, idle_timeout=600.0)
         for _ in range(clients):
             ticket = agent.http.admission.admit("127.0.0.1")

@@ -148,7 +148,7 @@ SETTINGS: tuple[Setting, ...] = (
         "limits_waiters_per_token",
         "COUNT",
         between(count, "0", "1000000"),
-        "With acl_enabled: blocking queries of each token that wait at the same time. 0: no limit.",
+        "With acl_enabled: blocking queries and streams of each token that wait at the same time. 0: no limit.",
         "10000",
         number=True,
     ),

@@ -7,6 +7,7 @@ departures and events. Only `fsm.py` and its appliers call them.
 from __future__ import annotations
 
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager
 from hashlib import blake2b
 
 from volstore.core import departures, snapshot
@@ -105,6 +106,11 @@ class State:
         and prefix lists cost only what they yield; other filters start from the narrowest index.
         """
         return self._volumes.matching(query, after)
+
+    def earlier_volumes(self) -> AbstractContextManager[Mapping[Key, Volume | None]]:
+        """Collects the present row of each volume that changes during the block; None for a new one. With them, a
+        reader sees one moment while commands are applied."""
+        return self._volumes.earlier()
 
     def newest_volumes(self) -> Iterator[Volume]:
         """The volumes of all namespaces, newest registration first."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 
 from volstore.core import departures
 from volstore.core.claim_counts import MANY, ClaimCounts, size
@@ -18,7 +19,7 @@ class Volumes:
     volume's answer also shows its plugin. So its last *touch* is the later one of its row's and its plugin's.
     """
 
-    __slots__ = ("_departures", "_index", "_plugins", "_touched", "draining", "table")
+    __slots__ = ("_departures", "_earlier", "_index", "_plugins", "_touched", "draining", "table")
 
     def __init__(self, plugins: Table[str, Plugin], left: Departures) -> None:
         self.table: Table[Key, Volume] = Table(
@@ -28,7 +29,17 @@ class Volumes:
         self._touched: dict[str, int] = {}
         self._plugins = plugins
         self._departures = left
+        self._earlier: list[dict[Key, Volume | None]] = []
         self.draining = Draining()
+
+    @contextmanager
+    def earlier(self) -> Iterator[Mapping[Key, Volume | None]]:
+        rows: dict[Key, Volume | None] = {}
+        self._earlier.append(rows)
+        try:
+            yield rows
+        finally:
+            self._earlier = [other for other in self._earlier if other is not rows]
 
     def put(
         self, volume: Volume, index: int, changed: Collection[str] | None = None, *, noted: bool = False
@@ -38,6 +49,8 @@ class Volumes:
         """
         key = (volume.namespace, volume.id)  # one object for the table and the index
         old = self.table.put(volume, key, later=changed is not None and size(volume) > MANY)
+        for rows in self._earlier:
+            rows.setdefault(key, old)
         nodes = self._index.replace(key, old, volume, changed)
         self._touched[volume.namespace] = index
         if old is not None and ((nodes and not noted) or old.plugin_id != volume.plugin_id):
@@ -47,6 +60,8 @@ class Volumes:
     def remove(self, namespace: str, id: str, index: int) -> Volume:
         key = (namespace, id)
         old = self.table.remove(key)
+        for rows in self._earlier:
+            rows.setdefault(key, old)
         self.left(old, self._index.replace(key, old, None), index)
         return old
 

@@ -67,7 +67,7 @@ def rename(registry: InProcessRegistry, name: str, ids: list[str] = IDS) -> None
 async def test_what_is_taken_in_slices_is_of_one_moment(
     registry: InProcessRegistry, monkeypatch: pytest.MonkeyPatch, page: Page, writes: int
 ) -> None:
-    """Everything is renamed between two slices, up to more often than the reading restarts."""
+    """Everything is renamed between two slices."""
     monkeypatch.setattr(lists, "TAKEN", 6)
     listing = asyncio.create_task(VolumeLists().page(registry.state, page))
     for number in range(writes):
@@ -77,6 +77,24 @@ async def test_what_is_taken_in_slices_is_of_one_moment(
     assert len(items) == (14 if page.size else 20)
     assert len({item["Name"] for item in items}) == 1
     assert len({item["ModifyIndex"] for item in items}) == 1
+
+
+@pytest.mark.parametrize("page", PAGES)
+async def test_a_list_that_always_changes_is_still_read_in_slices(
+    registry: InProcessRegistry, monkeypatch: pytest.MonkeyPatch, page: Page
+) -> None:
+    """After three restarts it was read at once, which stopped the loop."""
+    expected = (await VolumeLists().page(registry.state, page)).json.raw
+    monkeypatch.setattr(lists, "TAKEN", 3)
+    listing = asyncio.create_task(VolumeLists().page(registry.state, page))
+    await asyncio.sleep(0)
+    for id in reversed(IDS):
+        await asyncio.sleep(0)
+        rename(registry, "new", [f"{id}a", "v08", "v12"])
+        registry.apply(DeregisterVolume("default", id))
+        registry.apply(SetNodeStatus("n1", "down"))
+    assert (await listing).json.raw == expected
+    assert not registry.state._volumes._earlier
 
 
 async def test_a_write_elsewhere_does_not_begin_a_long_list_anew(

@@ -9,7 +9,7 @@ import time
 import tracemalloc
 from collections.abc import AsyncIterator, Callable, Generator
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from hypothesis import example, given, settings
@@ -23,25 +23,16 @@ from volstore.core.errors import ApiError
 from volstore.http.endpoints.allocation_body import MANY, read_allocation, read_allocations
 from volstore.http.endpoints.volume_body import REGISTER, read_volumes
 from volstore.http.json import reader as json_input
-from volstore.http.json.reader import BODY_WEIGHT, PIECE_BYTES, InvalidBody, read_batch
+from volstore.http.json.reader import BODY_WEIGHT, PIECE_BYTES, InvalidBody, at_once, read_batch
 from volstore.http.json.scan import DEEPEST, Outline, outline, weight_at_most
 from volstore.http.json.shape import MOST_MEMBERS, Batch
-from volstore.http.server.bodies import MUCH, SMALL, Bodies, Turns
+from volstore.http.server.bodies import MUCH, SMALL, Bodies
 from volstore.http.server.connection import Connection
 from volstore.http.server.declaration import Write
+from volstore.http.server.pace import Pace
 from volstore.http.server.rights import management
 from volstore.http.server.router import API
-
-T = TypeVar("T")
-
-
-def at_once(work: Generator[None, None, T]) -> T:
-    while True:
-        try:
-            next(work)
-        except StopIteration as done:
-            result: T = done.value
-            return result
+from volstore.http.server.turns import Turns
 
 
 def outcome(body: bytes, kind: Batch[Any]) -> object:
@@ -259,7 +250,7 @@ def test_a_text_about_a_body_is_short() -> None:
 
 
 def test_what_is_under_way_has_a_budget_of_which_a_part_is_for_the_small() -> None:
-    bodies = Bodies(4 * SMALL)
+    bodies = Bodies(4 * SMALL, Pace().bulk)
     large, other, small = bodies.share("a"), bodies.share("b"), bodies.share("c")
     large.grow(2 * SMALL)
     large.grow(3 * SMALL)
@@ -278,7 +269,7 @@ def test_what_is_under_way_has_a_budget_of_which_a_part_is_for_the_small() -> No
 
 
 def test_one_caller_leaves_others_room_for_their_bodies() -> None:
-    bodies = Bodies(8 * SMALL)
+    bodies = Bodies(8 * SMALL, Pace().bulk)
     mine = [bodies.share("a") for _ in range(4)]
     mine[0].grow(6 * SMALL)  # one body may take all that there is for large ones
     mine[0].give_back()
@@ -298,7 +289,7 @@ def test_one_caller_leaves_others_room_for_their_bodies() -> None:
 
 
 async def test_work_in_turns_is_done_one_after_the_other_and_lets_others_run_between() -> None:
-    bodies, seen = Bodies(1), list[str]()
+    bodies, seen = Bodies(1, Pace().bulk), list[str]()
 
     def work(name: str) -> Generator[None, None, str]:
         for _ in range(3):
@@ -513,7 +504,7 @@ async def test_large_pieces_of_many_connections_take_turns_of_the_loop_and_none_
 ) -> None:
     """Hundreds that came at once were all taken in one turn of the loop, of 190 ms of processor."""
     took, together = [], [0]
-    take, go_on = Connection._take, Turns._go_on
+    take, go_on = Connection._take, Turns._end
 
     def slow(self: Connection, data: bytes) -> None:
         end = time.perf_counter() + (0.002 if len(data) >= MUCH else 0)
@@ -523,13 +514,12 @@ async def test_large_pieces_of_many_connections_take_turns_of_the_loop_and_none_
         together[-1] += len(data) >= MUCH
 
     def turn(self: Turns) -> None:
-        together.append(0)
         go_on(self)
         took.append(together[-1])
         together.append(0)
 
     monkeypatch.setattr(Connection, "_take", slow)
-    monkeypatch.setattr(Turns, "_go_on", turn)
+    monkeypatch.setattr(Turns, "_end", turn)
     body = b'{"Volumes":[]}' + b" " * (512 * 1024)
     request = b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body
 
@@ -540,14 +530,14 @@ async def test_large_pieces_of_many_connections_take_turns_of_the_loop_and_none_
     assert all(answer.startswith(b"HTTP/1.1 403 ") for answer in answers), answers
     assert sum(took) >= 20
     assert max(took) == 1
-    assert sum(together) == sum(took)
+    assert max(together) == 1
 
 
 async def test_connections_with_large_bodies_are_handed_to_aiohttp_in_turns_too(
     guarded: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Hundreds of new ones at once kept other clients waiting for 200 ms."""
-    begun, made, turns = [0], Connection.connection_made, Turns._go_on
+    begun, made, turns = [0], Connection.connection_made, Turns._end
 
     def slow(self: Connection, transport: asyncio.BaseTransport) -> None:
         end = time.perf_counter() + 0.002
@@ -561,12 +551,12 @@ async def test_connections_with_large_bodies_are_handed_to_aiohttp_in_turns_too(
         turns(self)
 
     monkeypatch.setattr(Connection, "connection_made", slow)
-    monkeypatch.setattr(Turns, "_go_on", turn)
+    monkeypatch.setattr(Turns, "_end", turn)
     body = b'{"Volumes":[]}' + b" " * (512 * 1024)
     request = b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body
     answers = await asyncio.gather(*(_head_of_answer(guarded, request) for _ in range(20)))
     assert all(answer.startswith(b"HTTP/1.1 403 ") for answer in answers), answers
-    assert (begun[0], sum(begun), max(begun)) == (0, 20, 1)
+    assert (sum(begun), max(begun)) == (20, 1)
 
 
 async def test_a_body_in_chunks_of_a_byte_is_taken_little_by_little_and_whole(

@@ -9,8 +9,8 @@ from aiohttp import web
 
 from tests.process.agents import until
 from volstore.http.server.admission import Admission, Ticket
-from volstore.http.server.bodies import Turns
 from volstore.http.server.connection import Connection
+from volstore.http.server.pace import Pace
 from volstore.http.server.settings import HttpSettings
 
 
@@ -28,7 +28,7 @@ async def test_what_is_private_in_aiohttp_means_what_it_did() -> None:
     def connection() -> Connection:
         ticket = admission.admit("127.0.0.1")
         assert isinstance(ticket, Ticket)
-        connections.append(Connection(server, ticket, HttpSettings(), Turns(), loop=loop))
+        connections.append(Connection(server, ticket, HttpSettings(), Pace().bulk, loop=loop))
         return connections[-1]
 
     listening = await loop.create_server(connection, "127.0.0.1", 0)

@@ -270,3 +270,8 @@ async def test_a_fault_in_the_answer_itself_ends_the_connection(api: Api, monkey
     asyncio.get_running_loop().set_exception_handler(lambda _loop, context: faults.append(context))
     assert await all_of(await connect(api), request("GET", "/v1/regions")) == b""
     await until(lambda: faults)
+
+
+def test_too_many_headers_are_left_to_aiohttp_which_refuses_them() -> None:
+    lines = b"".join(b"h%d: x\r\n" % number for number in range(100))
+    assert PlainReader(4096).read(b"GET / HTTP/1.1\r\nHost: x\r\n%b\r\n" % lines) is None

@@ -280,7 +280,9 @@ async def test_a_reader_that_takes_nothing_is_let_go_and_slows_nobody() -> None:
 async def test_a_reader_that_falls_behind_the_buffer_is_let_go(api: Api) -> None:
     await api.report_node()
     events = api.registry.events
-    stream = EventStream(events, lambda: api.registry.state, ANYBODY, Topics((), "default"), 0, framed=False)
+    stream = EventStream(
+        events, lambda: api.registry.state, ANYBODY, Topics((), "default"), 0, partial(asyncio.sleep, 0), framed=False
+    )
     assert await stream.read() == b"{}\n"
     events.most_indexes = 1
     await api.register("v")
@@ -297,7 +299,15 @@ async def test_others_have_their_turn_while_large_events_are_rendered_that_a_rea
     for number in range(20):
         await api.register("v", Context={"fat": str(number) + "x" * 60_000})
     events = api.registry.events
-    stream = EventStream(events, lambda: api.registry.state, ANYBODY, Topics(("CSIVolume:w",), "*"), 0, framed=False)
+    stream = EventStream(
+        events,
+        lambda: api.registry.state,
+        ANYBODY,
+        Topics(("CSIVolume:w",), "*"),
+        0,
+        partial(asyncio.sleep, 0),
+        framed=False,
+    )
     assert await stream.read() == b"{}\n"
     await api.register("w")
     reading = asyncio.ensure_future(stream.read())

@@ -7,7 +7,6 @@ list.
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Callable, Sequence
 from functools import lru_cache
@@ -24,11 +23,11 @@ from volstore.bexpr.shapes import BOOL, DYNAMIC, FLOAT64, INT, INT64, STRING, UI
 from volstore.bexpr.shapes import Sequence as ListShape
 from volstore.bexpr.shapes import Table as MapShape
 from volstore.core.errors import ApiError
+from volstore.http.server.slices import next_slice
+from volstore.http.server.turns import SLICE
 
 T = TypeVar("T")
 
-SLICE = 0.005
-"""Seconds of testing rows before other tasks of the loop get a turn."""
 BETWEEN_LOOKS = 16
 """Comparisons between two looks at the clock. With blocks or patterns it looks after each second row."""
 MOST_COMPARISONS = 20_000_000
@@ -89,7 +88,7 @@ async def chosen(rows: Sequence[T], test: Callable[[T], bool], predicate: Predic
                     f"{len(rows)} rows; ask for fewer by prefix, namespace or a shorter expression"
                 )
             if time.perf_counter() > until:
-                await asyncio.sleep(0)
+                await next_slice()
                 until = time.perf_counter() + SLICE
             for row in rows[start : start + at_once]:
                 if test(row):

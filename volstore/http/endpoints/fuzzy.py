@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
@@ -26,6 +25,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import AtOnce, Question, Read
 from volstore.http.server.rights import LIST_VOLUMES, sees_namespace, visible_namespaces
+from volstore.http.server.slices import next_slice
 
 
 class FoundView(View):
@@ -189,7 +189,7 @@ class FuzzySearch(AtOnce):
                 if len(found) > MOST:
                     break
             if number % AT_ONCE == 0:
-                await asyncio.sleep(0)  # others' turn
+                await next_slice()
         return found
 
 

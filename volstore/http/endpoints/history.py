@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 import time
 from collections.abc import AsyncIterator, Callable
@@ -29,6 +28,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read
 from volstore.http.server.rights import EVERY, READ_VOLUME, Need, visible_namespaces
+from volstore.http.server.slices import next_slice
 from volstore.http.server.watch import Topic, VolumeTopic
 from volstore.http.stream.history_words import change_words, shown, who_words
 
@@ -249,7 +249,7 @@ class ListHistory:
                         yield key, changes
                 if looked >= LOOKED_AT:
                     looked = 0
-                    await asyncio.sleep(0)
+                    await next_slice()
 
 
 @dataclass(frozen=True, slots=True)

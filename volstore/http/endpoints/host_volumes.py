@@ -26,7 +26,7 @@ from volstore.core.host_volumes.placement import place
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.log_format import Outcome
 from volstore.core.state import State
-from volstore.http.endpoints.filters import SLICE, shape_of
+from volstore.http.endpoints.filters import shape_of
 from volstore.http.endpoints.host_volume_body import BODY, found_in, read_host_volume
 from volstore.http.endpoints.host_volume_views import (
     HostVolumePutView,
@@ -45,6 +45,8 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import Denied, HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read, Write
 from volstore.http.server.rights import EVERY, allows_somewhere
+from volstore.http.server.slices import next_slice
+from volstore.http.server.turns import SLICE
 from volstore.http.server.watch import HostVolumesTopic, HostVolumeTopic, Topic
 
 T = TypeVar("T")
@@ -201,7 +203,7 @@ async def _result(steps: Generator[None, None, T]) -> T:
             result: T = end.value
             return result
         if time.perf_counter() > until:
-            await asyncio.sleep(0)
+            await next_slice()
             until = time.perf_counter() + SLICE
 
 
@@ -367,7 +369,6 @@ DELETE_SO = replaced(DELETE, name="deleteHostVolumeSo")
 REPORT = Write(
     name="reportHostVolume",
     before_body=_some_node,
-    straight=True,
     summary="Report a node's result for one of its host volumes",
     answer=ReportedView,
     statuses=(404,),

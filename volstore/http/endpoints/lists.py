@@ -7,10 +7,12 @@ import contextlib
 import dataclasses
 import sys
 import weakref
+from bisect import bisect_right
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import islice
+from operator import attrgetter
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -26,6 +28,7 @@ from volstore.http.endpoints.views import encode
 from volstore.http.endpoints.volume_changes import RemovedView, moved
 from volstore.http.endpoints.volume_views import VolumeItem, volume_item
 from volstore.http.json.replies import Json
+from volstore.http.server.slices import next_slice
 
 TAKEN = 2000
 """Volumes read from the tables before other tasks of the loop get a turn: 1 to 3 ms of work."""
@@ -33,11 +36,10 @@ TAKEN = 2000
 LONG = 10_000
 """Lists with at least this number of volumes are rendered one at a time."""
 
-ATTEMPTS = 3
-"""Tries to read the rows in slices. After that they are read in one go, as they change too fast."""
-
 KEPT_BYTES = 32 * 1024 * 1024
 """The most bytes of cached answers."""
+
+_key: Callable[[Volume], Key] = attrgetter("namespace", "id")
 
 
 class Page(Struct, frozen=True):
@@ -121,7 +123,8 @@ class VolumeLists:
         try:
             making.made = await self._rendered(state, page)
         except ApiError as error:
-            making.refused = error
+            if error.status != 429:  # That concerns only this caller; one of the others renders the page.
+                making.refused = error
             raise
         finally:
             if self._making.get(page) is making:
@@ -161,6 +164,8 @@ class VolumeLists:
         return kept
 
     async def _items(self, volumes: list[Volume], plugins: Plugins) -> bytes:
+        if len(volumes) > LONG:
+            await next_slice()  # With the lock, it must not wait for its caller's other lists, which may need the lock.
         async with self._long if len(volumes) > LONG else contextlib.nullcontext():
             return await rendered(volumes, partial(_items, plugins))
 
@@ -196,32 +201,51 @@ async def rows_of_one_moment(state: State, page: Page) -> tuple[list[Volume], Pl
     if page.reverse:
         return await _backwards(state, page)
     wanted = page.size + 1 if page.size and not page.filter else sys.maxsize
-    for _ in range(ATTEMPTS):
-        index, after = state.index, None
-        volumes: list[Volume] = []
-        named: set[str] = set()
-        while True:
-            more = _taken(state, page, after, min(TAKEN, wanted - len(volumes)))
+    volumes = _taken(state, page, None, min(TAKEN, wanted))
+    if len(volumes) < TAKEN or len(volumes) == wanted:
+        return volumes, {id: state.plugin_row(id) for id in {volume.plugin_id for volume in volumes}}, state.index
+    index = state.index
+    await next_slice()  # It may wait long for its caller's other lists. Changes aren't collected meanwhile.
+    if _moved(state, page.query, index):
+        index, volumes = state.index, _taken(state, page, None, TAKEN)
+    plugins, named = state.plugin_rows(), {volume.plugin_id for volume in volumes}
+    after = _key(volumes[-1]) if len(volumes) == TAKEN else None
+    with state.earlier_volumes() as earlier:
+        while after is not None and len(volumes) < wanted:
+            await next_slice()
+            more = _taken(state, page, after, TAKEN)
+            last = _key(more[-1]) if len(more) == TAKEN else None
+            if earlier:
+                more = _as_they_were(more, earlier, page, after, last)
             volumes += more
             named.update(volume.plugin_id for volume in more)
-            if len(more) < TAKEN or len(volumes) == wanted:
-                return volumes, _plugins(state, named), index
-            await asyncio.sleep(0)  # others' turn
-            if _moved(state, page.query, index):
-                break
-            after = volumes[-1].namespace, volumes[-1].id
-    volumes = _taken(state, page, None, wanted)
-    return volumes, _plugins(state, {volume.plugin_id for volume in volumes}), state.index
+            after = last
+    del volumes[wanted:]
+    return volumes, {id: plugins.get(id) for id in named}, index
+
+
+def _as_they_were(
+    volumes: list[Volume], earlier: Mapping[Key, Volume | None], page: Page, after: Key, last: Key | None
+) -> list[Volume]:
+    """Undo the changes in `volumes`, the page's present rows behind `after` and up to `last` (None: the end)."""
+    changed = {key: row for key, row in earlier.items() if after < key and (last is None or key <= last)}
+    if not changed:
+        return volumes
+    same = [volume for volume in volumes if _key(volume) not in changed]
+    return sorted(same + [row for row in changed.values() if row is not None and _fits(page, row)], key=_key)
+
+
+def _fits(page: Page, volume: Volume) -> bool:
+    return page.query.matches(volume) and (page.visible is None or volume.namespace in page.visible)
 
 
 async def _backwards(state: State, page: Page) -> tuple[list[Volume], Plugins, int]:
     """The rows in reverse order."""
     forwards = replace(page, start=None, size=0, reverse=False)
     volumes, plugins, index = await rows_of_one_moment(state, forwards)
-    volumes.reverse()
     if page.start is not None:
-        start = page.start
-        volumes = [volume for volume in volumes if (volume.namespace, volume.id) <= start]
+        del volumes[bisect_right(volumes, page.start, key=_key) :]
+    volumes.reverse()
     if page.size and not page.filter:
         del volumes[page.size + 1 :]
     return volumes, plugins, index
@@ -231,10 +255,8 @@ def _taken(state: State, page: Page, after: Key | None, most: int) -> list[Volum
     """Rows strictly after the key `after`. None: from the page's start on, whether that volume exists or not."""
     if after is not None or page.start is None:
         return list(islice(_volumes(state, page, after), most))
-    namespace, id = page.start
-    first = state.volume(namespace, id)
-    fits = first is not None and page.query.matches(first) and (page.visible is None or namespace in page.visible)
-    begin = [first] if first is not None and fits else []
+    first = state.volume(*page.start)
+    begin = [first] if first is not None and _fits(page, first) else []
     return [*begin, *islice(_volumes(state, page, page.start), max(most - len(begin), 0))]
 
 
@@ -248,10 +270,6 @@ async def _filtered(page: Page, volumes: list[Volume], plugins: Plugins) -> list
         return asked((volume, plugins[volume.plugin_id]))
 
     return await chosen(volumes, passes, predicate, page.size + 1 if page.size else sys.maxsize)
-
-
-def _plugins(state: State, ids: set[str]) -> Plugins:
-    return {id: state.plugin_row(id) for id in ids}
 
 
 def _items(plugins: Plugins, volumes: list[Volume]) -> list[VolumeItem]:

@@ -6,6 +6,7 @@ a thousand volumes takes only a few milliseconds.
 
 from __future__ import annotations
 
+from collections.abc import Generator
 from typing import Annotated, Any, Generic, TypeVar
 
 import msgspec
@@ -13,7 +14,8 @@ from msgspec import Struct
 
 from volstore.http.endpoints.views import go_name
 from volstore.http.json.misshapen import Misshapen
-from volstore.http.json.reader import InvalidBody
+from volstore.http.json.reader import PIECE_WEIGHT, InvalidBody, at_once
+from volstore.http.json.scan import Outline, outline
 
 T = TypeVar("T")
 
@@ -235,10 +237,15 @@ class Body(Generic[T]):
             raise Misshapen(str(error)) from None
 
     def of(self, body: bytes) -> T:
-        """Raises InvalidBody."""
+        """Read a body that is small enough for one turn of the loop. Raises InvalidBody."""
+        return at_once(self.in_steps(body, PIECE_WEIGHT))
+
+    def in_steps(self, body: bytes, weight: int) -> Generator[None, None, T]:
+        """Check the body's depth and `weight` in steps, then decode it. Raises InvalidBody."""
         try:
+            yield from outline(body, Outline(), weight)
             return self._decoder.decode(body)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        except (Misshapen, msgspec.DecodeError, UnicodeDecodeError) as error:
             raise InvalidBody(str(error)) from None
 
     def schema(self) -> dict[str, Any]:

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Generator
+
+from msgspec.structs import replace
 
 from volstore.core.acl.check import Rights
 from volstore.core.attach.commands import (
@@ -32,6 +35,7 @@ from volstore.http.endpoints.node_agent_views import (
 from volstore.http.endpoints.views import encode
 from volstore.http.endpoints.volumes import no_body
 from volstore.http.json.parameters import BLOCKING
+from volstore.http.json.reader import BODY_WEIGHT, at_once
 from volstore.http.json.replies import Json
 from volstore.http.json.shape import printable
 from volstore.http.server.call import Call
@@ -60,11 +64,18 @@ def _host(call: Call) -> Question:
 
 
 def _report(call: Call) -> Command:
-    body = _REPORT.of(call.body)
+    report: ReportAttachments = at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
+    return replace(report, node_id=call.path_id(_MISSING))
+
+
+def _read_report(text: bytes) -> Generator[None, None, ReportAttachments]:
+    """The report without its node. Raises ApiError."""
+    body = yield from _REPORT.in_steps(text, BODY_WEIGHT)
     if len(body.attachments) > MOST_VOLUMES or len(body.unexpected) > MOST_VOLUMES:
         raise ApiError(400, f"validation: at most {MOST_VOLUMES} attachments and unexpected mounts are taken")
-    volumes = []
+    volumes, unexpected = [], []
     for one in body.attachments:
+        targets = []
         for target in one.targets:
             if target.state not in TARGET_STATES:
                 raise ApiError(
@@ -72,13 +83,18 @@ def _report(call: Call) -> Command:
                     f'validation: unknown target state "{printable(target.state, 64)}", one of: '
                     f"{', '.join(TARGET_STATES)}",
                 )
-        targets = tuple(TargetState(_id(t.allocation_id), t.state, t.error[:LONGEST]) for t in one.targets)
-        volumes.append(VolumeState(_id(one.plugin_id), _id(one.external_id), one.staged, targets, one.error[:LONGEST]))
-    unexpected = tuple(
-        UnexpectedMount(_id(one.path), _id(one.plugin_id), _id(one.external_id), _id(one.allocation_id))
-        for one in body.unexpected
-    )
-    return ReportAttachments(call.path_id(_MISSING), _id(body.boot_id), body.work_index, tuple(volumes), unexpected)
+            targets.append(TargetState(_id(target.allocation_id), target.state, target.error[:LONGEST]))
+            yield
+        volumes.append(
+            VolumeState(_id(one.plugin_id), _id(one.external_id), one.staged, tuple(targets), one.error[:LONGEST])
+        )
+        yield
+    for mount in body.unexpected:
+        unexpected.append(
+            UnexpectedMount(*map(_id, (mount.path, mount.plugin_id, mount.external_id, mount.allocation_id)))
+        )
+        yield
+    return ReportAttachments("", _id(body.boot_id), body.work_index, tuple(volumes), tuple(unexpected))
 
 
 def _id(text: str) -> str:
@@ -156,7 +172,7 @@ STATUS = Read(
 REPORT = Write(
     name="reportAttachments",
     before_body=_some_node,
-    straight=True,
+    stepwise=_read_report,
     summary="Report all volumes of a node",
     answer=ReportedView,
     statuses=(404,),

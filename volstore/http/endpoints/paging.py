@@ -6,7 +6,6 @@ removed.
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable
@@ -22,6 +21,7 @@ from volstore.http.endpoints.views import encode_into
 from volstore.http.json.parameters import Query
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.shape import printable
+from volstore.http.server.slices import next_slice
 
 Row = TypeVar("Row")
 
@@ -120,7 +120,7 @@ async def answer(
 async def _sort(rows: list[Row], first: Callable[[Row], Any], key: Callable[[Row], Any]) -> None:
     """Sort in place by `key`, which begins with `first`. Sorting by `first` is quick; the rest is done in slices."""
     if len(rows) > SORTED:
-        await asyncio.sleep(0)  # let other tasks run: reading the rows took long enough
+        await next_slice()  # let other tasks run: reading the rows took long enough
     rows.sort(key=first)
     start = 0
     while start < len(rows):
@@ -130,7 +130,7 @@ async def _sort(rows: list[Row], first: Callable[[Row], Any], key: Callable[[Row
         rows[start:end] = sorted(rows[start:end], key=key)
         start = end
         if start < len(rows):
-            await asyncio.sleep(0)
+            await next_slice()
 
 
 def itself(row: Row) -> Row:
@@ -144,7 +144,7 @@ async def rendered(rows: list[Row], items: Callable[[list[Row]], list[Any]]) -> 
     buffer = bytearray(b"]")
     for start in range(0, len(rows), RENDERED):
         if start:
-            await asyncio.sleep(0)  # others' turn
+            await next_slice()
         place = len(buffer) - 1
         encode_into(items(rows[start : start + RENDERED]), buffer, place)
         buffer[place] = _COMMA

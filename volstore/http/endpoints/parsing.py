@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,7 +13,7 @@ from volstore.http.json.names import REQUESTS
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.shape import Object, Text
-from volstore.http.server.bodies import QUICK
+from volstore.http.server.bodies import QUICK, apart
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Operation
 
@@ -42,7 +41,7 @@ _BODY: Object[ParseRequest] = Object(ParseRequest, {"Source": ("source", Text(lo
 
 
 async def _parse(call: Call) -> Reply:
-    return await asyncio.to_thread(_parsed, call) if len(call.body) > QUICK else _parsed(call)
+    return await apart(lambda: _parsed(call)) if len(call.body) > QUICK else _parsed(call)
 
 
 def _parsed(call: Call) -> Reply:

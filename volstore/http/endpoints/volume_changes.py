@@ -6,8 +6,6 @@ may not have been in the list. Applying the same changes twice does no harm.
 
 from __future__ import annotations
 
-import asyncio
-
 from msgspec import Struct
 
 from volstore.core import departures
@@ -17,6 +15,7 @@ from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
 from volstore.http.endpoints.views import View
 from volstore.http.endpoints.volume_views import VolumeItem
+from volstore.http.server.slices import next_slice
 
 COMPARED = 20_000
 """Volumes checked before other tasks of the loop get a turn: about 2 ms of work."""
@@ -70,7 +69,7 @@ async def moved(state: State, query: VolumeQuery, visible: tuple[str, ...] | Non
     found: list[Volume] = []
     for start in range(0, len(volumes), COMPARED):
         if start:
-            await asyncio.sleep(0)  # others' turn
+            await next_slice()
         found += [
             volume
             for volume in volumes[start : start + COMPARED]

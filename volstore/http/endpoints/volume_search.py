@@ -6,7 +6,6 @@ keeps only the requested page, so that the console can show 100,000 volumes with
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Callable
 from typing import Any
@@ -27,6 +26,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Read
 from volstore.http.server.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
+from volstore.http.server.slices import next_slice
 from volstore.http.server.watch import Topic
 
 LARGEST_PAGE = 500
@@ -177,7 +177,7 @@ async def _looked_through(
     most = wanted.offset + wanted.size
     for start in range(0, len(volumes), LOOKED_AT):
         if start:
-            await asyncio.sleep(0)  # others' turn
+            await next_slice()
         # A comprehension for each question: of 100,000 volumes every call of a function would be felt while one types.
         some = volumes[start : start + LOOKED_AT]
         for word in wanted.words:

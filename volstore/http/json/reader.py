@@ -118,6 +118,16 @@ def read_batch(body: bytes, kind: Batch[T]) -> Generator[None, None, tuple[T, ..
         raise _invalid_body(error) from None
 
 
+def at_once(steps: Generator[None, None, T]) -> T:
+    """The result of all steps, without turns between them."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as done:
+        result: T = done.value
+        return result
+
+
 def _around(body: bytes, found: Outline, name: str) -> bytes:
     """`body` with an empty list."""
     around = body

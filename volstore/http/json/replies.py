@@ -6,7 +6,6 @@ import asyncio
 import gzip
 from typing import Protocol
 
-import msgspec
 from msgspec import Struct
 
 from volstore.core.errors import ApiError
@@ -33,10 +32,6 @@ class Json:
             # Level 1 shrinks lists of volumes fifteenfold; the next levels take twice the time.
             self._packed = gzip.compress(self.raw, compresslevel=1, mtime=0)
         return self._packed
-
-    def indented(self) -> Json:
-        """Indented for `?pretty`: by four spaces, with a newline at the end."""
-        return Json(msgspec.json.format(self.raw, indent=4) + b"\n")
 
 
 class Stream(Protocol):

@@ -63,7 +63,7 @@ def outline(body: bytes, found: Outline, most: int, name: str = "", most_members
         chunk = body[start : start + CHUNK]
         if (len(chunk) - len(chunk.rstrip(b"\\"))) % 2:
             chunk = body[start : start + CHUNK + 1]  # skip the escaped character after the backslash
-        blank, inside, quotes = _without_texts(chunk, inside)
+        blank, inside, quotes = without_texts(chunk, inside)
         found.weight += blank.count(b",") + CONTAINER_WEIGHT * (blank.count(b"[") + blank.count(b"{"))
         strings += (quotes + 1) // 2
         for bracket in _BRACKET.finditer(blank):
@@ -105,7 +105,7 @@ _MOST_SPACE = 64
 """Bytes around the colon before the list."""
 
 
-def _without_texts(chunk: bytes, inside: bool) -> tuple[bytes, bool, int]:
+def without_texts(chunk: bytes, inside: bool) -> tuple[bytes, bool, int]:
     """`chunk` with zeros in place of strings, whether it ends inside a string, and its number of quotes. `inside`:
     whether it begins inside one.
     """

@@ -74,11 +74,11 @@ class Admission:
 class Ticket:
     """A connection's place, given back once."""
 
-    __slots__ = ("_admission", "_client")
+    __slots__ = ("_admission", "client")
 
     def __init__(self, admission: Admission, client: str) -> None:
         self._admission: Admission | None = admission
-        self._client = client
+        self.client = client
 
     def refused(self, status: int) -> None:
         """Count a refused request on this connection."""
@@ -87,5 +87,5 @@ class Ticket:
 
     def give_back(self) -> None:
         if self._admission is not None:
-            self._admission._leave(self._client)
+            self._admission._leave(self.client)
             self._admission = None

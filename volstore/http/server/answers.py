@@ -5,17 +5,18 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from email.utils import formatdate
 from http import HTTPStatus
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple, cast
 
+from volstore.http.json.indenting import indented
 from volstore.http.json.replies import JSON, TEXT, Json, Reply, Stream
-
-T = TypeVar("T")
+from volstore.http.server.outgoing import LARGE
+from volstore.http.server.slices import next_slice
 
 _LONG_WORK = 64 * 1024
-"""The size of an answer from which compressing or indenting takes more than a millisecond."""
+"""The size of an answer from which compressing takes more than a millisecond."""
 _JSON_HEADERS = {"Server": "volstore", "Content-Type": JSON, "Vary": "Accept-Encoding"}
 _TEXT_HEADERS = {"Content-Type": TEXT, "X-Content-Type-Options": "nosniff"}
 """Headers that keep a browser from showing a text as a page: it may quote the request."""
@@ -88,11 +89,14 @@ def _takes_gzip(accepted: str) -> bool:
     return False
 
 
-async def away(json: Json, work: Callable[[], T]) -> T:
-    """Run `work` on an answer's bytes, in a thread if it would block the event loop."""
-    if len(json.raw) < _LONG_WORK:
-        return work()
-    return await asyncio.get_running_loop().run_in_executor(None, work)
+async def pretty(json: Json) -> Json:
+    """The answer with indentation. Raises ApiError as `next_slice` does."""
+    text = bytearray()
+    for piece in indented(json.raw):
+        if text:
+            await next_slice()
+        text += piece
+    return Json(cast(bytes, text) if len(text) >= LARGE else bytes(text))  # A copy of a long one would stop the loop.
 
 
 class _Date:

@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import time
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Generator
+from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from volstore.core.errors import ApiError
+from volstore.http.server.slices import next_slice
+from volstore.http.server.turns import SLICE, Turns
 
 T = TypeVar("T")
 
-QUICK = 8 * 1024
-"""HCL up to this number of bytes is parsed in the loop: 3 ms of work. More is parsed in a thread."""
+QUICK = 2 * 1024
+"""HCL up to this number of bytes is parsed in the loop. More is parsed in a thread."""
 SMALL = 64 * 1024
 """Bodies up to this number of bytes may also use the share reserved for small ones."""
 SMALL_SHARE = 4
 """This fraction (1/n) of the budget is reserved for small bodies."""
-SLICE = 0.001
-"""Seconds of the loop for large bodies in a turn."""
-MOST_PAUSE = 8
 MUCH = 32 * 1024
 """Pieces received from a connection wait for a turn from this number of bytes on."""
 MANY_LINES = 1000
@@ -28,49 +29,40 @@ MANY_LINES = 1000
 FEW = 4 * 1024
 """Bytes of such a piece handled at a time."""
 
+PIECE_SECONDS = 0.0003
+"""About what a piece costs after its turn: its request takes it, and the next one is read."""
+_SWITCH_SECONDS = 0.0001
+_PARSER = "parser"
+"""Takes turns as a caller of its own: a complete body frees its memory sooner if it doesn't wait behind pieces."""
 
-def _pause(took: float, waiting: int) -> float:
-    """Seconds for other requests after a turn that took `took`: as long for one body, up to MOST_PAUSE times as long if
-    many are waiting. Otherwise the others would get slower with each of these."""
-    return took * min(max(waiting, 1), MOST_PAUSE)
+_thread = ThreadPoolExecutor(1, "parser")
 
 
-class Turns:
-    """Gives turns to connections with much to read. Otherwise hundreds of them would block the loop together. Belongs
-    to one event loop.
-    """
+async def apart(work: Callable[[], T]) -> T:
+    """Run Python code that can't be sliced in a thread, one at a time. Raises ApiError as `next_slice` does."""
+    await next_slice()  # So one caller can't fill the thread's queue.
+    return await asyncio.get_running_loop().run_in_executor(_thread, _giving_way, work)
 
-    def __init__(self) -> None:
-        self._waiting: deque[Callable[[], None]] = deque()
-        self._planned = False
 
-    def join(self, work: Callable[[], None]) -> None:
-        """Run `work` once, in its turn. It must not raise."""
-        self._waiting.append(work)
-        if not self._planned:
-            self._planned = True
-            asyncio.get_running_loop().call_soon(self._go_on)
-
-    def _go_on(self) -> None:
-        began, took = time.perf_counter(), 0.0
-        while self._waiting and took < SLICE:
-            self._waiting.popleft()()
-            took = time.perf_counter() - began
-        self._planned = bool(self._waiting)
-        if self._planned:
-            asyncio.get_running_loop().call_later(_pause(took, len(self._waiting)), self._go_on)
+def _giving_way(work: Callable[[], T]) -> T:
+    # After each system call the loop waits for the interpreter's lock: by default 5 ms for each busy thread.
+    usual = sys.getswitchinterval()
+    sys.setswitchinterval(_SWITCH_SECONDS)
+    try:
+        return work()
+    finally:
+        sys.setswitchinterval(usual)
 
 
 class Bodies:
     """At most `most` bytes of bodies whose requests aren't answered yet. Belongs to one event loop."""
 
-    def __init__(self, most: int) -> None:
+    def __init__(self, most: int, turns: Turns) -> None:
         self.most = most
+        self._turns = turns
         self.held = 0
         self.of_callers: Counter[str] = Counter()
         self._one = asyncio.Lock()
-        self._parsed = 0
-        """Bodies that are being parsed, or wait for it."""
 
     def share(self, caller: str) -> Share:
         """The share of one request, which returns it at its end."""
@@ -78,22 +70,17 @@ class Bodies:
 
     async def in_turns(self, work: Generator[None, None, T]) -> T:
         """Run `work` to its result, one at a time. Other tasks run when it yields."""
-        self._parsed += 1
-        try:
-            async with self._one:
-                began = time.perf_counter()
-                while True:
-                    try:
+        async with self._one:
+            while True:
+                await self._turns.wait_again(_PARSER)
+                until = time.perf_counter() + SLICE
+                try:
+                    next(work)
+                    while time.perf_counter() < until:
                         next(work)
-                    except StopIteration as done:
-                        result: T = done.value
-                        return result
-                    took = time.perf_counter() - began
-                    if took >= SLICE:
-                        await asyncio.sleep(_pause(took, self._parsed))
-                        began = time.perf_counter()
-        finally:
-            self._parsed -= 1
+                except StopIteration as done:
+                    result: T = done.value
+                    return result
 
 
 class Share:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -16,6 +17,7 @@ from volstore.http.json.shape import printable
 from volstore.http.registry import Registry
 from volstore.http.server.audited import NOT_AUDITED, AuditedRequest
 from volstore.http.server.caller import ANYBODY, HttpCaller
+from volstore.http.server.pace import Pace
 from volstore.http.server.settings import HttpSettings
 
 
@@ -27,6 +29,7 @@ class Service:
     settings: HttpSettings
     renderer: VolumeRenderer
     lists: VolumeLists
+    pace: Pace = field(default_factory=Pace)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -63,6 +66,14 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     drawn: list[str] = msgspec.field(default_factory=list)
     """New secrets of this request. Only its own answer may show them."""
     audited: AuditedRequest = NOT_AUDITED
+
+    def turn(self) -> Awaitable[None]:
+        """Wait for the caller's turn, before costly work."""
+        return self.service.pace.work.wait(self.caller.name(self.service.registry.state))
+
+    def in_slices(self) -> AbstractContextManager[None]:
+        """Count each `next_slice` of the block for the caller."""
+        return self.service.pace.slices.of(self.caller.name(self.service.registry.state))
 
     def path_id(self, missing: str) -> str:
         """The only variable segment of the path. Raises ApiError 400 with the text `missing` if it is empty."""

@@ -11,8 +11,9 @@ from aiohttp.http_exceptions import BadHttpMessage, LineTooLong
 from aiohttp.web_request import BaseRequest
 
 from volstore.http.server.admission import Ticket
-from volstore.http.server.bodies import FEW, MANY_LINES, MUCH, Turns
+from volstore.http.server.bodies import FEW, MANY_LINES, MUCH, PIECE_SECONDS
 from volstore.http.server.settings import HttpSettings
+from volstore.http.server.turns import Turns
 
 MOST_HEADERS = 100
 FAREWELL = 1.0
@@ -63,7 +64,7 @@ class Connection(_Handler):
     handled in `turns`, and reading pauses meanwhile.
     """
 
-    __slots__ = ("_head_bytes", "_head_timer", "_limits", "_send_timer", "_ticket", "_turns", "_untaken")
+    __slots__ = ("_head_bytes", "_head_timer", "_limits", "_send_timer", "_taking", "_ticket", "_turns", "_untaken")
 
     def __init__(self, server: web.Server, ticket: Ticket, limits: HttpSettings, turns: Turns, **options: Any) -> None:
         super().__init__(
@@ -79,6 +80,7 @@ class Connection(_Handler):
         self._limits = limits
         self._turns = turns
         self._untaken: deque[bytes] = deque()
+        self._taking: asyncio.Task[None] | None = None
         self._head_bytes = 0
         self._head_timer: asyncio.TimerHandle | None = None
         self._send_timer: asyncio.TimerHandle | None = None
@@ -90,6 +92,9 @@ class Connection(_Handler):
     def connection_lost(self, exc: BaseException | None) -> None:
         self._ticket.give_back()
         self._untaken.clear()
+        if self._taking is not None:
+            self._taking.cancel()
+            self._taking = None
         self._head_done()
         self._sent()
         super().connection_lost(exc)
@@ -98,14 +103,15 @@ class Connection(_Handler):
         # Empty: aiohttp continues with its buffer.
         if data and (self._untaken or len(data) >= MUCH or _has_many_lines(data)) and not self.is_closing:
             if not self._untaken:
-                self._turns.join(self._take_turn)
+                self._taking = asyncio.create_task(self._take_turns())
             self._untaken.append(data)
             self._pause_transport_reading()
         else:
             self._take(data)
 
-    def _take_turn(self) -> None:
-        if self._untaken:
+    async def _take_turns(self) -> None:
+        while self._untaken:
+            await self._turns.wait(self._ticket.client, PIECE_SECONDS)
             if len(data := self._untaken[0]) > FEW and _has_many_lines(data):
                 # A chunk of one byte costs as much as kilobytes in one piece.
                 self._untaken.popleft()
@@ -117,11 +123,8 @@ class Connection(_Handler):
                 loop.call_exception_handler({"message": "reading a request failed", "exception": fault})
                 self._abort()
                 return
-        if self._untaken:
             self._untaken.popleft()
-        if self._untaken:
-            self._turns.join(self._take_turn)
-        elif not self.pauses_reading:
+        if not self.pauses_reading:
             self._resume_transport_reading()
 
     def _resume_transport_reading(self) -> None:

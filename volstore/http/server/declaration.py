@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Generator
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Protocol
 
@@ -73,8 +73,8 @@ class Endpoint:
     """The most bytes of a body that isn't JSON; 0: there is no such body."""
     batch: Batch[Any] | None = None
     """`body` if it is a batch. Large ones are read in turns, before the endpoint runs."""
-    straight: bool = False
-    """`body` is decoded directly into structs, at a few milliseconds a megabyte, so it needs no smaller limit."""
+    stepwise: Callable[[bytes], Generator[None, None, Any]] | None = None
+    """Reads a large `body` that is no batch in turns. Its result is the only member of the call's `batch`."""
     reveals: bool = False
     """The answer may contain secrets, so the request is in the audit log although it is a read."""
     query: tuple[str, ...] = field(init=False)
@@ -96,7 +96,7 @@ class Endpoint:
         """
         if self.largest_body or self.body is None:
             return self.largest_body
-        return most if self.batch is not None or self.straight else min(most, PIECE_BYTES)
+        return most if self.batch is not None or self.stepwise is not None else min(most, PIECE_BYTES)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +106,12 @@ class Read(Endpoint):
 
     ask: Callable[[Call], Question | Reply]
     blocking: bool = True
+    is_costly: bool = field(init=False)
+    """A list or a search: its cost grows with the state, so it takes turns (slices.py)."""
+
+    def __post_init__(self) -> None:
+        Endpoint.__post_init__(self)
+        object.__setattr__(self, "is_costly", "per_page" in self.known or self.body is not None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,7 +12,7 @@ from volstore.core.errors import ApiError
 from volstore.core.log_format import Idempotency
 from volstore.http.json.parameters import Query
 from volstore.http.json.reader import PIECE_BYTES
-from volstore.http.server.bodies import Share
+from volstore.http.server.bodies import MUCH, Share
 from volstore.http.server.call import Origin
 from volstore.http.server.connection import headers_too_large, url_too_long
 from volstore.http.server.declaration import Endpoint
@@ -24,6 +24,8 @@ Incoming = BaseRequest | PlainRequest
 
 _LONGEST_KEY = 255
 _LARGE_BODY_DEADLINE = 600.0
+_JOINED_APART = 1024 * 1024
+"""From this number of bytes on, `bytes.join` lets other threads run."""
 _WHO_ASKS = ("X-Nomad-Token", "Authorization", "X-Request-Id")
 _HOW_TO_STREAM = ("Accept", "Last-Event-ID")
 _NOTHING = (b"", b"{}", b"null")
@@ -100,20 +102,26 @@ async def receive(request: Incoming, endpoint: Endpoint, limit: int, body_deadli
     if expects_continue(request):
         await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         request.writer.output_size = 0
-    body = bytearray()
+    pieces, tail, size = list[bytes](), bytearray(), 0
     try:
         async with asyncio.timeout(within):
             while chunk := await request.content.readany():
-                if len(body) + len(chunk) > limit:
+                size += len(chunk)
+                if size > limit:
                     raise too_large(limit)
                 if not endpoint.largest_body:
-                    share.grow(len(body) + len(chunk))
-                body += chunk
+                    share.grow(size)
+                if len(tail) + len(chunk) < MUCH:
+                    tail += chunk  # Tiny pieces would take many times their size.
+                else:
+                    pieces += bytes(tail), chunk
+                    tail.clear()
     except TimeoutError:
         raise ApiError(408, f"the body did not come within {within:g} s") from None
     except web.RequestPayloadError:
         raise ApiError(400, "validation: the body broke off or is not framed as its headers say") from None
-    return bytes(body)
+    pieces.append(bytes(tail))
+    return b"".join(pieces) if size < _JOINED_APART else await asyncio.to_thread(b"".join, pieces)
 
 
 def refuse_body(request: Incoming) -> None:

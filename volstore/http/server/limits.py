@@ -5,9 +5,10 @@ from __future__ import annotations
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 from volstore.core.errors import ApiError, Overloaded
+from volstore.http.json.replies import Stream
 
 MOST_BUCKETS = 20_000
 """The most callers whose rate is remembered. A forgotten one begins with a full bucket again."""
@@ -50,12 +51,33 @@ class RequestRate:
             self._buckets.popitem(last=False)
 
 
+class _Counted:
+    __slots__ = ("_ends", "_stream")
+
+    def __init__(self, stream: Stream, ends: ExitStack) -> None:
+        self._stream = stream
+        self._ends = ends
+
+    async def read(self) -> bytes:
+        return await self._stream.read()
+
+    def close(self) -> None:
+        self._ends.close()
+
+
 class WaitersOfCallers:
-    """Limits the waiting blocking queries of each caller to `most`. 0: no limit."""
+    """Limits the waiting blocking queries and the streams of each caller to `most`. 0: no limit."""
 
     def __init__(self, most: int) -> None:
         self.most = most
         self._waiting: dict[str, int] = {}
+
+    def stream(self, caller: str, stream: Stream) -> Stream:
+        """Count a stream until it is closed. Closes it and raises Overloaded at the limit."""
+        with ExitStack() as ends:
+            ends.callback(stream.close)
+            ends.enter_context(self.one(caller))
+            return _Counted(stream, ends.pop_all())
 
     @contextmanager
     def one(self, caller: str) -> Iterator[None]:

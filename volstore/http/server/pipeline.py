@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -20,12 +21,13 @@ from volstore.http.json.parameters import WAIT_JITTER
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.registry import Contact
 from volstore.http.server.authorize import admit, authorize
-from volstore.http.server.bodies import QUICK
+from volstore.http.server.bodies import QUICK, apart
 from volstore.http.server.call import Call
 from volstore.http.server.caller import Denied, permission_denied
 from volstore.http.server.declaration import Absent, Endpoint, Local, Operation, Question, Read, Streaming, Write
 from volstore.http.server.forward import on_leader
 from volstore.http.server.limits import WRITTEN_A_SECOND, RequestRate, WaitersOfCallers
+from volstore.http.server.pace import LIGHT
 
 Foresee = Callable[[State, Command], Refusal | None]
 
@@ -61,11 +63,15 @@ class Pipeline:
                 return endpoint.reply(call)
             case Streaming():
                 await self._authorize_here(call, endpoint)
-                return endpoint.open(call)
+                reply = endpoint.open(call)
+                if reply.stream is not None and self._waiters.most:
+                    reply.stream = self._waiters.stream(call.caller.name(call.service.registry.state), reply.stream)
+                return reply
             case Operation():
                 await self._authorize_here(call, endpoint)
                 await call.audited.attempted()
-                return await (on_leader(call, endpoint.reply) if endpoint.on_leader else endpoint.reply(call))
+                with call.in_slices():
+                    return await (on_leader(call, endpoint.reply) if endpoint.on_leader else endpoint.reply(call))
             case _:
                 raise TypeError(f"{endpoint.name} is no kind of endpoint that has a pipeline")
 
@@ -77,6 +83,8 @@ class Pipeline:
             return question
         contact = await self._barrier(call)
         registry = call.service.registry
+        if endpoint.is_costly:
+            await call.turn()
         try:
             authorize(call, endpoint, registry.state)
         except Denied:
@@ -87,20 +95,26 @@ class Pipeline:
         if index and endpoint.blocking and call.caller.may_wait(registry.state):
             until = asyncio.get_running_loop().time() + wait * (1 + self._random() * WAIT_JITTER)
             with self._waiters.one(call.caller.name(registry.state)):
-                contact = await self._wait(question, index, until, call, contact)
+                contact = await self._wait(endpoint, question, index, until, call, contact)
             authorize(call, endpoint, registry.state)
         if endpoint.reveals:
             await call.audited.attempted()
         state = registry.state
         headers = freshness(max(state.index, 1), contact)
         try:
-            reply = await question.answer(state, contact)
+            if endpoint.is_costly:
+                with call.in_slices():
+                    reply = await question.answer(state, contact)
+            else:
+                reply = await question.answer(state, contact)
         except Absent as error:
             reply = refusal(error)
         reply.headers = {**reply.headers, **headers} if reply.headers else headers
         return reply
 
-    async def _wait(self, question: Question, index: int, until: float, call: Call, contact: Contact) -> Contact:
+    async def _wait(
+        self, endpoint: Read, question: Question, index: int, until: float, call: Call, contact: Contact
+    ) -> Contact:
         """Wait until the answer to `question`, or the caller's view of it, changes after `index`, or until `until`.
         Returns the barrier for the answer. Nothing is awaited between the check of the state and joining the waiters,
         so no change is missed.
@@ -119,12 +133,17 @@ class Pipeline:
             await registry.watch.wait(topic, until, plugin_id, caller.sources(registry.state))
             woken = True
             contact = await self._barrier(call)
+            if endpoint.is_costly:
+                await call.turn()
         return contact
 
     async def _write(self, endpoint: Write, call: Call, idempotency: Idempotency | None) -> Reply:
         registry, settings = call.service.registry, call.service.settings
-        apart = endpoint.apart and len(call.body) > QUICK
-        command = await asyncio.to_thread(endpoint.command, call) if apart else endpoint.command(call)
+        if endpoint.apart and len(call.body) > QUICK:
+            with call.in_slices():
+                command = await apart(partial(endpoint.command, call))
+        else:
+            command = endpoint.command(call)
         caller = call.caller
         call.audited.concerns(named_in(command))
         if caller.restricted:
@@ -143,11 +162,17 @@ class Pipeline:
         if endpoint.complete is not None:
             await registry.barrier(stale=False, deadline=deadline)
             if idempotency is None or registry.state.outcomes.find(idempotency, registry.state.log_time) is None:
-                command = await endpoint.complete(call, command)
+                with call.in_slices():
+                    command = await endpoint.complete(call, command)
         if caller.restricted:
             self._written.take(caller.name(registry.state), len(call.body))
         await call.audited.attempted()
-        outcome = await registry.submit(command, deadline, idempotency, caller.identity(registry.state))
+        light = 1 if len(call.body) <= LIGHT else 0
+        call.service.pace.writes += light
+        try:
+            outcome = await registry.submit(command, deadline, idempotency, caller.identity(registry.state))
+        finally:
+            call.service.pace.writes -= light
         if outcome.status != 200:
             raise ApiError(outcome.status, outcome.text, retry_after=1 if outcome.status in (429, 503) else None)
         if endpoint.then is not None and (more := endpoint.then(registry.state, command)) is not None:

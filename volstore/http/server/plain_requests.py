@@ -19,9 +19,11 @@ from multidict import CIMultiDict, CIMultiDictProxy
 from volstore.http.json.replies import Stream
 from volstore.http.server.admission import Ticket
 from volstore.http.server.answers import Answer, encode_head
-from volstore.http.server.bodies import MUCH, Turns
+from volstore.http.server.bodies import MUCH
+from volstore.http.server.connection import MOST_HEADERS
 from volstore.http.server.outgoing import LARGE, Outgoing
 from volstore.http.server.settings import HttpSettings
+from volstore.http.server.turns import Turns
 
 _LONGEST_HEAD = 4096
 _FIRST_LINE = re.compile(rb"(GET|PUT|POST|DELETE) (/[!\"$-~]*) HTTP/1\.1")
@@ -97,7 +99,7 @@ class PlainReader:
 
 
 def _head(lines: bytes) -> _Head | None:
-    if _LINES.fullmatch(lines) is None:
+    if _LINES.fullmatch(lines) is None or lines.count(b"\n") >= MOST_HEADERS:
         return None
     headers: CIMultiDict[str] = CIMultiDict()
     for line in lines.decode().split("\r\n")[1:]:
@@ -128,6 +130,7 @@ class PlainConnections:
         self.open: set[PlainConnection] = set()
         self._other = other
         self._turns = turns
+        self._handed: dict[asyncio.Task[None], asyncio.Transport] = {}
 
     def hand_over(self, transport: asyncio.Transport, data: bytes, ticket: Ticket) -> None:
         """Let aiohttp take over a connection that has just received `data`. With the start of a large body it waits for
@@ -138,11 +141,14 @@ class PlainConnections:
             return
         transport.pause_reading()  # aiohttp's protocol resumes it when it has handled so much data.
 
-        def in_turn() -> None:
+        async def in_turn() -> None:
+            await self._turns.wait(ticket.client)
             if not transport.is_closing():
                 self._hand_over(transport, data, ticket)
 
-        self._turns.join(in_turn)
+        task = asyncio.create_task(in_turn())
+        self._handed[task] = transport
+        task.add_done_callback(self._handed.pop)
 
     def _hand_over(self, transport: asyncio.Transport, data: bytes, ticket: Ticket) -> None:
         protocol = self._other(ticket)
@@ -152,6 +158,9 @@ class PlainConnections:
 
     async def stop(self, within: float) -> None:
         """Let running requests end within so many seconds, and close all connections."""
+        for waiting, transport in self._handed.items():
+            waiting.cancel()
+            transport.abort()
         tasks = [task for connection in list(self.open) if (task := connection.finish()) is not None]
         if tasks:
             _, late = await asyncio.wait(tasks, timeout=within)

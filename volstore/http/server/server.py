@@ -10,6 +10,7 @@ import socket
 import ssl
 import time
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import replace
 from itertools import count
 
@@ -26,10 +27,10 @@ from volstore.http.json.reader import in_one_turn, read_batch
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.registry import Registry
 from volstore.http.server.admission import Admission, Ticket
-from volstore.http.server.answers import Answer, answer_to, away
+from volstore.http.server.answers import Answer, answer_to, pretty
 from volstore.http.server.audit import AuditLog
 from volstore.http.server.audited import NOT_AUDITED, AuditedRequest
-from volstore.http.server.bodies import SMALL, Bodies, Share, Turns
+from volstore.http.server.bodies import MUCH, SMALL, Bodies, Share
 from volstore.http.server.browsers import refuse_strangers
 from volstore.http.server.call import NO_ORIGIN, Call, Service
 from volstore.http.server.caller import HttpCaller, secret_of
@@ -53,6 +54,7 @@ from volstore.http.server.openapi import document_route
 from volstore.http.server.origins import shared_with
 from volstore.http.server.outgoing import Outgoing
 from volstore.http.server.over_aiohttp import ConnectionLog, respond
+from volstore.http.server.pace import LIGHT, LIGHT_QUERY
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.plain_requests import PlainConnection, PlainConnections, PlainRequest
 from volstore.http.server.request_metrics import RequestFigures
@@ -89,9 +91,10 @@ class HttpServer:
         self._settings = settings
         self._service = Service(registry, settings, VolumeRenderer(), VolumeLists())
         self._waiters = WaitersOfCallers(0)
-        self._bodies = Bodies(settings.max_bodies_bytes)
         self.outgoing = Outgoing()
         self._pipeline = Pipeline(draw, self._waiters)
+        self._pace = self._service.pace
+        self._bodies = Bodies(settings.max_bodies_bytes, self._pace.bulk)
         self._limit_callers()
         routes = (*API, *ENDLESS, *more)
         pages = CONSOLE if settings.ui else ()  # no API, so not in its document
@@ -109,7 +112,7 @@ class HttpServer:
             self._serve,
             handler_cancellation=True,  # a hang-up cancels the handler, which frees its place among the waiters
         )
-        loop, log, turns = asyncio.get_running_loop(), ConnectionLog("volstore.http.connection"), Turns()
+        loop, log, turns = asyncio.get_running_loop(), ConnectionLog("volstore.http.connection"), self._pace.bulk
 
         def aiohttps(ticket: Ticket) -> Connection:
             options = {"loop": loop, "access_log": None, "logger": log, "auto_decompress": False, "lingering_time": 2.0}
@@ -123,7 +126,7 @@ class HttpServer:
         self._runner = web.ServerRunner(server, shutdown_timeout=_SHUTDOWN_TIMEOUT)
         await self._runner.setup()
         self._listener = HttpListener(
-            listening, self.admission, connection, tls, handshake_timeout=self._settings.head_deadline
+            listening, self.admission, connection, tls, self._pace.work, handshake_timeout=self._settings.head_deadline
         )
         bound = listening.getsockname()
         return f"[{bound[0]}]:{bound[1]}" if family == socket.AF_INET6 else f"{bound[0]}:{bound[1]}"
@@ -270,14 +273,20 @@ class HttpServer:
             batch = None
             if endpoint.batch is not None and not in_one_turn(body):
                 batch = await self._bodies.in_turns(read_batch(body, endpoint.batch))
+            elif endpoint.stepwise is not None and len(body) >= MUCH:
+                batch = (await self._bodies.in_turns(endpoint.stepwise(body)),)
             call = Call(self._service, query, ids, body, origin, caller, batch=batch, audited=audited)
             idempotency = None
             if isinstance(endpoint, Write) and (keys := idempotency_keys(request, query)):
                 idempotency = await idempotency_of(keys, request, path, raw_query, body)
+            if len(body) > LIGHT or len(raw_query) > LIGHT_QUERY:
+                await call.turn()
             reply = await self._pipeline.run(endpoint, call, idempotency)
         finally:
             if share is not None:
                 share.give_back()
         if reply.json is not None and query.pretty:
-            reply.json = await away(reply.json, reply.json.indented)
+            # The answer to a write is short, and must not be refused: the write is done.
+            with call.in_slices() if isinstance(endpoint, Read) else nullcontext():
+                reply.json = await pretty(reply.json)
         return reply

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 
 import structlog
 
@@ -33,12 +33,14 @@ class EventStream:
         "_framed",
         "_greeted",
         "_installed",
+        "_news",
         "_next",
         "_opened",
         "_seen",
         "_sending",
         "_state",
         "_topics",
+        "_turn",
     )
 
     def __init__(
@@ -48,6 +50,7 @@ class EventStream:
         caller: HttpCaller,
         topics: Topics,
         start: int,
+        turn: Callable[[], Awaitable[None]],
         *,
         framed: bool,
     ) -> None:
@@ -57,6 +60,9 @@ class EventStream:
         self._topics = topics
         self._framed = framed
         self._next = buffer.place_of(start)
+        self._turn = turn
+        self._news = buffer.end
+        """Entries before this place are sent in the caller's turns: it can ask for all of them again and again."""
         self._installed = buffer.installed
         self._seen = start - 1 if start else buffer.floor
         """Everything up to this index was sent or skipped."""
@@ -78,7 +84,11 @@ class EventStream:
             return self._frame(HEARTBEAT) + self._missed()
         loop = asyncio.get_running_loop()
         until = loop.time() + HEARTBEAT_EVERY
-        while not buffer.closed and self._may_go_on():
+        while True:
+            if self._next < self._news:
+                await self._turn()
+            if buffer.closed or not self._may_go_on():
+                return b""
             if self._installed != buffer.installed:
                 self._installed, self._next = buffer.installed, buffer.first
                 if missed := self._missed():
@@ -95,7 +105,6 @@ class EventStream:
             else:
                 place = await buffer.wait(self._topics.subjects, self._subjects_of, until)
                 self._next, self._seen = max(self._next, place.number), max(self._seen, place.seen)
-        return b""
 
     def _subjects_of(self, entry: Entry) -> Iterator[Subject]:
         return subjects_of(render(self._buffer, entry, self._state()))

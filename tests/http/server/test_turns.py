@@ -1,0 +1,165 @@
+"""Costly work takes turns: callers alternate, each has a share of long answers, and the loop rests for writes."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from itertools import pairwise
+
+import aiohttp
+import pytest
+
+from tests.http.conftest import Api
+from tests.http.guarded import MANAGEMENT, make_token, served, with_token
+from tests.process.agents import until
+from volstore.core.state import State
+from volstore.http.endpoints import lists
+from volstore.http.server import slices, turns
+from volstore.http.server.bodies import apart
+from volstore.http.server.pace import LIGHT, Pace
+from volstore.http.server.slices import next_slice
+
+GREEDY = "44444444-4444-4444-4444-444444444444"
+
+
+class Clock:
+    now = 0.0
+
+    def perf_counter(self) -> float:
+        return self.now
+
+    def thread_time(self) -> float:
+        return self.now
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    monkeypatch.setattr(turns, "time", made := Clock())
+    return made
+
+
+@pytest.fixture
+async def guarded() -> AsyncIterator[Api]:
+    async for api in served():
+        make_token(api, GREEDY, 'namespace "*" { policy = "read" }')
+        yield api
+
+
+async def spin() -> None:
+    for _ in range(20):
+        await asyncio.sleep(0)
+
+
+async def test_callers_alternate_and_no_turn_of_the_loop_has_two_slices(clock: Clock) -> None:
+    pace, seen = Pace(), list[str]()
+
+    async def work(caller: str) -> None:
+        await pace.work.wait(caller)
+        clock.now += 0.002
+        seen.append(caller)
+
+    done = asyncio.gather(*map(work, "aaaaaabb"))
+    while not done.done():
+        seen.append(".")
+        await asyncio.sleep(0)
+    assert "".join(seen).replace(".", "") == "aababaaa"
+    assert all("." in pair for pair in pairwise(seen))
+
+
+async def test_cheap_work_shares_a_round_and_tasks_that_leave_hold_nobody_up(clock: Clock) -> None:
+    work = Pace().work
+    tasks = [asyncio.create_task(work.wait_again("a")) for _ in range(100)]
+    await asyncio.sleep(0)
+    for task in tasks[::2]:
+        task.cancel()
+    await spin()
+    assert all(task.done() for task in tasks)
+    assert not work._callers
+
+
+@pytest.mark.parametrize("end", ["the write is done", "the longest rest is over"])
+async def test_the_loop_rests_for_a_write_but_not_for_ever(clock: Clock, end: str) -> None:
+    pace = Pace()
+    await pace.work.wait("a")
+    clock.now, pace.writes = 60, 1  # The process was stopped for a minute.
+    waiting = asyncio.create_task(pace.work.wait("a"))
+    await spin()
+    assert not waiting.done()
+    if end == "the write is done":
+        pace.writes = 0
+    else:
+        clock.now += turns.LONGEST_REST
+    await asyncio.wait_for(waiting, 20)
+
+
+async def test_a_caller_has_a_share_of_long_lists_and_others_do_not_wait_for_them(
+    guarded: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    go_on, at_work, rows = asyncio.Event(), list[int](), lists.rows_of_one_moment
+
+    async def slow(state: State, page: lists.Page) -> object:
+        if page.size:
+            await next_slice()
+        if page.size >= 10:
+            at_work.append(page.size)
+            await go_on.wait()
+        return await rows(state, page)
+
+    async def ask(size: int, secret: str = GREEDY) -> tuple[int, str | None]:
+        status, headers, _ = await guarded.get(f"/v1/volumes?type=csi&per_page={size}", **with_token(secret))
+        return status, headers.get("Retry-After")
+
+    monkeypatch.setattr(lists, "rows_of_one_moment", slow)
+    monkeypatch.setattr(slices, "MOST", 4)
+    asked = [asyncio.create_task(ask(size)) for size in range(10, 15)]
+    (refused,), others = await asyncio.wait(asked, timeout=20, return_when=asyncio.FIRST_COMPLETED)
+    assert refused.result() == (429, "1")
+    assert await ask(0) == await ask(5, MANAGEMENT) == (200, None)
+    assert len(at_work) == slices.AT_WORK
+    go_on.set()
+    assert await asyncio.gather(*others) == [(200, None)] * 4
+    assert not guarded.server._pace.slices._shares
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "size", "waits"),
+    [
+        ("PUT", "/v1/volume/csi/v", LIGHT, False),
+        ("GET", "/v1/volume/csi/v", 0, False),
+        ("PUT", "/v1/volume/csi/v", LIGHT + 1, True),
+        ("PUT", "/v1/acl/login", LIGHT + 1, True),
+        ("GET", "/v1/allocations", 0, True),
+        ("GET", "/v1/event/stream?topic=CSIVolume", 0, True),
+    ],
+)
+async def test_new_connections_and_costly_requests_wait_for_a_turn(
+    guarded: Api, monkeypatch: pytest.MonkeyPatch, method: str, path: str, size: int, waits: bool
+) -> None:
+    callers: list[str] = []
+
+    async def noted(caller: str, later_seconds: float = 0.0) -> None:
+        callers.append(caller.split()[0])
+
+    monkeypatch.setattr(guarded.server._pace.work, "wait", noted)
+    async with aiohttp.request(method, guarded.url + path, data=b" " * size, **with_token(MANAGEMENT)):
+        assert callers == ["127.0.0.1", *["token"] * waits]
+
+
+async def test_a_stream_counts_as_a_waiter_of_its_token(guarded: Api) -> None:
+    guarded.server.use(replace(guarded.server._settings, waiters_per_token=1))
+    url = f"{guarded.url}/v1/event/stream?topic=CSIVolume"
+    async with (
+        aiohttp.request("GET", url, **with_token(GREEDY)) as first,
+        aiohttp.request("GET", url, **with_token(GREEDY)) as second,
+        aiohttp.request("GET", url, **with_token(MANAGEMENT)) as other,
+    ):
+        assert (first.status, second.status, other.status) == (200, 429, 200)
+    await until(lambda: not guarded.server._waiters._waiting)
+
+
+async def test_a_parser_in_a_thread_gives_way_to_the_loop_sooner_than_usual() -> None:
+    usual = sys.getswitchinterval()
+    assert max(await asyncio.gather(*(apart(sys.getswitchinterval) for _ in range(5)))) < usual / 10
+    assert sys.getswitchinterval() == usual

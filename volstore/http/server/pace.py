@@ -1,0 +1,24 @@
+"""Says which work of a server takes turns, and how long the loop rests from it."""
+
+from __future__ import annotations
+
+from volstore.http.server.slices import Slices
+from volstore.http.server.turns import Turns
+
+LIGHT = 2 * 1024
+"""A body up to this number of bytes needs no turn."""
+LIGHT_QUERY = 256
+"""Nor does a query up to this length. A longer one may have a filter that is costly to compile."""
+
+
+class Pace:
+    """The turns of one server."""
+
+    def __init__(self) -> None:
+        self.writes = 0
+        """Writes with light bodies that wait for the log."""
+        self.work = Turns(lambda waiting: min(max(waiting, 1), 2) if self.writes else 0)
+        """For lists, new connections, and requests that aren't light. They rest only for writes."""
+        self.bulk = Turns(lambda waiting: min(waiting + 1 if self.writes else waiting - 1, 8))
+        """For receiving and parsing large bodies. The more there are, the less of the loop they get together."""
+        self.slices = Slices(self.work)
