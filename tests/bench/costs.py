@@ -3,11 +3,12 @@
     python -m tests.bench.costs [--route /v1/allocations] [--acl] [--search 100]
 
 A server in this process, its loop in a thread that nothing else runs in; the clients are another thread's. Every shape
-of `tests.http.json.hostile_bodies` goes to every route that takes a body, at 60 KB, 256 KiB and 4 MiB. Of each route
-the worst is printed: milliseconds of processor between two looks at the sockets, and the most memory that was held at a
-time, the body's own included. With --acl all come from strangers. Memory is counted
-at 4 MiB alone, in a second pass, which is slow. With --search hypothesis then looks for worse bodies, so many for each
-route. A route above the budget is marked, and the program fails.
+of `tests.http.json.hostile_bodies` goes to every route that takes JSON, at 60 KB, 256 KiB and 4 MiB as far as the route
+reads so much, and so do the bodies that `stuffed_bodies` makes from the route's schema. Of each route the worst is
+printed: milliseconds of processor between two looks at the sockets, and the most memory that was held at a time, the
+body's own included. Counting memory is slow, so it is done for the route's costliest bodies only: making objects takes
+time. With --acl all come from strangers. With --search hypothesis then looks for worse bodies, so many for each route.
+A route above the budget, or with an internal error, is marked, and the program fails.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import gc
+import heapq
 import http.client
 import math
 import sys
@@ -24,23 +26,40 @@ import tracemalloc
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import cache
+from typing import Any
 from urllib.parse import urlsplit
 
 import structlog
 from hypothesis import HealthCheck, Phase, given, settings, target
 
+from tests.http.cluster_admin import OneNode
 from tests.http.conftest import SETTINGS
+from tests.http.guarded import MANAGEMENT
 from tests.http.json.hostile_bodies import FULL, SHAPES, unforeseen
+from tests.http.json.stuffed_bodies import stuffed
 from tests.http.registry import InProcessRegistry
+from volstore.core.acl.commands import PutAclToken
+from volstore.core.attach.commands import PutManagedNode
+from volstore.core.log_format import Outcome
+from volstore.core.model import Fingerprint, Node
+from volstore.http.endpoints.operator import operator_routes
 from volstore.http.json.reader import PIECE_BYTES
+from volstore.http.server.caller import hash_secret
 from volstore.http.server.declaration import Endpoint
-from volstore.http.server.router import API
+from volstore.http.server.router import API, Route
 from volstore.http.server.server import HttpServer
 
 SIZES = (60_000, PIECE_BYTES, FULL)
 MOST_MS = 20.0
 MOST_MEMORY = 4.0
-"""Times the body."""
+"""Times the largest body that a node takes."""
+_WEIGHED = 5
+"""The number of bodies for each route whose memory is counted."""
+_VALID = {
+    "Volumes": b'{"ID":"x%d","PluginID":"p","AccessMode":"single-node-writer","AttachmentMode":"file-system"}',
+    "Allocations": b'{"ID":"x%d","JobID":"j","NodeID":"x","ClientStatus":"running","DesiredStatus":"run"}',
+}
 _TRIES = 3
 """A turn counts as too long if it was each time: now and then one is, whatever the body."""
 
@@ -57,13 +76,15 @@ class TimedLoop(asyncio.SelectorEventLoop):
 
 
 @contextmanager
-def serving(registry: InProcessRegistry, *, acl: bool = False) -> Iterator[tuple[str, TimedLoop]]:
+def serving(
+    registry: InProcessRegistry, *, acl: bool = False, more: tuple[Route, ...] = ()
+) -> Iterator[tuple[str, TimedLoop]]:
     loop = TimedLoop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
 
     async def start() -> tuple[HttpServer, str]:
-        server = HttpServer(registry, replace(SETTINGS, acl_enabled=acl))
+        server = HttpServer(registry, replace(SETTINGS, acl_enabled=acl), more)
         return server, await server.start("127.0.0.1", 0)
 
     server, address = asyncio.run_coroutine_threadsafe(start(), loop).result(10)
@@ -79,7 +100,7 @@ def serving(registry: InProcessRegistry, *, acl: bool = False) -> Iterator[tuple
 def _send(address: str, path: str, body: bytes) -> int:
     connection = http.client.HTTPConnection(urlsplit(f"//{address}").netloc, timeout=600)
     try:
-        connection.request("PUT", path.replace("{id}", "x"), body)
+        connection.request("PUT", path.replace("{id}", "x"), body, {"X-Nomad-Token": MANAGEMENT})
         return connection.getresponse().status
     except ConnectionError:  # The refusal was sent and the connection closed, before the whole body was sent.
         return 0
@@ -101,11 +122,30 @@ def as_agents_do() -> None:
     structlog.configure(processors=[], logger_factory=structlog.ReturnLoggerFactory())
 
 
-def _routes() -> Iterator[tuple[str, Endpoint]]:
-    for route in API:
+def _routes(more: tuple[Route, ...]) -> Iterator[tuple[str, Endpoint]]:
+    for route in (*API, *more):
         endpoint = route.endpoints.get("PUT")
         if endpoint is not None and endpoint.body is not None:
             yield route.path, endpoint
+
+
+class _Logged(InProcessRegistry):
+    """Applies a command in a turn of its own, as a node does once its log has it."""
+
+    async def submit(self, *arguments: Any, **options: Any) -> Outcome:
+        await asyncio.sleep(0)
+        outcome = await super().submit(*arguments, **options)
+        await asyncio.sleep(0)
+        return outcome
+
+
+def _registry(*, knows_token: bool) -> InProcessRegistry:
+    """With the plugin "p" on the node "x", so that valid bodies are applied."""
+    registry = _Logged()
+    registry.apply(PutManagedNode(Node(id="x", node_plugins={"p": Fingerprint(healthy=True)})))
+    if knows_token:
+        registry.apply(PutAclToken("accessor", hash_secret(MANAGEMENT), "", "management", ()))
+    return registry
 
 
 def main() -> None:
@@ -115,14 +155,16 @@ def main() -> None:
     parser.add_argument("--search", type=int, default=0, metavar="N", help="try N more bodies for each route")
     options = parser.parse_args()
     as_agents_do()
-    above = 0
+    above, more = 0, operator_routes(OneNode())
     print("| route | ms in one turn | of | MiB at a time | of |\n|---|---|---|---|---|")
-    with serving(InProcessRegistry(), acl=options.acl) as (address, loop):
-        for path, endpoint in _routes():
-            if options.route in (None, path):
+    for path, endpoint in _routes(more):
+        if options.route in (None, path):
+            # Without access control, its own routes read no body. With it, a token's limits would refuse other writes.
+            acl = options.acl or path.startswith("/v1/acl/")
+            with serving(_registry(knows_token=not options.acl), acl=acl, more=more) as (address, loop):
                 row, is_within = _row(address, loop, path, endpoint, options.search)
-                print(row, flush=True)
-                above += not is_within
+            print(row, flush=True)
+            above += not is_within
     if above:
         sys.exit(f"{above} routes are above the budget: {MOST_MS:g} ms in one turn, {MOST_MEMORY:g} times the body")
 
@@ -136,7 +178,7 @@ def _turn(address: str, loop: TimedLoop, path: str, body: bytes) -> tuple[float,
         status = _send(address, path, body)
         settled(loop)
         least = min(least, loop.worst * 1000)
-        if least <= MOST_MS:
+        if least <= MOST_MS or status == 200:  # A write that was done costs less the second time.
             break
     return least, status
 
@@ -163,22 +205,43 @@ def _search(address: str, loop: TimedLoop, path: str, count: int) -> tuple[float
     return worst
 
 
+def _bodies(endpoint: Endpoint) -> Iterator[tuple[str, bytes]]:
+    assert endpoint.body is not None
+    limit = endpoint.body_limit(FULL)
+    yield "too much", bytes(FULL + 1)  # It is refused unread, so its shape doesn't matter.
+    for size in (size for size in SIZES if size <= limit):
+        yield from ((shape, _shaped(shape, size)) for shape in SHAPES)
+    if endpoint.batch is not None:
+        name = endpoint.batch.list_name
+        members = b",".join(_VALID[name] % number for number in range(endpoint.batch.most - 1))
+        yield "the longest valid batch", b'{"%b":[%b,%b]}' % (name.encode(), _VALID[name].replace(b"%d", b""), members)
+    for size in sorted({PIECE_BYTES, limit}):
+        yield from stuffed(endpoint.body.schema(), size)
+
+
+@cache
+def _shaped(shape: str, size: int) -> bytes:
+    return SHAPES[shape](size - 100)  # Some are a little longer than asked for, and would be refused unread.
+
+
 def _row(address: str, loop: TimedLoop, path: str, endpoint: Endpoint, search: int) -> tuple[str, bool]:
     """The route's worst, and whether it is within the budget."""
     slowest, largest = (0.0, ""), (0.0, "")
-    for shape, size in ((shape, size) for shape in SHAPES for size in SIZES):
-        body = SHAPES[shape](size)
+    costliest: list[tuple[float, str, bytes]] = []
+    for shape, body in _bodies(endpoint):
+        began = time.process_time()
         took, status = _turn(address, loop, path, body)
-        slowest = max(slowest, (took, f"{shape}, {len(body):,} bytes: {status or 'closed'}"))
+        name = f"{shape}, {len(body):,} bytes: {status or 'closed'}"
+        slowest = max(slowest, (math.inf if status == 500 else took, name))
+        costliest = heapq.nlargest(_WEIGHED, [*costliest, (time.process_time() - began, name, body)])
     if search:
         slowest = max(slowest, _search(address, loop, path, search))
-    for shape in SHAPES:
-        body = SHAPES[shape](FULL)
+    for _, name, body in costliest:
         tracemalloc.start()
-        status = _send(address, path, body)
+        _send(address, path, body)
         _, peak = tracemalloc.get_traced_memory()
         tracemalloc.stop()
-        largest = max(largest, (peak / 2**20, f"{shape}, {len(body):,} bytes: {status or 'closed'}"))
+        largest = max(largest, (peak / 2**20, name))
     is_within = slowest[0] <= MOST_MS and largest[0] <= MOST_MEMORY * FULL / 2**20
     mark = "" if is_within else "**above** "
     row = f"| {mark}{endpoint.name} {path} | {slowest[0]:.1f} | {slowest[1]} | {largest[0]:.1f} | {largest[1]} |"
