@@ -15,6 +15,7 @@ from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from volstore.core.commands import BeginRestore, BoundHistory, ReplaceState, RestorePiece
 from volstore.core.history.bounds import HistoryBounds
 from volstore.http.endpoints import history
+from volstore.http.server.slices import next_slice
 
 HISTORY = "/v1/volume/csi/db/history"
 
@@ -228,16 +229,16 @@ async def test_a_small_namespaces_changes_are_found_in_turns_while_others_go_on(
     await lived(api)
     await api.register(*(f"v{number:02}" for number in range(30)))
     await api.register(*(f"v{number:02}" for number in range(30)), Context={"a": "1"})
-    state, rest, turns = api.registry.state, asyncio.sleep, 0
+    state, rest, turns = api.registry.state, next_slice, 0
 
-    async def others_turn(_: float) -> None:
+    async def others_turn() -> None:
         nonlocal turns
         turns += 1
         if volume := state.volume("default", f"v{turns:02}"):
             state.remove_volume(volume.namespace, volume.id)
-        await rest(0)
+        await rest()
 
-    monkeypatch.setattr(asyncio, "sleep", others_turn)
+    monkeypatch.setattr(history, "next_slice", others_turn)
     assert (await api.get("/v1/volumes/history?namespace=other"))[::2] == (200, [])
     assert turns > 5
 

@@ -17,6 +17,7 @@ from tests.http.stream.listening import STREAM, listen
 from tests.process.agents import until
 from volstore.core.commands import BeginRestore, DeleteAllocation, ReplaceState, RestorePiece
 from volstore.http.server.caller import ANYBODY
+from volstore.http.server.pace import Pace
 from volstore.http.stream import buffer, reading
 from volstore.http.stream.reading import EventStream
 from volstore.http.stream.topics import Topics
@@ -281,7 +282,13 @@ async def test_a_reader_that_falls_behind_the_buffer_is_let_go(api: Api) -> None
     await api.report_node()
     events = api.registry.events
     stream = EventStream(
-        events, lambda: api.registry.state, ANYBODY, Topics((), "default"), 0, partial(asyncio.sleep, 0), framed=False
+        events,
+        lambda: api.registry.state,
+        ANYBODY,
+        Topics((), "default"),
+        0,
+        partial(Pace().work.wait, ""),
+        framed=False,
     )
     assert await stream.read() == b"{}\n"
     events.most_indexes = 1
@@ -305,7 +312,7 @@ async def test_others_have_their_turn_while_large_events_are_rendered_that_a_rea
         ANYBODY,
         Topics(("CSIVolume:w",), "*"),
         0,
-        partial(asyncio.sleep, 0),
+        partial(Pace().work.wait, ""),
         framed=False,
     )
     assert await stream.read() == b"{}\n"
