@@ -322,3 +322,35 @@ def test_hcl_and_json_of_one_policy_mean_the_same(policy: tuple[dict[str, dict[s
         whole["namespace"] = namespaces
     if whole:
         assert parse_policy("\n".join(blocks)) == parse_policy(json.dumps(whole))
+
+
+@pytest.mark.parametrize(
+    ("text", "plain"),
+    [
+        ('Namespace "Prod" { POLICY = "read" }', 'namespace "Prod" { policy = "read" }'),
+        ('NODE { Policy = "read" }, Host_Volume a {}', 'node { policy = "read" } host_volume "a" {}'),
+        ('{"Namespace": {"Policy": {"Policy": "read"}}}', 'namespace "Policy" { policy = "read" }'),
+        ('{"namespace": {"capabilities": {"policy": "read"}}}', 'namespace "capabilities" { policy = "read" }'),
+        (
+            'namespace "a" { Variables "Path" "X" { Capabilities = ["read"] } }',
+            'namespace "a" { variables { path "X" { capabilities = ["read"] } } }',
+        ),
+    ],
+)
+def test_keys_are_read_in_any_case_and_notation_but_names_keep_theirs(text: str, plain: str) -> None:
+    assert read_policy(text) == read_policy(plain)
+
+
+@pytest.mark.parametrize(
+    ("text", "refusal"),
+    [
+        ('plugin "ebs" { policy = "write" }', "keys: plugin.ebs"),
+        ('namespace "a" "b" { policy = "deny" }', "keys: namespace.b"),
+        ('namespace "a" { policy "deny" {} }', "policy: expected a string"),
+        ('node { policy = "write" Policy = "deny" }', "policy is given twice"),
+        ('node { policy = "write" } Node { policy = "deny" }', "node is given twice"),
+    ],
+)
+def test_no_label_and_no_second_spelling_is_passed_over(text: str, refusal: str) -> None:
+    with pytest.raises(PolicyError, match=refusal):
+        parse_policy(text)

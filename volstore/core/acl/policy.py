@@ -70,13 +70,13 @@ def read_policy(text: str, *, strict: bool = True) -> tuple[Rules, Beside]:
     if size > LONGEST_RULES:
         raise PolicyError(f"Failed to parse ACL Policy: {size} bytes are too long, at most {LONGEST_RULES} are taken")
     try:
-        fields = _parse(text)
+        unknown: list[str] = []
+        fields = tuple(_known(_parse(text), "", unknown))
         areas = {area: _area(area, fields) for area in AREAS}
         granted = _capabilities("operator", fields)
         namespaces = tuple(_named(fields, "namespace"))
         host_volumes = tuple(_named(fields, "host_volume"))
         beside = Beside(tuple(_variables(fields)), tuple(_named(fields, "node_pool")), _sentinel(fields))
-        unknown = list(dict.fromkeys(_unknown(fields))) if strict else []
     except _Misstated as error:
         raise PolicyError(f"Failed to parse ACL Policy: {error}") from None
     stated = namespaces or host_volumes or beside.node_pools or beside.sentinel is not None
@@ -85,8 +85,8 @@ def read_policy(text: str, *, strict: bool = True) -> tuple[Rules, Beside]:
     namespaces = tuple(_checked(rule, _NAMESPACES) for rule in namespaces)
     host_volumes = tuple(_checked(rule, _HOST_VOLUMES) for rule in host_volumes)
     beside = _checked_beside(beside)
-    if unknown:
-        raise PolicyError(f"Invalid or duplicate policy keys: {_cut(', '.join(unknown))}")
+    if unknown and strict:
+        raise PolicyError(f"Invalid or duplicate policy keys: {_cut(', '.join(dict.fromkeys(unknown)))}")
     for area, level in areas.items():
         alone = area == "operator" and level == "" and granted
         if level is not None and level not in AREAS[area] and not alone:
@@ -181,54 +181,72 @@ def _with_list(path: NamedRule) -> NamedRule:
 
 _LEVEL, _RULE = ("policy",), ("policy", "capabilities")
 _KEYS: dict[str, tuple[str, ...]] = {
+    "": (*AREAS, "namespace", "host_volume", "node_pool", "sentinel"),
     **dict.fromkeys(AREAS, _LEVEL),
     **dict.fromkeys(("host_volume", "node_pool", "operator", "sentinel"), _RULE),
     "namespace": (*_RULE, "variables"),
+    "variables": ("path",),
+    "path": ("capabilities",),
 }
-"""The valid keys of each block."""
+"""The valid keys of each block; "" is the whole policy."""
+_WITH_A_NAME = ("namespace", "host_volume", "node_pool", "path")
 
 
-def _unknown(fields: Items) -> Iterable[str]:
-    """The unknown keys, each with its block."""
-    for field in fields:
-        kind = field.keys[0]
-        if kind not in _KEYS:
-            yield kind
-            continue
-        labels = (kind,) if kind in AREAS or kind == "sentinel" else field.keys[1:]
-        for _, body in _bodies(labels, field.value):
-            for item in body:
-                if item.keys[0] not in _KEYS[kind]:
-                    yield f"{kind}.{item.keys[0]}"
-                elif item.keys[0] == "variables":
-                    yield from _unknown_of_variables(item)
+def _known(items: Items, block: str, unknown: list[str]) -> Iterable[Item]:
+    """The valid items of a block in one notation: keys in lower case, and every block with one label, its name or "".
+    The other keys are added to `unknown`. So is a surplus label: `plugin "ebs" {…}` must not grant all plugins.
+    """
+    for item in items:
+        key = item.name.lower()
+        if key not in _KEYS[block]:
+            unknown.append(f"{block}.{item.name}" if block else item.name)
+        elif key not in _KEYS:
+            yield Item((key,), _inside(item), item.place)
+        else:
+            for body in _objects(_inside(item)):
+                for name, inner in _by_name(body) if key in _WITH_A_NAME else (("", body),):
+                    yield Item((key, name), tuple(_known(inner, key, unknown)), item.place)
 
 
-def _unknown_of_variables(variables: Item) -> Iterable[str]:
-    for _, body in _bodies(("variables",), variables.value):
-        for item in body:
-            if item.keys[0] != "path":
-                yield f"variables.{item.keys[0]}"
-                continue
-            for _, path in _bodies(item.keys[1:], item.value):
-                yield from (f"path.{member.keys[0]}" for member in path if member.keys != ("capabilities",))
+def _inside(item: Item) -> Value:
+    """The value of an item's first key. In HCL 1, `a "b" {…}` means `a { "b" {…} }`."""
+    return (Item(item.keys[1:], item.value, item.place),) if item.keys[1:] else item.value
+
+
+def _objects(value: Value) -> Iterable[Items]:
+    if isinstance(value, list):
+        for element in value:
+            yield from _objects(element)
+    elif isinstance(value, tuple):
+        yield value
+    else:
+        raise _Misstated("expected an object with a policy or capabilities")
+
+
+def _by_name(body: Items) -> Iterable[tuple[str, Items]]:
+    """The blocks inside `body` with their names. If it has other values, it is itself a block that lacks its name."""
+    firsts = [item.value[0] if isinstance(item.value, list) and item.value else item.value for item in body]
+    if body and all(isinstance(first, tuple) for first in firsts):
+        return [(item.name, inner) for item in body for inner in _objects(_inside(item))]
+    return [("", body)]
+
+
+def _blocks(fields: Items, kind: str) -> list[tuple[str, Items]]:
+    """The names and bodies of the blocks of one kind among the items of `_known`, in the order of the text."""
+    return [(field.keys[1], body) for field in fields if field.name == kind for body in _objects(field.value)]
+
+
+def _only(fields: Items, kind: str) -> Items | None:
+    found = _blocks(fields, kind)
+    if len(found) > 1:
+        raise _Misstated(f"{kind} is given twice")
+    return found[0][1] if found else None
 
 
 def _variables(fields: Items) -> Iterable[tuple[str, tuple[NamedRule, ...]]]:
-    for field in fields:
-        if field.keys[0] != "namespace":
-            continue
-        for name, body in _bodies(field.keys[1:], field.value):
-            blocks = [
-                block
-                for item in body
-                if item.keys[0] == "variables"
-                for _, block in _bodies(("variables",), item.value)
-            ]
-            if len(blocks) > 1:
-                raise _Misstated("variables is given twice")
-            if blocks:
-                yield name, tuple(_named(blocks[0], "path"))
+    for name, body in _blocks(fields, "namespace"):
+        if (variables := _only(body, "variables")) is not None:
+            yield name, tuple(_named(variables, "path"))
 
 
 def _sentinel(fields: Items) -> NamedRule | None:
@@ -237,42 +255,18 @@ def _sentinel(fields: Items) -> NamedRule | None:
 
 
 def _named(fields: Items, kind: str) -> Iterable[NamedRule]:
-    """Every `kind "name" { … }`, in the order of the text."""
-    for field in fields:
-        if field.keys[0] != kind:
-            continue
-        for name, body in _bodies(field.keys[1:], field.value):
-            yield NamedRule(name, _text(body, "policy") or "", _texts(body, "capabilities"))
-
-
-def _bodies(labels: tuple[str, ...], value: Value) -> Iterable[tuple[str, Items]]:
-    """The blocks under a key, by name. The name is the block's label, or in JSON the key of the inner object."""
-    if isinstance(value, list):
-        for element in value:
-            yield from _bodies(labels, element)
-        return
-    if not isinstance(value, tuple):
-        raise _Misstated("expected an object with a policy or capabilities")
-    if labels:
-        yield labels[0], value
-    elif value and all(isinstance(field.value, tuple | list) and field.keys != ("capabilities",) for field in value):
-        for field in value:
-            yield from _bodies(field.keys, field.value)
-    else:
-        yield "", value
+    for name, body in _blocks(fields, kind):
+        yield NamedRule(name, _text(body, "policy") or "", _texts(body, "capabilities"))
 
 
 def _area(area: str, fields: Items) -> str | None:
     """The policy of `area { policy = "…" }`, None if the area is missing."""
-    stated = [body for field in fields if field.keys[0] == area for body in _bodies((area,), field.value)]
-    if len(stated) > 1:
-        raise _Misstated(f"{area} is given twice")
-    return (_text(stated[0][1], "policy") or "") if stated else None
+    body = _only(fields, area)
+    return None if body is None else _text(body, "policy") or ""
 
 
 def _capabilities(area: str, fields: Items) -> tuple[str, ...]:
-    bodies = [body for field in fields if field.keys[0] == area for body in _bodies((area,), field.value)]
-    return _texts(bodies[0][1], "capabilities") if bodies else ()
+    return _texts(_only(fields, area) or (), "capabilities")
 
 
 def _text(body: Items, key: str) -> str | None:
