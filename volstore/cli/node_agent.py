@@ -163,11 +163,13 @@ def report(client: SyncClient, file: Any, heartbeat: bool) -> None:
     nodes = {str(node["ID"]): node for node in given.get("Nodes", [])}
     try:
         waits = {id: _report_node(client, node) for id, node in nodes.items()}
-        if given.get("Allocations"):
-            client.put("/v1/allocations", {"Allocations": given["Allocations"]})
+        allocations = given.get("Allocations", [])
+        refused = client.put("/v1/allocations", {"Allocations": allocations})["Refused"] if allocations else []
     except ClientError as error:
         raise Failed(f"Error reporting: {error}") from None
-    echo(f"Reported {len(nodes)} nodes and {len(given.get('Allocations', []))} allocations")
+    echo(f"Reported {len(nodes)} nodes and {len(allocations) - len(refused)} allocations")
+    if refused:
+        raise Failed("Error reporting: " + "; ".join(f"allocation {one['ID']}: {one['Error']}" for one in refused))
     if heartbeat and nodes:
         _keep_alive(client, nodes, waits)
 

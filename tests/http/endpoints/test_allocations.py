@@ -193,9 +193,10 @@ async def test_no_allocations_are_a_mistake(api: Api, body: Any) -> None:
 
 
 async def test_the_place_of_a_flaw_among_many_is_named(api: Api) -> None:
-    body = {"Allocations": [stub("a1"), stub("a2", ModifyTime="x")]}
+    body = {"Allocations": [stub("a1", ModifyTime="x"), stub("a2", JobID="")]}
     status, _, text = await api.do("PUT", "/v1/allocations", json=body)
-    assert (status, text) == (400, "validation: Allocations[1].ModifyTime: expected a number, got a string")
+    first = "validation: Allocations[0].ModifyTime: expected a number, got a string"
+    assert (status, text) == (400, f"{first}; 1 more are refused, and none was stored")
     status, _, text = await api.do("PUT", "/v1/allocations", json={"Allocations": [None]})
     assert text == "validation: Allocations[0]: missing allocation definition: expected an object, got null"
 
@@ -260,3 +261,34 @@ async def test_what_a_report_leaves_out_is_there_and_empty(api: Api) -> None:
     assert with_resources["AllocatedResources"] == {"Tasks": {}}
     assert (read["AllocModifyIndex"], read["PreviousAllocation"]) == (read["ModifyIndex"], "")
     assert of_node == read
+
+
+@pytest.mark.parametrize("padding", [0, 60_000], ids=["read at once", "read in turns"])
+async def test_malformed_allocations_are_refused_by_name_and_the_others_stored(api: Api, padding: int) -> None:
+    flawed = [
+        (stub("typed", ModifyTime="x"), "typed", "Allocations[0].ModifyTime: expected a number"),
+        ({**stub("x"), "ID": 7}, "", "Allocations[1].ID: expected a string"),
+        (stub(""), "", "missing allocation id, in Allocations[2]"),
+        (stub("\ud800"), "\\ud800", "half a surrogate pair"),
+        (stub("a/b"), "a/b", "a/b"),
+        (stub(".."), "..", "can't be an ID"),
+        (stub("star", Namespace="*"), "star", "in one namespace"),
+        *[(stub("twin"), "twin", "is given twice")] * 2,
+        *[(stub(f"s{n}", ClientStatus="odd"), f"s{n}", "unknown client status") for n in range(60)],
+        (stub("lost", Namespace="none"), "lost", "nonexistent namespace"),
+    ]
+    good = [stub(f"good{n}", Name="n" * padding) for n in range(5)]
+    body = {"Allocations": [*(one for one, _, _ in flawed), *good]}
+    status, _, answer = await api.do("PUT", "/v1/allocations", json=body)
+    assert (status, answer["Stored"]) == (200, [one["ID"] for one in good])
+    assert [row.id for row in api.registry.state.allocations()] == answer["Stored"]
+    for refused, (_, id, text) in zip(answer["Refused"], flawed, strict=True):
+        assert (refused["ID"], text in refused["Error"]) == (id, True), refused
+
+
+@pytest.mark.parametrize("surplus", [[[0] * 900] * 12, ["x" * 60_000] * 5], ids=["values", "bytes"])
+async def test_an_allocation_that_is_too_large_is_refused_by_its_place(api: Api, surplus: list[Any]) -> None:
+    body = {"Allocations": [stub("a1"), stub("a2", Unknown=surplus)]}
+    status, _, answer = await api.do("PUT", "/v1/allocations", json=body)
+    assert (status, answer["Stored"]) == (200, ["a1"])
+    assert [one["Error"].startswith("validation: Allocations[1]: ") for one in answer["Refused"]] == [True]

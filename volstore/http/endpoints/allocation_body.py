@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from volstore.core.model import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
 from volstore.http.endpoints.kinds import IDENTIFIER, NAME, TimeKind
@@ -26,6 +26,7 @@ from volstore.http.json.shape import (
     Misshapen,
     Text,
     expected,
+    printable,
     too_many,
 )
 
@@ -234,15 +235,42 @@ class AllocationKind:
 ALLOCATION = AllocationKind()
 
 
+class Malformed(NamedTuple):
+    """An allocation of a list that can't be read. `id` is empty if it is unknown; `path` leads to the flaw."""
+
+    id: str
+    path: tuple[str | int, ...]
+    text: str
+
+
+Listed = Allocation | Malformed
+
+
+class _ListedKind:
+    """One stub among many. A flaw inside it doesn't refuse the others."""
+
+    def read(self, value: object) -> Listed:
+        try:
+            return ALLOCATION.read(value)
+        except Misshapen as error:
+            if not isinstance(value, dict):
+                raise
+            id = value.get("ID")
+            return Malformed(printable(id, IDENTIFIER.longest) if isinstance(id, str) else "", error.path, error.text)
+
+    def schema(self) -> dict[str, Any]:
+        return ALLOCATION.schema()
+
+
 class ManyKind:
     """`{"Allocations": [{…}, …]}`, at least one."""
 
-    _list: ListOf[Allocation] = ListOf(ALLOCATION)
+    member: Kind[Listed] = _ListedKind()
+    _list = ListOf(member)
     list_name, most = "Allocations", _list.most
-    member: Kind[Allocation] = ALLOCATION
     names = Names(("Allocations",), REQUESTS)
 
-    def read(self, value: object) -> tuple[Allocation, ...]:
+    def read(self, value: object) -> tuple[Listed, ...]:
         if not isinstance(value, dict):
             raise expected("an object", value)
         value = self.names.exact(value)
@@ -253,6 +281,9 @@ class ManyKind:
         if not allocations:
             raise Misshapen('missing allocation definition: expected {"Allocations": [...]}')
         return allocations
+
+    def too_large(self, error: Misshapen) -> Listed:
+        return Malformed("", (), error.text)
 
     def schema(self) -> dict[str, Any]:
         stub = ALLOCATION.schema()
@@ -272,6 +303,6 @@ def read_allocation(body: bytes) -> Allocation:
     return read_json(body, ONE)
 
 
-def read_allocations(body: bytes) -> tuple[Allocation, ...]:
+def read_allocations(body: bytes) -> tuple[Listed, ...]:
     """Raises InvalidBody."""
     return read_json(body, MANY)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass
 from functools import cache, partial
 from operator import attrgetter
@@ -10,20 +11,23 @@ from typing import Any
 from msgspec.structs import replace
 
 from volstore.core.acl.check import READ_JOB, Rights
+from volstore.core.allocation_rules import allocation_refusal
 from volstore.core.commands import Command, DeleteAllocation, StoreAllocations
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
 from volstore.core.model import Allocation
-from volstore.core.rules import refused_parts
+from volstore.core.rules import quoted, refused_parts
 from volstore.core.state import State
-from volstore.http.endpoints.allocation_body import MANY, ONE, read_allocation, read_allocations
+from volstore.http.endpoints.allocation_body import MANY, ONE, Listed, Malformed, read_allocation, read_allocations
 from volstore.http.endpoints.allocation_view import allocation_view, stub_of
 from volstore.http.endpoints.filter_shapes import ALLOCATION
 from volstore.http.endpoints.paging import Asked, Order, answer, by_index_and, wanted
 from volstore.http.endpoints.views import View, encode
 from volstore.http.endpoints.volumes import no_body
 from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.reader import InvalidBody
 from volstore.http.json.replies import Json, Reply
+from volstore.http.json.shape import path_text
 from volstore.http.registry import Contact
 from volstore.http.server.call import Call, path_disagrees
 from volstore.http.server.caller import HttpCaller
@@ -130,8 +134,32 @@ def _put(call: Call) -> Command:
 
 
 def _put_many(call: Call) -> Command:
-    allocations = read_allocations(call.body) if call.batch is None else call.batch
-    return StoreAllocations(tuple(_placed(call, allocation) for allocation in allocations))
+    """Malformed allocations never reach the log. The request is refused only if no other is left."""
+    listed = read_allocations(call.body) if call.batch is None else call.batch
+    times = Counter(one.id for one in listed)
+    sound = []
+    for place, one in enumerate(listed):
+        try:
+            sound.append(_placed(call, _sound(one, place, times[one.id])))
+        except ApiError as error:
+            call.left_out.append((one.id, error.text))
+    if not sound:
+        first, more = call.left_out[0][1], len(listed) - 1
+        raise ApiError(400, f"{first}; {more} more are refused, and none was stored" if more else first)
+    return StoreAllocations(tuple(sound))
+
+
+def _sound(one: Listed, place: int, times: int) -> Allocation:
+    """The allocation at this place of a list, which has its ID so many times. Raises ApiError if it is malformed."""
+    if isinstance(one, Malformed):
+        raise InvalidBody(f"{path_text((MANY.list_name, place, *one.path))}: {one.text}")
+    if refusal := allocation_refusal(one):
+        raise ApiError(400, refusal if one.id else f"{refusal}, in {MANY.list_name}[{place}]")
+    if one.id in (".", ".."):
+        raise InvalidBody(f'"{one.id}" can\'t be an ID')
+    if times > 1:
+        raise InvalidBody(f"allocation id {quoted(one.id)} is given twice")
+    return one
 
 
 def _placed(call: Call, allocation: Allocation) -> Allocation:
@@ -152,7 +180,7 @@ def _stored(call: Call, command: Command, outcome: Outcome) -> Json:
     return Json(
         encode(
             ReportedView(
-                refused=[RefusedView(error=error, id=id) for id, error in refused.items()],
+                refused=[RefusedView(error=error, id=id) for id, error in (*call.left_out, *refused.items())],
                 stored=[allocation.id for allocation in command.allocations if allocation.id not in refused],
             )
         )
@@ -199,7 +227,7 @@ PUT = Write(
 PUT_MANY = Write(
     name="reportAllocations",
     before_body=speaks_for_nodes,
-    summary="Report allocations; one that contradicts its claims is refused, the others are stored",
+    summary="Report allocations; one that is malformed or contradicts its claims is refused, the others are stored",
     answer=ReportedView,
     parameters=("namespace",),
     body=MANY,

@@ -108,6 +108,9 @@ class RegisterKind:
             raise Misshapen(f"{_MISSING}: Volumes is empty")
         return volumes
 
+    def too_large(self, error: Misshapen) -> Volume:
+        raise error
+
     def schema(self) -> dict[str, Any]:
         volume = {**VOLUME.schema(), "type": "object"}
         return {

@@ -23,6 +23,10 @@ class Misshapen(Exception):
         return f"{place}: {self.text}" if place else self.text
 
 
+class TooLarge(Misshapen):
+    """A document with too many bytes or values. It wasn't decoded."""
+
+
 def path_text(path: tuple[str | int, ...]) -> str:
     """`("Volumes", 0, "ID")` as `Volumes[0].ID`. Keys are cut and made printable, as clients choose them."""
     text = ""

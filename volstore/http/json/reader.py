@@ -9,6 +9,7 @@ from typing import Any, NoReturn, TypeVar
 import msgspec
 
 from volstore.core.errors import ApiError
+from volstore.http.json.misshapen import TooLarge
 from volstore.http.json.scan import DEEPEST, Outline, outline, too_deep, weight_at_most
 from volstore.http.json.shape import INT64_MAX, INT64_MIN, Batch, Kind, Misshapen, printable
 from volstore.http.json.typed import has_repeated_keys
@@ -104,9 +105,7 @@ def read_batch(body: bytes, kind: Batch[T]) -> Generator[None, None, tuple[T, ..
             try:
                 if body[before:start].strip(_SPACE_BYTES) != (b"," if number else b""):
                     raise Misshapen("expected objects with commas between them")
-                if end - start > PIECE_BYTES:
-                    raise Misshapen(f"{end - start} bytes are too long, at most {PIECE_BYTES} are taken")
-                read.append(_read(body[start:end], kind.member))
+                read.append(_member(body, start, end, kind))
             except Misshapen as error:
                 raise error.inside(number).inside(name) from None
             before = end
@@ -126,6 +125,15 @@ def at_once(steps: Generator[None, None, T]) -> T:
     except StopIteration as done:
         result: T = done.value
         return result
+
+
+def _member(body: bytes, start: int, end: int, kind: Batch[T]) -> T:
+    if end - start > PIECE_BYTES:
+        return kind.too_large(TooLarge(f"{end - start} bytes are too long, at most {PIECE_BYTES} are taken"))
+    try:
+        return _read(body[start:end], kind.member)
+    except TooLarge as error:
+        return kind.too_large(error)
 
 
 def _around(body: bytes, found: Outline, name: str) -> bytes:

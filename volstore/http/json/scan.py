@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from volstore.http.json.misshapen import TooLarge
 from volstore.http.json.shape import Misshapen, too_many
 
 DEEPEST = 32
@@ -24,7 +25,7 @@ _BRACKET = re.compile(rb"[\[\]{}]")
 
 
 def too_heavy(most: int) -> Misshapen:
-    return Misshapen(
+    return TooLarge(
         f"too many values: at most {most} are taken (an object or an array counts as {CONTAINER_WEIGHT} of them)"
     )
 

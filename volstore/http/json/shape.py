@@ -284,3 +284,6 @@ class Batch(Kind[tuple[T, ...]], Protocol[T]):
     most: int
     names: Names
     """The names of the members beside the list."""
+
+    def too_large(self, error: Misshapen) -> T:
+        """What stands for a member that is too large to be read. Raises `error` if that refuses the whole body."""

@@ -65,6 +65,8 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     """The members of a batch that was already read in turns; None: the endpoint reads `body`."""
     drawn: list[str] = msgspec.field(default_factory=list)
     """New secrets of this request. Only its own answer may show them."""
+    left_out: list[tuple[str, str]] = msgspec.field(default_factory=list)
+    """The members of a batch that its command doesn't have: ID and refusal, for the answer."""
     audited: AuditedRequest = NOT_AUDITED
 
     def turn(self) -> Awaitable[None]:
