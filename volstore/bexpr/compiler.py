@@ -36,6 +36,7 @@ MOST_STEPS = 10_000_000
 """The most steps of a filter's blocks and patterns: for one row, and for all rows of one answer. A block takes one for
 each of its comparisons with each element; a pattern as many as it is large and the text long. One is up to 2 us."""
 
+_COLLECTIONS = (Sequence, Table)
 
 Names = Mapping[str, Variable]
 """The variables of the enclosing blocks. Each is one object for all rows, because rows are tested one by one."""
@@ -224,7 +225,7 @@ class _Compiler:
                 shape, value = look(row)
             except Missing:
                 return every
-            if not isinstance(shape, Sequence | Table):
+            if not isinstance(shape, _COLLECTIONS):
                 raise EvaluationError(f"{node.selector} is not a list or a map")
             if not value:
                 return every

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
+from operator import eq
 from typing import Any
 
 from volstore.bexpr.errors import EvaluationError
@@ -92,8 +94,7 @@ class Matcher:
     def _equal(self, shape: Shape) -> Test:
         if not isinstance(shape, Scalar) or shape.kind not in COERCIONS:
             raise EvaluationError("unable to find suitable primitive comparison function for matching")
-        wanted = self._coerced(shape.kind)
-        return lambda value: bool(value == wanted)
+        return partial(eq, self._coerced(shape.kind))
 
     def _in(self, shape: Shape) -> Test:
         raw = self._raw

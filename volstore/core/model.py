@@ -157,7 +157,7 @@ class DatedVolume(Volume, frozen=True, kw_only=True):
 
 def dates(row: Volume | Plugin) -> tuple[int, int]:
     """The volume's creation date, and the date of its last registration or change."""
-    return (row.create_time, row.modify_time) if isinstance(row, DatedVolume | DatedPlugin) else (0, 0)
+    return (row.create_time, row.modify_time) if isinstance(row, (DatedVolume, DatedPlugin)) else (0, 0)
 
 
 class NodeInfo(Frozen, frozen=True):
