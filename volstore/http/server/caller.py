@@ -100,6 +100,14 @@ class HttpCaller:
             return Caller(node_secret_hash=self._secret_hash)
         raise Denied(*TOKEN_NOT_FOUND)
 
+    def drop_if_unknown(self, state: State) -> None:
+        """Become anonymous if the token is unknown. A caller that asks for a token may send an expired one, or the one
+        that its bootstrap is about to make."""
+        try:
+            self.identity(state)
+        except Denied:
+            self._secret_hash = b""
+
     def sources(self, state: State) -> tuple[Source, ...]:
         """The token and policies on which the rights depend; () while access control is off. Raises as `rights`
         does."""

@@ -58,6 +58,7 @@ from volstore.http.server.pace import LIGHT, LIGHT_QUERY
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.plain_requests import PlainConnection, PlainConnections, PlainRequest
 from volstore.http.server.request_metrics import RequestFigures
+from volstore.http.server.rights import nothing
 from volstore.http.server.router import API, ENDLESS, Route, Router
 from volstore.http.server.settings import HttpSettings
 
@@ -251,6 +252,8 @@ class HttpServer:
         restricted = self._settings.acl_enabled
         secret = secret_of(request.headers) if restricted else ""
         caller = HttpCaller(secret, request.remote or "", restricted=restricted, clock=self._registry.log_now)
+        if secret and endpoint.need is nothing and isinstance(endpoint, Write):
+            caller.drop_if_unknown(self._registry.state)
         if caller.restricted and not path.startswith(_HEALTH):
             self._rate.take(caller.name(self._registry.state))
         audited.begins(endpoint.name, caller, ids, query, always=is_noted(endpoint, method))
