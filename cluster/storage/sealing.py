@@ -103,11 +103,14 @@ class Keyring:
         except InvalidTag:
             raise SealBroken from None
 
+    def derived(self, key_id: int, scope: bytes) -> bytes:
+        """The key of `scope`. It tells nothing about the given key, or those of other scopes."""
+        return HKDF(SHA256(), KEY_BYTES, None, b"sealing at rest\0" + scope).derive(self._keys[key_id])
+
     def _cipher(self, key_id: int, scope: bytes) -> AESGCM:
         cipher = self._ciphers.get((key_id, scope))
         if cipher is None:
-            derived = HKDF(SHA256(), KEY_BYTES, None, b"sealing at rest\0" + scope).derive(self._keys[key_id])
-            cipher = AESGCM(derived)
+            cipher = AESGCM(self.derived(key_id, scope))
             if len(self._ciphers) >= _MOST_CIPHERS:
                 self._ciphers = {}
             self._ciphers[key_id, scope] = cipher

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import signal
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import aiohttp
 
@@ -118,3 +120,30 @@ async def test_a_node_seals_its_backups_with_the_key_that_it_was_given_last(tmp_
                     assert response.status == 200, await response.text()
             status, volumes = await get(session, f"{node.url}/v1/volumes?type=csi")
             assert (status, len(volumes)) == (200, 1)
+
+
+async def test_members_with_their_own_keys_alone_read_each_others_token_secrets(tmp_path: Path) -> None:
+    with agents(tmp_path, 3, "--acl-enabled", "--acl-readable-secrets") as nodes:
+        for node in nodes:
+            create_keys(tmp_path / f"{node.name}.keys")
+            node.flags += ["--encryption-key-file", str(tmp_path / f"{node.name}.keys")]
+            node.start()
+        async with aiohttp.ClientSession() as session:
+
+            async def answer(method: str, url: str, body: object = None) -> Any:
+                async with session.request(method, url, json=body) as response:
+                    return await response.json() if response.status == 200 else None
+
+            await leader(session, nodes)
+            session.headers["X-Nomad-Token"] = (await answer("PUT", f"{nodes[0].url}/v1/acl/bootstrap"))["SecretID"]
+            made = await until(partial(answer, "PUT", f"{nodes[0].url}/v1/acl/token", {"Type": "management"}))
+            path = f"/v1/acl/token/{made['AccessorID']}"
+            for node in nodes:
+                assert (await until(partial(answer, "GET", node.url + path)))["SecretID"] == made["SecretID"]
+            for node in nodes:
+                node.kill()
+            rotate_keys(tmp_path / "s2.keys")
+            for node in nodes[1:]:
+                node.start()
+            await leader(session, nodes[1:])
+            assert (await until(partial(answer, "GET", nodes[1].url + path)))["SecretID"] == made["SecretID"]

@@ -23,9 +23,9 @@ from cluster.raft.engine import Timing
 from cluster.storage.disk import RealDisk
 from cluster.storage.disk_decorators import TimedDisk
 from cluster.storage.kept import KeepingDisk
-from cluster.storage.sealing import Keyring
 from volstore.agent import logs
 from volstore.agent.cluster_admin import LogAdmin, cluster_view
+from volstore.agent.cluster_keys import KeySharing
 from volstore.agent.config import AgentConfig, Server
 from volstore.agent.directory import watch_directory
 from volstore.agent.heartbeats import Heartbeats, HeartbeatSettings, since_boot
@@ -89,6 +89,9 @@ class Agent:
         self._daily: asyncio.TimerHandle | None = None
         self._keys = node_keyring(config.encryption_key_file, os.environ)
         self._backup_keyring = backup_keyring(config.backup_key_file)
+        self._sharing = KeySharing(self, self._keys)
+        self._secrets = TokenSecrets(self._backup_keyring, self._sharing)
+        self._keeps_secrets = config.acl_readable_secrets
         self._members = members_client(config, tls)
         self.watch = Watch()
         self._clock = LogClock(asyncio.get_running_loop().time, time.time_ns)
@@ -161,7 +164,7 @@ class Agent:
             compact_route(self.admin.compact),
             monitor_route(logs.tails.open, lambda: (logs.least, config.log_format)),
         )
-        self.http = HttpServer(self, _http_settings(config, self._members, self._backup_keyring), more)
+        self.http = HttpServer(self, _http_settings(config, self._members, self._secrets), more)
         self._figures = Figures(
             self.http.requests,
             syncs,
@@ -307,10 +310,16 @@ class Agent:
         always = [watch_directory(self._disk, self.log.fail), self._retention.run()]
         if self.admin.scheduled is not None:
             always.append(self.admin.scheduled.run())
+        if self._keys.current:
+            always.append(self._sharing.run(self._shares_keys))
         self._in_background = [asyncio.create_task(work) for work in always]
         self.admin.begin_joining(self._members)
         self.admin.begin_autopilot()
         return address
+
+    def _shares_keys(self) -> bool:
+        """Once there are cluster keys, they follow every change of members and keys, whatever seals new secrets."""
+        return bool(len(self.state.access.keys)) or (self._keeps_secrets and not self._backup_keyring.current)
 
     def reload(self, config: AgentConfig) -> None:
         """Apply the settings that may change while a node runs: the limits of its HTTP API, certificates and keys.
@@ -328,6 +337,7 @@ class Agent:
         if self._keys.current != current:
             self._in_background.append(asyncio.get_running_loop().create_task(self._rewrite()))
         self._backup_keyring.use(for_backups)
+        self._keeps_secrets = config.acl_readable_secrets
         if tls is not None:
             self._tls = tls
             tls.enforce()
@@ -337,7 +347,7 @@ class Agent:
             if config.tls_http:
                 self.http.use_tls(tls.https)
                 self._members.use(tls.client, tls.members_host)
-        self.http.use(_http_settings(config, self._members, self._backup_keyring))
+        self.http.use(_http_settings(config, self._members, self._secrets))
         if self.http.audit is not None:
             self.http.audit.reopen()
 
@@ -378,7 +388,7 @@ class Agent:
         await self.log.stop()
 
 
-def _http_settings(config: AgentConfig, members: MembersClient, backup_keys: Keyring) -> HttpSettings:
+def _http_settings(config: AgentConfig, members: MembersClient, secrets: TokenSecrets) -> HttpSettings:
     return HttpSettings(
         region=config.region,
         datacenter=config.datacenter,
@@ -397,7 +407,7 @@ def _http_settings(config: AgentConfig, members: MembersClient, backup_keys: Key
         idle_timeout=config.http_idle_timeout,
         members=members,
         acl_enabled=config.acl_enabled,
-        token_secrets=TokenSecrets(backup_keys) if config.acl_readable_secrets else None,
+        token_secrets=secrets if config.acl_readable_secrets else None,
         metrics_require_token=config.metrics_require_token,
         bootstrap_reset=config.data_dir / BOOTSTRAP_RESET_FILE,
         data_dir=config.data_dir.absolute(),

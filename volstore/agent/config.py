@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from volstore.agent.settings import KEYS_VARIABLE
 from volstore.agent.sources import ConfigError, Given, collect, defaults, unknown_variables
 from volstore.agent.values import is_loopback, is_wildcard
 from volstore.text import host_and_port, join_address
@@ -132,7 +133,14 @@ def load(
         raise ConfigError("--fresh is for --dev only: it wipes the data directory")
     given = collect(flags, environ, config_file)
     _check(given, dev)
-    return _build(defaults(hostname, dev) | given, given, dev, fresh), unknown_variables(environ)
+    config = _build(defaults(hostname, dev) | given, given, dev, fresh)
+    has_key = config.backup_key_file or config.encryption_key_file or environ.get(KEYS_VARIABLE)
+    if config.acl_readable_secrets and not has_key:
+        raise ConfigError(
+            f"acl_readable_secrets ({given['acl_readable_secrets'].source}): there is no key to seal them with; set "
+            "encryption_key_file or backup_key_file too"
+        )
+    return config, unknown_variables(environ)
 
 
 def _check(given: Mapping[str, Given], dev: bool) -> None:
@@ -178,9 +186,6 @@ def _build(settings: Mapping[str, Given], given: Mapping[str, Given], dev: bool,
             f"rest there is no room for one of max_body_bytes, {config.max_body_bytes}: set it to "
             f"{-(-config.max_body_bytes * 4 // 3)} or more"
         )
-    if config.acl_readable_secrets and config.backup_key_file is None:
-        source = settings["acl_readable_secrets"].source
-        raise ConfigError(f"acl_readable_secrets ({source}): there is no backup_key_file to seal them with; set it too")
     if config.audit_enforce and config.audit_file is None:
         raise ConfigError(f"audit_enforce ({settings['audit_enforce'].source}): there is no audit_file; set it too")
     if (exposed := config.exposed()) and not config.insecure_bind:

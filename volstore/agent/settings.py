@@ -115,7 +115,7 @@ SETTINGS: tuple[Setting, ...] = (
         "acl_readable_secrets",
         "BOOL",
         switch,
-        "With acl_enabled: keep new tokens' secrets, sealed under the backup key, for management to read (Terraform).",
+        "Keep new tokens' secrets for management to read (Terraform). Needs encryption_key_file or backup_key_file.",
         "false",
         switch=True,
     ),

@@ -19,6 +19,7 @@ from volstore.core.acl.commands import (
     PutAclToken,
     PutAuthMethod,
     PutBindingRule,
+    PutClusterKeys,
     PutJobPolicy,
     PutNamespace,
     StoreNamespace,
@@ -139,6 +140,7 @@ CAME_AT: dict[type, int] = {
     UpdateVolumes: 5,
     ReplaceRegistry: 5,
     EndAttempt: 6,
+    PutClusterKeys: 7,
 }
 """The level that introduced each kind. A command is proposed only if every member knows its level."""
 

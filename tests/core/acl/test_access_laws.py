@@ -25,13 +25,14 @@ from volstore.core.acl.commands import (
     PutAclToken,
     PutAuthMethod,
     PutBindingRule,
+    PutClusterKeys,
     PutJobPolicy,
     PutNamespace,
     RoleName,
     StoreNamespace,
 )
 from volstore.core.acl.policy import parse_policy
-from volstore.core.acl.rows import JobAcl, MethodConfig
+from volstore.core.acl.rows import JobAcl, KeyHolder, MethodConfig
 from volstore.core.commands import (
     AdvanceTime,
     BeginRestore,
@@ -117,6 +118,7 @@ commands = st.one_of(
     ),
     st.just(PutAuthMethod("m", "JWT", "local", 60 * SECOND, MethodConfig(), b"key")),
     st.just(DeleteAuthMethod("m")),
+    st.builds(PutClusterKeys, st.just((KeyHolder("s1", b"p", ((1, b"c"),)),)), st.just(1), st.integers(0, 4)),
     st.builds(lambda new: PutBindingRule("1", "", "m", "", "management", "", new), st.booleans()),
     st.builds(
         lambda accessor, method, rule: LogIn(

@@ -15,6 +15,7 @@ from tests.http.conftest import SETTINGS, Api, serve
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.core.acl.commands import GrantAclToken
+from volstore.http.server.caller import hash_secret
 
 CHOSEN = "2b778dd9-f5f1-6f29-b4b4-9a5fa948757a"
 ACCESSOR = "5b78ea2c-0f4d-4f0c-8a55-0d6f3f0c5f41"
@@ -316,7 +317,8 @@ async def test_a_secret_that_can_not_be_opened_is_not_taken_for_none() -> None:
         keys.use([b"n" * 32])  # rotated: the old one goes on opening
         assert (await api.get(path, **with_token(MANAGEMENT)))[2]["SecretID"] == made["SecretID"]
         sealed = TokenSecrets(Keyring([b"o" * 32])).seal(made["AccessorID"], CHOSEN)
-        api.registry.apply(GrantAclToken(ACCESSOR, b"h", kind="management", sealed=sealed))
+        api.registry.apply(GrantAclToken(ACCESSOR, hash_secret(CHOSEN), kind="management", sealed=sealed))
+        assert (await api.get("/v1/acl/token/self", **with_token(CHOSEN)))[0] == 200
         status, _, text = await api.get(f"/v1/acl/token/{ACCESSOR}", **with_token(MANAGEMENT))
         assert (status, "which this node doesn't have: put that key into its backup_key_file" in text) == (503, True)
         moved = TokenSecrets(keys).seal(made["AccessorID"], CHOSEN)
@@ -340,3 +342,15 @@ async def test_a_policy_keeps_the_job_that_it_names(api: Api) -> None:
     )
     assert (await api.do("PUT", "/v1/acl/policy/p", json={**body, "JobACL": None}, **management))[0] == 200
     assert (await api.get("/v1/acl/policy/p", **management))[2]["JobACL"] is None
+
+
+async def test_an_unknown_token_hinders_neither_a_bootstrap_nor_an_exchange() -> None:
+    async for api in serve(replace(SETTINGS, acl_enabled=True)):
+        own, stale = with_token(CHOSEN), with_token(ACCESSOR)
+        assert (await api.do("POST", "/v1/acl/bootstrap", json={"BootstrapSecret": CHOSEN}, **own))[0] == 200
+        assert (await api.do("POST", "/v1/acl/bootstrap", **stale))[0] == 400
+        assert (await api.do("POST", "/v1/acl/token/onetime", **stale))[0] == 403
+        once = (await api.do("POST", "/v1/acl/token/onetime", **own))[2]["OneTimeToken"]["OneTimeSecretID"]
+        for status in (200, 403):
+            body = {"OneTimeSecretID": once}
+            assert (await api.do("POST", "/v1/acl/token/onetime/exchange", json=body, **stale))[0] == status

@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec import field
 
 from volstore.core.acl.rights import Rules
-from volstore.core.acl.rows import JobAcl, MethodConfig
+from volstore.core.acl.rows import JobAcl, KeyHolder, MethodConfig
 from volstore.core.frozen import Frozen
 from volstore.core.model import Choice, TaskRules
 
@@ -213,6 +213,14 @@ class StoreNamespace(Frozen, frozen=True, tag="store-namespace"):
     consul: Choice | None = None
 
 
+class PutClusterKeys(Frozen, frozen=True, tag="put-cluster-keys"):
+    """Replace the cluster's keys (rows.ClusterKeys), unless they have changed. A command of the cluster itself."""
+
+    holders: tuple[KeyHolder, ...]
+    current: int
+    if_modify_index: int
+
+
 AclCommand = (
     BootstrapAcl
     | PutAclPolicy
@@ -233,4 +241,5 @@ AclCommand = (
     | PutBindingRule
     | DeleteBindingRule
     | LogIn
+    | PutClusterKeys
 )

@@ -15,13 +15,21 @@ from volstore.core.acl.apply import (
     errors_refusal,
     name_errors,
 )
-from volstore.core.acl.commands import DeleteAclRole, GrantAclToken, OfferSession, OpenSession, PutAclRole
+from volstore.core.acl.commands import (
+    DeleteAclRole,
+    GrantAclToken,
+    OfferSession,
+    OpenSession,
+    PutAclRole,
+    PutClusterKeys,
+)
 from volstore.core.acl.rows import (
     CLIENT_TYPE,
     MANAGEMENT_TYPE,
     TOKEN_TYPES,
     AclRole,
     AclToken,
+    ClusterKeys,
     GrantedToken,
     OneTimeToken,
 )
@@ -236,7 +244,15 @@ def _open_session(state: State, command: OpenSession) -> Refusal | None:
     return None
 
 
+def _put_keys(state: State, command: PutClusterKeys) -> Refusal | None:
+    if state.access.cluster_keys.modify_index != command.if_modify_index:
+        return Refusal(409, "the cluster's keys have changed meanwhile")
+    state.access.keys.put(ClusterKeys(holders=command.holders, current=command.current, modify_index=state.index))
+    return None
+
+
 APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
+    PutClusterKeys: _put_keys,
     PutAclRole: _put_role,
     DeleteAclRole: _delete_role,
     GrantAclToken: _grant_token,

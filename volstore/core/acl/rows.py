@@ -191,6 +191,23 @@ class BindingRule(Frozen, frozen=True, kw_only=True):
     modify_index: int
 
 
+class KeyHolder(Frozen, frozen=True):
+    """A member's copies of the cluster's keys, by the keys' IDs. Each is encrypted for `public_key`."""
+
+    name: str
+    public_key: bytes
+    copies: tuple[tuple[int, bytes], ...] = ()
+
+
+class ClusterKeys(Frozen, frozen=True, kw_only=True):
+    """The keys under which tokens' secrets are kept (`agent/cluster_keys.py`). `current`: the ID of the one that seals.
+    Of several holders with one name, the last is the member's present one."""
+
+    holders: tuple[KeyHolder, ...] = ()
+    current: int = 0
+    modify_index: int = 0
+
+
 class Bootstrapped(Frozen, frozen=True, kw_only=True):
     """The index at which the bootstrap token was last made; a reset must name it."""
 

@@ -21,6 +21,7 @@ from volstore.core.acl.rows import (
     AuthMethod,
     BindingRule,
     Bootstrapped,
+    ClusterKeys,
     GrantedToken,
     JobPolicy,
     OneTimeToken,
@@ -41,6 +42,8 @@ secret alone."""
 
 POLICY, TOKEN, ROLE, METHOD, RULE = "policy", "token", "role", "auth-method", "binding-rule"
 """Kinds of departure and of change."""
+_KEYS = "cluster"
+"""The name of the only row in the table of keys."""
 
 Source = tuple[str, str]
 """Something that grants rights: its kind, and a policy's name, a token's accessor, or a role's ID."""
@@ -66,6 +69,7 @@ class Access:
         "_role_names",
         "_timers",
         "bootstraps",
+        "keys",
         "methods",
         "one_time",
         "policies",
@@ -85,6 +89,7 @@ class Access:
         self.roles: Table[str, AclRole] = Table("acl-roles", AclRole, lambda row: row.id)
         self.methods: Table[str, AuthMethod] = Table("acl-methods", AuthMethod, lambda row: row.name)
         self.rules: Table[str, BindingRule] = Table("acl-rules", BindingRule, lambda row: row.id)
+        self.keys: Table[str, ClusterKeys] = Table("acl-keys", ClusterKeys, lambda row: _KEYS)
         self.one_time: Table[str, OneTimeToken] = Table("acl-one-time", OneTimeToken, lambda row: row.accessor_id)
         """One-time tokens, in the order of expiry."""
         self._left = left
@@ -199,6 +204,10 @@ class Access:
     @property
     def bootstrapped(self) -> Bootstrapped | None:
         return next(iter(self.bootstraps), None)
+
+    @property
+    def cluster_keys(self) -> ClusterKeys:
+        return self.keys.get(_KEYS) or ClusterKeys()
 
     # Blocking queries: has it moved after FSM index `index`?
 
@@ -348,6 +357,10 @@ class Access:
                 remove(key, index)
         for at in list(self.bootstraps.rows):
             self.bootstraps.remove(at)
+        if len(self.keys):
+            self.keys.remove(_KEYS)
+        for keys in others.keys:
+            self.keys.put(keys)
         for policy in others.policies:
             self.put_policy(policy)
         for role in others.roles:
@@ -378,7 +391,7 @@ class Access:
 
     def tables(self) -> tuple[Table[Any, Any], ...]:
         """All tables. Those of later levels are included only if they have rows (levels.py)."""
-        later = (table for table in (self.roles, self.one_time, self.methods, self.rules) if len(table))
+        later = (table for table in (self.roles, self.one_time, self.methods, self.rules, self.keys) if len(table))
         return self.policies, self.tokens, self.bootstraps, *later
 
     def loaders(self, names: Collection[str]) -> dict[str, Callable[[bytes], object]]:
@@ -389,6 +402,7 @@ class Access:
             self.one_time.name: self._load_one_time,
             self.methods.name: self.methods.load,
             self.rules.name: self.rules.load,
+            self.keys.name: self.keys.load,
         }
         return {
             self.policies.name: self.policies.load,

@@ -94,7 +94,9 @@ class ReadToken:
         try:
             secret = _kept(self.secrets, token)
         except SecretUnreadable as error:  # without it, Terraform would take the token for one without a secret
-            raise ApiError(503, f"the secret of token {token.accessor_id} can't be read: {error}") from None
+            if self.accessor_id is not None:
+                raise ApiError(503, f"the secret of token {token.accessor_id} can't be read: {error}") from None
+            secret = None  # The caller has it, and must be able to sign in after a restore without the key.
         return Reply(json=Json(encode(token_view(state.access, token, secret))))
 
     def _token(self, state: State) -> AclToken | None:

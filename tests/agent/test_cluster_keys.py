@@ -1,0 +1,84 @@
+"""The keys that members share: whoever is a member gets all, nobody else a new one, and none is lost."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from cluster.storage.sealing import Keyring
+from tests.core.machine import Machine
+from tests.http.registry import SERVER, InProcessRegistry
+from volstore.agent.cluster_keys import KeySharing, next_change, opened
+from volstore.backup.token_secrets import TokenSecrets
+from volstore.core.errors import ApiError
+
+
+def ring() -> Keyring:
+    return Keyring([os.urandom(32)])
+
+
+def settle(machine: Machine, members: dict[str, Keyring]) -> None:
+    """All propose at once, round by round."""
+    for _ in range(3 * len(members)):
+        keys = machine.state.access.cluster_keys
+        changes = [change for name, own in members.items() if (change := next_change(keys, own, name, members))]
+        if not changes:
+            return
+        assert [machine.do(change).status for change in changes] == [200] + [409] * (len(changes) - 1)
+    raise AssertionError("they don't come to rest")
+
+
+@settings(max_examples=20, deadline=None)
+@given(st.lists(st.tuples(st.sampled_from(("join", "leave", "rotate")), st.sampled_from("abc")), max_size=6))
+def test_members_open_every_key_and_former_ones_no_new_one(steps: list[tuple[str, str]]) -> None:
+    machine, members = Machine(), {"a": ring(), "b": ring()}
+    settle(machine, members)
+    for what, name in steps:
+        before = opened(machine.state.access.cluster_keys, next(iter(members.values())))
+        former, key = members.pop(name, None), os.urandom(32)
+        if former is not None and (what == "rotate" or not members):
+            members[name] = Keyring([key, *former._keys.values()])
+        elif what != "leave":
+            members[name] = Keyring([key])
+        settle(machine, members)
+        if name in members:
+            members[name] = Keyring([key])
+        keys, backup = machine.restored().state.access.cluster_keys, b"".join(machine.fsm.capture().chunks())
+        for own in members.values():
+            known = opened(keys, own)
+            assert known.items() >= before.items()
+            assert known[keys.current] not in backup
+        if former is not None:
+            assert (opened(keys, former), keys.current in before) == ({}, False)
+
+
+def test_another_cluster_keeps_the_copies_until_it_gets_a_key_of_the_first() -> None:
+    machine, old = Machine(), os.urandom(32)
+    settle(machine, {"a": Keyring([old])})
+    first, members = machine.state.access.cluster_keys.current, {"a": ring(), "x": ring()}
+    settle(machine, members)
+    assert first not in opened(machine.state.access.cluster_keys, members["a"])
+    members["x"].use([os.urandom(32), old])
+    settle(machine, members)
+    assert first in opened(machine.state.access.cluster_keys, members["a"])
+
+
+async def test_nothing_is_sealed_until_a_majority_has_the_key(monkeypatch: pytest.MonkeyPatch) -> None:
+    registry, backup_keys = InProcessRegistry(), Keyring()
+    view = replace(registry.cluster(), name="a", servers=tuple(replace(SERVER, name=name) for name in "abc"))
+    monkeypatch.setattr(registry, "cluster", lambda: view)
+    sharing = KeySharing(registry, ring())
+    secrets = TokenSecrets(backup_keys, sharing)
+    assert await sharing.step()
+    with pytest.raises(ApiError, match="share no key"):
+        secrets.seal("t", "secret")
+    change = next_change(registry.state.access.cluster_keys, ring(), "b", set("abc"))
+    assert change is not None
+    registry.apply(change)
+    copy = secrets.seal("t", "secret")
+    backup_keys.use([os.urandom(32)])
+    assert secrets.open("t", copy) == TokenSecrets(backup_keys).open("t", secrets.seal("t", "secret")) == "secret"
