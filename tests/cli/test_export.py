@@ -138,3 +138,24 @@ async def test_whoever_may_save_no_backup_gets_no_secrets(server: RecordedServer
         assert (refused.code, refused.stdout) == (1, "")
         assert refused.stderr.startswith("Error reading the state as of now: Permission denied")
         assert refused.stderr.endswith("(403); only a backup shows secrets\n")
+
+
+@pytest.mark.parametrize("words", ["export db.1", "export -namespace=*", "export -json", "status -json db.1"])
+async def test_registering_what_was_read_keeps_what_reads_hide(
+    words: str, registries: Registries, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    registry, url = await registries()
+    monkeypatch.setenv("VOLSTORE_ADDR", url)
+    await cli("namespace", "apply", "prod")
+    await cli("volume", "register", "-", stdin=FULL.encode())
+    before = registry.state.volume("default", "db.1")
+    again = await cli("volume", "register", "-", stdin=(await cli("volume", *words.split())).stdout.encode())
+    after = registry.state.volume("default", "db.1")
+    assert before is not None
+    assert after is not None
+    assert (again.code, again.stderr) == (0, "")
+    assert (after.secrets, after.mount_options) == ({"key": "hidden"}, before.mount_options)
+
+    without = FULL.replace('secrets { key = "hidden" }', "").encode()
+    assert "its secrets are removed" in (await cli("volume", "register", "-", stdin=without)).stderr
+    assert (await cli("volume", "register", "-", stdin=without)).stderr == ""

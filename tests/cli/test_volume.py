@@ -176,10 +176,10 @@ async def test_the_volumes_of_a_list_go_at_once_for_each_namespace(server: Recor
 
 
 async def test_what_a_status_hides_is_warned_of_when_it_is_registered(server: RecordedServer, cli: Cli) -> None:
-    server.will_answer("PUT", "/v1/volume/csi/v", text="")
+    server.will_answer("PUT", "/v1/volume/csi/v?keep_secrets=true", text="")
     result = await cli("volume", "register", "-", stdin=b'{"ID": "v", "ModifyIndex": 7, "Secrets": null}')
     assert (result.code, server.asked[0].body) == (0, {"Volumes": [{"ID": "v"}]})
-    assert result.stderr.startswith('Warning: volume "v" comes from an answer of the API, which hides secrets and')
+    assert result.stderr.startswith('Warning: volume "v" comes from an answer that hides mount options')
 
 
 async def test_warnings_of_the_server_are_shown(server: RecordedServer, cli: Cli) -> None:

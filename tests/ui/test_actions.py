@@ -83,3 +83,20 @@ def test_deregistering_takes_the_volumes_own_name(page: Page) -> None:
     expect(page).to_have_url(re.compile("#/volumes$"))
     page.get_by_role("searchbox").fill("to-go")
     expect(page.get_by_text("No volume is like that")).to_be_visible()
+
+
+def test_an_export_keeps_the_secrets_and_a_change_the_mount_options(page: Page) -> None:
+    more = 'mount_options { mount_flags = ["ro"] } topology_request { required { topology { segments { a = "b" } } } }'
+    for secrets in ('secrets { key = "k" }', "keep_secrets = true"):
+        page.goto("#/register")
+        page.get_by_label("Paste a volume file").fill(f"{FILE.format(id='kept')}{more} {secrets}")
+        expect(page.get_by_label("ID", exact=True)).to_have_value("kept")
+        with page.expect_response(lambda answer: answer.request.method == "PUT") as put:
+            page.locator("main form").evaluate("form => form.requestSubmit()")
+        assert "secrets are removed" not in put.value.json()["Warnings"]
+        expect(page.get_by_role("heading", level=1)).to_contain_text("kept")
+    page.goto("#/register/default/kept")
+    page.get_by_label("Context").fill("tier=gold")
+    with page.expect_response(lambda answer: answer.request.method == "PUT") as put:
+        page.locator("main form").evaluate("form => form.requestSubmit()")
+    assert put.value.json()["Volumes"][0]["MountOptions"]["MountFlags"] == ["[REDACTED]"]

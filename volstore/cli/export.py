@@ -36,7 +36,7 @@ def export(
 ) -> None:
     """Write the volumes with these IDs, or all of the namespace (`-namespace='*'`: of all namespaces).
 
-    Reads show no secrets, and mount flags as [REDACTED]. `volume apply` then keeps the present ones. For an empty
+    Reads show no secrets, and mount flags as [REDACTED]. `apply` and `register` keep the present ones. For an empty
     registry, --secrets writes them into the files, which only you can read then. It reads them from a backup, so it
     needs the right to save one.
     """
@@ -61,7 +61,8 @@ def export(
 def _as_read(client: SyncClient, wanted: set[str]) -> list[dict[str, Any]]:
     with failing("exporting volumes"):
         keys: list[Key] = sorted((row["Namespace"], row["ID"]) for row in listed(client, "/v1/volumes", type="csi"))
-        return list(read_definitions(client, [key for key in keys if not wanted or key[1] in wanted]).values())
+        found = read_definitions(client, [key for key in keys if not wanted or key[1] in wanted])
+    return [volume | {"Secrets": None} for volume in found.values()]
 
 
 def _with_secrets(client: SyncClient, key_file: Path | None, wanted: set[str]) -> list[dict[str, Any]]:

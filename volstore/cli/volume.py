@@ -24,6 +24,7 @@ from volstore.cli.volume_views import (
     find_volume,
     host_volume_table,
     list_volumes,
+    show_external,
     show_host_volume,
     show_volume,
     volume_table,
@@ -56,7 +57,7 @@ _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 @click.option("--node", "node_id", metavar="ID", help="List the volumes that are used on this node, or are its own.")
 @click.option("--node-pool", metavar="NAME", help="List host volumes of this node pool.")
 @click.option("--short", is_flag=True, help="Omit topologies, capabilities, allocations and claims.")
-@click.option("--verbose", is_flag=True, help="Show whole IDs of allocations and nodes.")
+@click.option("--verbose", is_flag=True, help="Show whole IDs of allocations and nodes; in a list, the disks, too.")
 @list_options
 @output_options
 @reading
@@ -95,6 +96,8 @@ def status(
         volumes = list_volumes(client, paging, type=one, **options)
         if not form.prints(volumes) and (volumes or one == kinds[-1]):
             _print_list(one, volumes, verbose=verbose or form.wide, wide=form.wide)
+            if verbose and one == "csi" and client.of_volstore:
+                show_external(client, volumes)
 
 
 def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bool, verbose: bool, form: Form) -> None:
@@ -149,8 +152,10 @@ def register(client: SyncClient, file: str, volume_id: str) -> None:
     JSON may also be the API's body, the output of `volume status -json ID`, or a list of volumes; HCL may have many
     volumes, each in a block `volume "ID" { … }`. Either all volumes of a namespace are registered, or none. As in
     Nomad, a namespace in the file takes precedence over --namespace and the variables. For an existing volume, the file
-    replaces secrets, mount options, context and capabilities, even if it has none. Other fields that it leaves out
-    stay. While the volume is in use, its mount options can't change.
+    replaces secrets and mount options, even if it has none. Other fields that it leaves out stay. While the volume is
+    in use, its mount options can't change.
+
+    A file with `keep_secrets = true` or `"Secrets": null` removes no secrets. `export` and `status -json` write these.
     """
     from volstore.hcl import volume_file  # imported here, as `volume status` needs no HCL
 
@@ -169,7 +174,7 @@ def register(client: SyncClient, file: str, volume_id: str) -> None:
     registered: list[str] = []
     for namespace, volumes in by_namespace.items():
         try:
-            _register(client, namespace, volumes)
+            _register(client, namespace, volumes, keep_secrets=parsed.keeps_secrets)
         except ClientError as error:
             before = f"; registered before it: {', '.join(registered)}" if registered else ""
             raise Failed(f"Error registering volume: {error}{before}") from None
@@ -178,12 +183,14 @@ def register(client: SyncClient, file: str, volume_id: str) -> None:
             echo(f'Volume "{one["ID"]}" registered')
 
 
-def _register(client: SyncClient, namespace: str, volumes: list[dict[str, Any]]) -> None:
+def _register(client: SyncClient, namespace: str, volumes: list[dict[str, Any]], *, keep_secrets: bool) -> None:
     """Register the volumes of one namespace in one request.
 
     Its path names the first; the server accepts any of them.
     """
     parameters = {"namespace": namespace} if namespace else {}
+    if keep_secrets:
+        parameters["keep_secrets"] = "true"
     path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"
     from volstore.hcl import volume_file
 

@@ -177,3 +177,19 @@ def show_host_volume(item: dict[str, Any], *, short: bool, verbose: bool) -> Non
     if not short:
         show_capabilities(item.get("RequestedCapabilities"))
         show_allocations(item.get("Allocations"), verbose=verbose)
+
+
+def show_external(client: SyncClient, volumes: Sequence[dict[str, Any]]) -> None:
+    """Print the disks of those volumes whose plugins have a healthy controller, a table for each plugin."""
+    shown = {(one["PluginID"], one["ExternalID"]) for one in volumes if one.get("ControllersHealthy")}
+    for plugin in sorted({plugin for plugin, _ in shown}):
+        with failing("querying external volumes"):
+            disks = client.get("/v1/volumes/external", plugin_id=plugin)["Volumes"] or []
+        if rows := [_external_row(disk) for disk in disks if (plugin, disk["ExternalID"]) in shown]:
+            echo()
+            table(["External ID", "Condition", "Nodes"], rows)
+
+
+def _external_row(disk: dict[str, Any]) -> list[str]:
+    condition = ("Abnormal" if disk["IsAbnormal"] else "OK") + (f" ({disk['Status']})" if disk["Status"] else "")
+    return [disk["ExternalID"], condition, ",".join(disk["PublishedExternalNodeIDs"] or ())]

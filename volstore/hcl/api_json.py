@@ -91,6 +91,11 @@ def read_volume(items: Items) -> tuple[dict[str, Any], list[str]]:
     return _of_an_answer(volume, computed)
 
 
+def hides_secrets(items: Items) -> bool:
+    """Whether the volume has null for its secrets, as answers and exports do."""
+    return any(item.name.lower() == "secrets" and item.value is None for item in items)
+
+
 def _check_type(item: Item) -> None:
     if item.name.lower() != "type":
         raise unknown(item, _SETTABLE, "a volume")
@@ -119,12 +124,11 @@ def _of_an_answer(volume: dict[str, Any], computed: set[str]) -> tuple[dict[str,
     if volume.get("RequestedCapabilities"):
         volume.pop("AccessMode", None)
         volume.pop("AttachmentMode", None)
-    hidden = [words for name, words in _UNSEEN.items() if not volume.get(name)]
-    if not hidden:
+    if volume.get("MountOptions"):
         return volume, []
     return volume, [
-        f"volume {identifier} comes from an answer of the API, which hides {' and '.join(hidden)}: "
-        "it is registered with none, unless you add them"
+        f"volume {identifier} comes from an answer that hides mount options: it is registered with none, unless you "
+        "add them"
     ]
 
 
@@ -143,9 +147,6 @@ def definition(answer: Mapping[str, Any]) -> dict[str, Any]:
     if volume.get("Topologies") == volume.get("RequestedTopologies", {}).get("Required"):
         volume.pop("Topologies", None)
     return volume
-
-
-_UNSEEN = {"Secrets": "secrets", "MountOptions": "mount options"}
 
 
 def plain(value: Value, place: Place) -> Any:

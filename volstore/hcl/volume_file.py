@@ -38,11 +38,13 @@ class VolumeFileError(ValueError):
 class VolumeFile:
     """The volumes of a file in the API's spelling (`{"ID": …, "PluginID": …}`), with the fields that it sets alone.
 
-    `warnings` for the user, one sentence each.
+    `warnings` for the user, one sentence each. `keeps_secrets`: the file doesn't know secrets, as it comes from a
+    read. So its volumes without any keep those that they have.
     """
 
     volumes: list[dict[str, Any]]
     warnings: list[str] = field(default_factory=list)
+    keeps_secrets: bool = False
 
 
 def parse(source: str, name: str) -> VolumeFile:
@@ -58,8 +60,8 @@ def parse(source: str, name: str) -> VolumeFile:
             return _from_json(json_form.parse_value(source))
         items = parser.parse(source)
         if items and items[0].name == _BLOCK:
-            return VolumeFile(_each_once([_volume(_in_block(item)) for item in items]))
-        return VolumeFile([_volume(items)])
+            return _file([_volume(_in_block(item)) for item in items], [])
+        return _file([_volume(items)], [])
     except (FieldError, HclError) as error:
         place = "" if error.place is None else ":{}:{}".format(*error.place)
         raise VolumeFileError(f"{name}{place}: {error}") from None
@@ -77,11 +79,21 @@ def _from_json(value: Value) -> VolumeFile:
     for items in objects:
         if api_json.is_api_volume(items):
             volume, found = api_json.read_volume(items)
+            volume[_KEEP] = api_json.hides_secrets(items)
             warnings += found
         else:
             volume = _volume(items)
         volumes.append(volume)
-    return VolumeFile(_each_once(volumes), warnings)
+    return _file(volumes, warnings)
+
+
+def _file(volumes: list[dict[str, Any]], warnings: list[str]) -> VolumeFile:
+    """One request keeps the secrets of all its volumes, or of none."""
+    keeping = [volume for volume in volumes if volume.pop(_KEEP, False)]
+    for volume in volumes if keeping else ():
+        if volume.get("Secrets") == {}:
+            raise FieldError(f"volume {show(volume['ID'])} removes its secrets in a file that keeps them: do one")
+    return VolumeFile(_each_once(volumes), warnings, bool(keeping))
 
 
 def _each_once(volumes: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -95,7 +107,7 @@ def _each_once(volumes: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return volumes
 
 
-_BLOCK = "volume"
+_BLOCK, _KEEP = "volume", "keep_secrets"
 
 
 def _in_block(item: Item) -> Items:
@@ -160,6 +172,13 @@ def _type(group: list[Item]) -> str | None:
     return decoded(one(group).value)
 
 
+def _switch(group: list[Item]) -> bool:
+    item = one(group)
+    if not isinstance(item.value, bool):
+        raise FieldError(f"{item.name} must be true or false, not {show(item.value)}", item.place)
+    return item.value
+
+
 # Names in files → names in the API. `topologies` is 0.11's, `access_mode` and `attachment_mode` 1.0's.
 _VOLUME: Schema = {
     "type": ("type", _type),
@@ -178,6 +197,7 @@ _VOLUME: Schema = {
     "snapshot_id": ("SnapshotID", text),
     "mount_options": ("MountOptions", _mount_options),
     "secrets": ("Secrets", text_map),
+    _KEEP: (_KEEP, _switch),
     "parameters": ("Parameters", text_map),
     "context": ("Context", text_map),
     "topologies": ("Topologies", _old_topologies),

@@ -26,7 +26,7 @@ def as_json(volumes: Sequence[dict[str, Any]]) -> str:
 
 
 def as_hcl(volume: dict[str, Any]) -> str:
-    """A file of one volume, which Nomad reads too. `volume` is a `definition`."""
+    """A file of one volume, which Nomad reads too. `volume` is a `definition`; its Secrets are None if unknown."""
     return _text(_body(volume))
 
 
@@ -40,6 +40,8 @@ def _body(volume: dict[str, Any]) -> Body:
     body: Body = [(name, volume[field]) for name, field in _FIELDS if volume.get(field)]
     body.insert(1, ("type", "csi"))
     body += [(name, _size(volume[field])) for name, field in _SIZES if volume.get(field)]
+    if volume.get("Secrets", {}) is None:
+        body.append(("keep_secrets", True))
     for one in volume.get("RequestedCapabilities") or []:
         body.append(("capability", _modes(one)))
     options = volume.get("MountOptions") or {}
@@ -97,7 +99,7 @@ def _is_block(value: Any) -> bool:
 def _value(value: Any) -> str:
     if isinstance(value, list):
         return f"[{', '.join(map(_quoted, value))}]"
-    return _quoted(value) if isinstance(value, str) else str(value)
+    return _quoted(value) if isinstance(value, str) else json.dumps(value)
 
 
 def _quoted(text: str) -> str:

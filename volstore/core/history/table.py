@@ -82,6 +82,14 @@ class Histories:
             pass
         return decode(last).index if last else 0
 
+    def last_moved(self, key: Key, index: int, field: str) -> bool:
+        """Whether a volume's latest change is of this index, and changed this field."""
+        frame = self.frames.get(_name(key), b"")
+        if field.encode() not in frame:  # Registers ask, and a search is much quicker than a walk.
+            return False
+        last = decode([*_changes(frame)][-1])
+        return last.index == index and any(moved.name == field for moved in last.fields)
+
     def forgotten(self, key: Key) -> int:
         """Up to this index the volume may have had changes that were dropped. Call this only after `begin`."""
         frames = [frame for one in (BEGINNING, key) if (frame := self.frames.get(_name(one))) is not None]

@@ -22,8 +22,10 @@ LONGEST = 32 * 1024
 
 
 class ParsedView(View):
-    """The volumes in the form of a register's body. `Warnings` are sentences."""
+    """The volumes in the form of a register's body. `Warnings` are sentences. `KeepSecrets`: register them with
+    keep_secrets=true."""
 
+    keep_secrets: bool
     volumes: list[dict[str, Any]]
     warnings: list[str]
 
@@ -50,7 +52,7 @@ def _parsed(call: Call) -> Reply:
         parsed = volume_file.parse(body.source, "file")
     except volume_file.VolumeFileError as error:
         raise ApiError(400, f"validation: {error}") from None
-    return Reply(json=Json(encode(ParsedView(parsed.volumes, parsed.warnings))))
+    return Reply(json=Json(encode(ParsedView(parsed.keeps_secrets, parsed.volumes, parsed.warnings))))
 
 
 PARSE = Operation(

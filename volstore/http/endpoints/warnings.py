@@ -41,6 +41,8 @@ def _of(state: State, given: Volume, row: Volume, visible: Visible) -> Iterator[
     others = state.sharing_disk(row, SHARING + 1) if row.external_id else []
     if others:
         yield _sharing(row, others, visible)
+    if row.create_index != row.modify_index and not row.secrets and _lost_secrets(state, row):
+        yield "its secrets are removed, as none were given; keep_secrets=true would have kept them"
     if reads_as_init_writes(given):
         yield f'access mode "{READER_AS_INIT_WRITES}" is none of CSI\'s, and is read as "{READER_ONLY}"'
     capabilities = given.requested_capabilities
@@ -56,6 +58,10 @@ def _of(state: State, given: Volume, row: Volume, visible: Visible) -> Iterator[
         yield "its Topologies are ignored: a volume that exists stays where it is"
     if given.requested_capacity_min > row.capacity > 0:
         yield "the requested capacity is noted, but volstore doesn't expand volumes"
+
+
+def _lost_secrets(state: State, row: Volume) -> bool:
+    return state.recorder.table.last_moved((row.namespace, row.id), row.modify_index, "secrets")
 
 
 def _sharing(row: Volume, others: list[Volume], visible: Visible) -> str:

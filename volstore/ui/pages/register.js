@@ -22,6 +22,9 @@ import { WRITE } from './volume_actions.js'
 /** @typedef {{plugins: PluginItem[], namespaces: string[], denied: Record<string, string>}} Data */
 
 const MAPS = ['Secrets', 'Parameters', 'Context']
+/** A register without mount options removes them, and one without the topology request is refused. */
+const REPEATED = ['MountOptions', 'RequestedTopologies']
+const SETTABLE = ['ID', 'Name', 'Namespace', 'ExternalID', 'PluginID', 'Context', 'RequestedCapabilities', ...REPEATED]
 
 /** The draft, its address, and the outcome of the last attempt. */
 const writing = {
@@ -30,6 +33,7 @@ const writing = {
   /** The maps as typed text, one line for each entry. @type {Record<string, string>} */ lines: {},
   /** Volumes of a file with more than one. @type {Draft[]} */ many: [],
   /** The registered volume with the draft's ID. @type {Draft | null} */ there: null,
+  /** The draft comes from an export, which doesn't know the secrets. */ keepSecrets: false,
   source: '',
   sourceProblem: '',
   problem: '',
@@ -79,19 +83,11 @@ function begin(draft) {
         .join('\n'),
     ]),
   )
-  Object.assign(writing, { draft, lines, many: [], problem: '', tried: false, busy: false })
+  Object.assign(writing, { draft, lines, many: [], keepSecrets: false, problem: '', tried: false, busy: false })
 }
 
 /** The fields of a registered volume that a change may set. @param {Draft} volume @returns {Draft} */
-const settable = ({ ID, Name, Namespace, ExternalID, PluginID, Context, RequestedCapabilities }) => ({
-  ID,
-  Name,
-  Namespace,
-  ExternalID,
-  PluginID,
-  Context,
-  RequestedCapabilities,
-})
+const settable = (volume) => Object.fromEntries(SETTABLE.map((name) => [name, volume[name]]))
 
 /** The draft's errors, by field. */
 function faults() {
@@ -358,6 +354,7 @@ async function parse(source) {
   if (value) {
     const volumes = value.value.Volumes
     begin(volumes[0])
+    writing.keepSecrets = value.value.KeepSecrets
     if (volumes.length > 1) writing.many = volumes
   }
   redraw()
@@ -381,7 +378,8 @@ async function submit(event) {
   Object.assign(writing, { busy: true, problem: '' })
   redraw()
   try {
-    await ask('volumes', { method: 'PUT', query: { namespace: draft.Namespace }, body: { Volumes: volumes } })
+    const query = { namespace: draft.Namespace, keep_secrets: String(writing.keepSecrets) }
+    await ask('volumes', { method: 'PUT', query, body: { Volumes: volumes } })
     writing.of = ''
     location.hash = many.length
       ? to(['volumes'], { sort: 'changed', order: 'down' })
