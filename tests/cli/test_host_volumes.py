@@ -85,8 +85,8 @@ async def test_the_example_can_be_created(flags: list[str], registry: InProcessR
     attributes = {"plugins.host_volume.mkdir.version": "1", "kernel.name": "linux"}
     registry.apply(ReportNode(replace(row, attributes=attributes)))
     assert (await cli("volume", "init", "-type=host", *flags)).code == 0
-    made = await cli("volume", "create", "-detach", f"volume.host.{'json' if flags else 'hcl'}")
-    assert (made.code, made.stderr) == (0, "")
+    made = await cli("volume", "create", "-detach", "-verbose", f"volume.host.{'json' if flags else 'hcl'}")
+    assert (made.code, made.stderr, "= pending" in made.stdout) == (0, "", True)
 
 
 async def test_a_volume_that_is_there_is_registered(registry: InProcessRegistry, cli: Cli) -> None:
@@ -97,6 +97,7 @@ async def test_a_volume_that_is_there_is_registered(registry: InProcessRegistry,
     id = registered.stdout.split()[6]
     again = await cli("volume", "register", "-policy-override", f"-id={id}", "there.hcl")
     assert again.stdout == registered.stdout, again.stderr
+    assert (await cli("volume", "register", f"-id={id[:8]}", "there.hcl")).stdout == registered.stdout
     write("csi.hcl", 'type = "csi"\nid = "x"\n')
     refused = await cli("volume", "create", "csi.hcl")
     assert (refused.code, 'only volumes of type = "host"' in refused.stderr) == (1, True)

@@ -45,7 +45,15 @@ class SingleDash(click.Command):
         options = [parameter for parameter in self.get_params(ctx) if isinstance(parameter, click.Option)]
         short = {name for option in options for name in option.opts if len(name) == 2}
         switches = {name for option in options if option.is_flag for name in option.opts}
-        return super().parse_args(ctx, _double_dashes(args, short, switches))
+        try:
+            return super().parse_args(ctx, _double_dashes(args, short, switches))
+        except click.NoSuchOption as error:
+            from volstore.cli.not_here import INSTEAD_OF_FLAGS
+
+            name, command = error.option_name, ctx.command_path.partition(" ")[2]
+            if instead := INSTEAD_OF_FLAGS.get(name) or INSTEAD_OF_FLAGS.get(f"{command} {name}"):
+                raise click.UsageError(f"There is no {name}: {instead}") from None
+            raise
 
     def get_short_help_str(self, limit: int = 0) -> str:
         """The whole first sentence, however long: lists of commands wrap it."""
@@ -169,7 +177,10 @@ def connected(function: Callable[..., Any]) -> Callable[..., Any]:
 
     with_color = click.option("--no-color", is_flag=True, callback=_no_color, help="No colours, on a terminal too.")
     with_context = click.option("--context", metavar="NAME", help="A cluster of `volstore context` [VOLSTORE_CONTEXT].")
-    return connection_options(with_context(with_color(command)))
+    forced = click.option(
+        "--force-color", is_flag=True, expose_value=False, callback=_force_color, help="Colours, in a pipe too."
+    )
+    return connection_options(with_context(with_color(forced(command))))
 
 
 def _connection(given: Mapping[str, Any]) -> Connection:
@@ -202,7 +213,7 @@ def reading(function: Callable[..., Any]) -> Callable[..., Any]:
 
 _FIELDS = tuple(name.replace("ca-cert", "cacert").replace("-", "_") for name, _, _ in _CONNECTION_OPTIONS)
 assert set(_FIELDS) == set(Connection.__dataclass_fields__)
-_GENERAL = frozenset((*_FIELDS, "context", "no_color", "help"))
+_GENERAL = frozenset((*_FIELDS, "context", "no_color", "force_color", "help"))
 
 
 def _no_color(ctx: click.Context, parameter: click.Parameter, value: bool) -> bool:
@@ -210,6 +221,11 @@ def _no_color(ctx: click.Context, parameter: click.Parameter, value: bool) -> bo
     if value:
         os.environ["NO_COLOR"] = "1"
     return value
+
+
+def _force_color(ctx: click.Context, parameter: click.Parameter, value: bool) -> None:
+    if value:
+        ctx.color = True
 
 
 def complete_ids(path: str, *, prefixes: bool = True, **parameters: str) -> Callable[..., list[CompletionItem]]:

@@ -12,9 +12,12 @@ from volstore.cli.arguments import Group, SingleDash, connected, output_options,
 from volstore.cli.output import Failed, Form, complain, echo, failing, table
 from volstore.cli.paging import Paging, list_options
 from volstore.cli.short_ids import only_one, with_whole_id
+from volstore.cli.volume_views import show_host_volume
 from volstore.client import SyncClient, segment
 
 _HOST = "/v1/volume/host"
+_UUID = 36
+"""The length of a whole ID."""
 _WAIT = "20s"
 """The time of one blocking query; another one follows."""
 
@@ -36,7 +39,7 @@ class VolumeGroup(Group):
 
 
 host_volume_id = click.option(
-    "--id", "volume_id", metavar="ID", default="", help="Change this host volume; as `id` in the file."
+    "--id", "volume_id", metavar="ID", default="", help="Change the host volume whose ID begins so."
 )
 policy_override = click.option(
     "--policy-override", is_flag=True, expose_value=False, help="Accepted for scripts written for Nomad Enterprise."
@@ -46,54 +49,63 @@ policy_override = click.option(
 @click.command(cls=SingleDash, short_help="Have a node make the host volume of a file.")
 @click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
 @click.option("--detach", is_flag=True, help="Don't wait until it is ready.")
+@click.option("--verbose", is_flag=True, help="Show the whole volume once it is ready.")
 @host_volume_id
 @policy_override
 @connected
-def create(client: SyncClient, file: str, detach: bool, volume_id: str) -> None:
+def create(client: SyncClient, file: str, detach: bool, verbose: bool, volume_id: str) -> None:
     """Make the host volume in FILE, in Nomad's HCL or JSON (`type = "host"`); `-` is stdin.
 
     With an `id` in the file, that volume is changed. The first node that meets the constraints gets a new one.
     """
-    volume = _read_host_volume(*read_file(file), volume_id)
+    volume = _read_host_volume(client, *read_file(file), volume_id)
     if volume is None:
         raise Failed('Error creating volume: only volumes of type = "host" can be created; register others')
-    _put_host_volume(client, "create", volume, detach=detach)
+    made = _put_host_volume(client, "create", volume)
+    if not detach:
+        made = _until_ready(client, made)
+    if verbose:
+        show_host_volume(made, short=False, verbose=True)
 
 
-def _read_host_volume(text: str, name: str, volume_id: str) -> dict[str, Any] | None:
+def _read_host_volume(client: SyncClient, text: str, name: str, volume_id: str) -> dict[str, Any] | None:
     from volstore.hcl import host_volume_file, volume_file
 
     try:
         volume = host_volume_file.parse(text, name)
     except volume_file.VolumeFileError as error:
         raise Failed(f"Error decoding the volume definition: {error}") from None
-    return volume and (volume | {"ID": volume_id} if volume_id else volume)
+    if volume and volume_id:
+        where = {"namespace": volume["Namespace"]} if volume.get("Namespace") else {}
+        with failing("querying volumes"):
+            rows = client.get("/v1/volumes", type="host", prefix=volume_id, **where) if len(volume_id) < _UUID else []
+        volume["ID"] = only_one("volumes", volume_id, (row["ID"] for row in rows)) or volume_id
+    return volume
 
 
 def register_host_volume(client: SyncClient, text: str, name: str, volume_id: str) -> bool:
     """Register the host volume of a file, as `volume_id` if given. Returns False if the file is of another type."""
-    volume = _read_host_volume(text, name, volume_id)
+    volume = _read_host_volume(client, text, name, volume_id)
     if volume is None:
         if volume_id:
             raise click.UsageError("--id is for host volumes; a CSI volume has the ID that its file gives it")
         return False
-    _put_host_volume(client, "register", volume, detach=True)
+    _put_host_volume(client, "register", volume)
     return True
 
 
-def _put_host_volume(client: SyncClient, how: str, volume: dict[str, Any], *, detach: bool) -> None:
+def _put_host_volume(client: SyncClient, how: str, volume: dict[str, Any]) -> dict[str, Any]:
     with failing("creating volume" if how == "create" else "registering volume"):
         answer = client.put(f"{_HOST}/{how}", {"Volume": volume})
-    made = answer["Volume"]
+    made: dict[str, Any] = answer["Volume"]
     done = "Created" if how == "create" else "Registered"
     echo(f"{done} host volume {made['Name']} with ID {made['ID']} on node {made['NodeID']}")
     if answer.get("Warnings"):
         complain(f"Warning: {answer['Warnings']}")
-    if not detach:
-        _until_ready(client, made)
+    return made
 
 
-def _until_ready(client: SyncClient, volume: dict[str, Any]) -> None:
+def _until_ready(client: SyncClient, volume: dict[str, Any]) -> dict[str, Any]:
     path = f"{_HOST}/{segment(volume['ID'])}"
     while volume["State"] != "ready":
         if volume.get("Error"):
@@ -101,12 +113,13 @@ def _until_ready(client: SyncClient, volume: dict[str, Any]) -> None:
         index = str(volume["ModifyIndex"])
         with failing("waiting for the volume"):
             volume = client.get(path, namespace=volume["Namespace"], index=index, wait=_WAIT)
-    echo(f"It is ready, at {volume['HostPath']}")
+    echo(f'Volume "{volume["Name"]}" ready, at {volume["HostPath"]}')
+    return volume
 
 
 @click.command(cls=SingleDash, short_help="Delete a host volume with its content.")
 @click.argument("volume_id", metavar="ID")
-@click.option("--type", "kind", type=click.Choice(["host"]), default="host", show_default=True, help="As Nomad has it.")
+@click.option("--type", "kind", type=click.Choice(["host", "csi"]), default="host", help="csi is refused. [host]")
 @click.option("--force", is_flag=True, help="Forget it, too, if its node is down or can't remove it.")
 @connected
 def delete(client: SyncClient, volume_id: str, kind: str, force: bool) -> None:
@@ -114,6 +127,8 @@ def delete(client: SyncClient, volume_id: str, kind: str, force: bool) -> None:
 
     ID is the volume's whole ID or the beginning of it, if only one begins so.
     """
+    if kind == "csi":
+        raise _is_csi(volume_id)
 
     def remove(whole: str) -> str:
         client.delete(f"{_HOST}/{segment(whole)}", force="true" if force else "")
@@ -125,15 +140,19 @@ def delete(client: SyncClient, volume_id: str, kind: str, force: bool) -> None:
         if found is None and any(
             row["ID"] == given for row in client.get("/v1/volumes", type="csi", prefix=given, per_page="1")
         ):
-            raise Failed(
-                f"Error deleting volume: {given} is a CSI volume, and volstore deletes none at its provider; "
-                f"to forget it: volstore volume deregister {quote(given)}"
-            )
+            raise _is_csi(given)
         return found
 
     with failing("deleting volume"):
         whole = with_whole_id(volume_id, remove, find)
     echo(f'Successfully deleted volume "{whole}"!')
+
+
+def _is_csi(id: str) -> Failed:
+    return Failed(
+        f"Error deleting volume: {id} is a CSI volume, and volstore deletes none at its provider; "
+        f"to forget it: volstore volume deregister {quote(id)}"
+    )
 
 
 @click.command("claim list", cls=SingleDash, short_help="List task groups' claims on host volumes.")

@@ -11,6 +11,9 @@ import click
 from volstore.cli.arguments import SingleDash, connected
 from volstore.cli.output import Failed, echo, failing
 from volstore.client import SyncClient
+from volstore.client.blocking import members_of
+from volstore.client.members import MEMBERS
+from volstore.text import join_address
 
 
 @click.command(cls=SingleDash)
@@ -19,10 +22,15 @@ from volstore.client import SyncClient
     type=click.Choice(["debug", "info", "warn", "error"], case_sensitive=False),
     help="Only lines of this level and above. [those that the node logs]",
 )
+@click.option("--json", "as_json", is_flag=True, help='Lines of JSON; the server needs log_format = "json".')
+@click.option("--server-id", metavar="NAME", help="The member with this name, or `leader`.")
 @connected
-def monitor(client: SyncClient, log_level: str | None) -> None:
+def monitor(client: SyncClient, log_level: str | None, as_json: bool, server_id: str | None) -> None:
     """Follow the log of the server at --address."""
-    asked = [("log_level", log_level)] if log_level else []
+    if server_id:
+        with failing("finding the server"):
+            client = _member(client, server_id)
+    asked = [("log_level", log_level or ""), ("log_json", "true" if as_json else "")]
     with failing("following the log"), client.endless("/v1/agent/monitor", asked) as answer:
         try:
             while line := answer.readline():
@@ -30,3 +38,16 @@ def monitor(client: SyncClient, log_level: str | None) -> None:
                     echo(b64decode(data).decode("utf-8", "replace").rstrip("\n"))
         except (OSError, HTTPException) as error:
             raise Failed(f"the node ended the connection: {error}") from None
+
+
+def _member(client: SyncClient, name: str) -> SyncClient:
+    members, names = members_of(client), {}
+    leader = client.get("/v1/status/leader") if name == "leader" else ""
+    for one in client.get(MEMBERS)["Members"]:
+        short = one["Name"].removesuffix(f".{one['Tags']['region']}")
+        names |= dict.fromkeys((short, one["Name"]), short)
+        if leader == join_address(one["Addr"], one["Port"]):
+            names["leader"] = short
+    if names.get(name) not in members:
+        raise Failed(f'No server "{name}" can be reached; there are {", ".join(sorted(members))}')
+    return members[names[name]]

@@ -1,9 +1,18 @@
-"""Nomad's commands that volstore doesn't have, and alternatives. Imported only when somebody uses one."""
+"""Nomad's commands and flags that volstore doesn't have, and alternatives. Imported only when somebody uses one."""
 
 from __future__ import annotations
 
 _SCHEDULED = "volstore runs nothing: a scheduler does, and reports its allocations (volstore node report)"
 
+INSTEAD_OF_FLAGS = {
+    "--ca-path": "put the folder's certificates into one file, and name it with -ca-cert",
+    "--tls-skip-verify": "a token goes only to a verified server: give -ca-cert, and -tls-server-name for another name",
+    "--ui": "volstore ui opens the console",
+    "monitor --log-include-location": "lines of this log don't say where in the program they are from",
+    "monitor --node-id": "node agents keep their logs on their hosts",
+    "node status --stats": "agents report the resources of their hosts, not their use",
+    "volume delete --secret": "volstore deletes no CSI volume at its provider; volstore volume deregister forgets one",
+}
 INSTEAD = {
     "alloc": _SCHEDULED,
     "deployment": _SCHEDULED,

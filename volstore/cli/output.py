@@ -91,8 +91,13 @@ def echo(text: str = "") -> None:
         raise CanNotPrint(f"can't write the output: {error.strerror}") from None
 
 
-def _on_a_terminal() -> bool:
-    return sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+def _colour_is_forced() -> bool:
+    ctx = click.get_current_context(silent=True)
+    return ctx is not None and bool(ctx.color)
+
+
+def _in_colour() -> bool:
+    return (sys.stdout.isatty() or _colour_is_forced()) and not os.environ.get("NO_COLOR")
 
 
 def fields(pairs: Sequence[tuple[str, object]]) -> None:
@@ -101,7 +106,7 @@ def fields(pairs: Sequence[tuple[str, object]]) -> None:
     for name, value in pairs:
         text = _cell(value)
         label = f"{name:<{width}}"
-        if _on_a_terminal():
+        if _in_colour():
             label = click.style(label, bold=True)
             text = click.style(text, fg="red") if text in _BAD else text
         echo(f"{label} = {text}")
@@ -118,7 +123,7 @@ def describe(item: Mapping[str, Any]) -> None:
 def table(headers: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
     """Print columns, two spaces apart."""
     texts = [[_cell(cell) for cell in row] for row in rows]
-    if _on_a_terminal():
+    if _in_colour():
         _rich_table(headers, texts)
         return
     lines = [list(headers), *texts]
@@ -137,7 +142,7 @@ def _rich_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
         shown.add_column(header, overflow="fold")
     for row in rows:
         shown.add_row(*(Text(cell, style="red" if cell in _BAD else "") for cell in row))
-    Console().print(shown)
+    (Console(force_terminal=True, color_system="standard") if _colour_is_forced() else Console()).print(shown)
 
 
 def print_json(value: Any) -> None:

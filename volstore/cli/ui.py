@@ -13,7 +13,10 @@ from volstore.client.connection import servers_of
 
 
 @click.command(cls=SingleDash)
-@click.option("--show", is_flag=True, help="Print the address instead of opening it: for a browser elsewhere.")
+@click.option(
+    "--show", "--show-url", is_flag=True, help="Print the address instead of opening it: for a browser elsewhere."
+)
+@click.option("--authenticate", is_flag=True, expose_value=False, help="As Nomad has it; a token always signs in.")
 @connected
 def ui(client: SyncClient, show: bool) -> None:
     """Open the web console, signed in with your token's rights.

@@ -7,14 +7,15 @@ from start to end in one step.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Coroutine, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import replace
 from http.client import HTTPResponse
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from volstore.client.client import TIMEOUT, Client, Kind, Mode
 from volstore.client.connection import Connection, from_environment, servers_of
-from volstore.client.exchange import Answer, Headers, accepted, request_of
+from volstore.client.errors import Unreachable
+from volstore.client.exchange import Answer, Headers, Request, accepted, request_of
 from volstore.client.members import MEMBERS, addresses
 from volstore.client.over_http_client import OverHttpClient
 
@@ -99,12 +100,22 @@ class SyncClient:
         answer = _run(self._client.ask(method, path, {"namespace": ""}, content))
         return answer.body, answer.headers
 
+    def endless(self, path: str, parameters: Sequence[tuple[str, str]]) -> AbstractContextManager[HTTPResponse]:
+        """An answer that has no end, to be read line by line."""
+        return self.opened(request_of(self.connection, "GET", path, parameters, seconds=self._timeout))
+
     @contextmanager
-    def endless(self, path: str, parameters: Sequence[tuple[str, str]]) -> Iterator[HTTPResponse]:
-        """An answer that has no end, to be read line by line, of the first server that was given."""
-        server = servers_of(self.connection.address)[0]
-        asked = request_of(self.connection, "GET", path, parameters, seconds=self._timeout)
-        with self._transport.endless(server, asked) as response:
+    def opened(self, asked: Request) -> Iterator[HTTPResponse]:
+        """The unread answer of the first server that can be reached. The request is sent as it is, and only once."""
+        servers = servers_of(self.connection.address)
+        with ExitStack() as stack:
+            for server in servers:
+                try:
+                    response = stack.enter_context(self._transport.endless(server, asked))
+                    break
+                except Unreachable as error:
+                    if error.sent or server == servers[-1]:
+                        raise
             if response.status >= 300:
                 accepted(Answer(server, response.status, response.headers, response.read()), self.connection)
             yield response

@@ -13,7 +13,7 @@ from volstore.core.errors import ApiError
 from volstore.http.cluster_admin import ClusterAdmin, NewPeer, NodeView, PeerView
 from volstore.http.endpoints import history_bounds
 from volstore.http.endpoints.backups import backup_endpoints
-from volstore.http.endpoints.views import encode
+from volstore.http.endpoints.views import ZERO_TIME, encode
 from volstore.http.health import Report, judge
 from volstore.http.json.names import REQUESTS
 from volstore.http.json.reader import InvalidBody, read_json
@@ -380,6 +380,7 @@ def _server_health(call: Call, node: NodeView, peer: PeerView) -> dict[str, Any]
         "Leader": server.leader,
         "Name": f"{server.name}.{call.service.settings.region}",
         "SerfStatus": server.status,
+        "StableSince": ZERO_TIME,  # Nobody keeps it; typed clients need the field.
         "Version": server.version,
         "Voter": server.voter,
     }
