@@ -79,7 +79,7 @@ async def test_a_verbose_list_has_the_disks_of_its_volumes(registry: InProcessRe
     registry.apply(PutNode(node(controller_plugins={"p": controller()})))
     registry.apply(MergeVolumes((volume("a", external_id="disk-a"), volume("b", external_id="disk-b"))))
     result = await cli("volume", "status", "-verbose", "-namespace=*", "-filter", "ID == a")
-    assert result.stdout.endswith("\nExternal ID  Condition  Nodes\ndisk-a       OK         <none>\n"), result
+    assert result.stdout.endswith(" Nodes\ndisk-a       OK (registered as default/a)  <none>\n"), result
 
 
 async def test_the_log_of_an_unknown_member_is_not_taken_for_anothers(registry: InProcessRegistry, cli: Cli) -> None:

@@ -33,7 +33,7 @@ _log = structlog.get_logger("volstore.encryption")
 
 def opened(keys: ClusterKeys, own: Keyring) -> dict[int, bytes]:
     """The cluster keys that any of the `own` keys opens, by ID. After a restore they may be another member's."""
-    found = {}
+    found: dict[int, bytes] = {}
     for holder in keys.holders:
         for private in (_private(own, key_id, holder.name) for key_id in own.ids):
             if _public(private) == holder.public_key:

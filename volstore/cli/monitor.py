@@ -41,7 +41,7 @@ def monitor(client: SyncClient, log_level: str | None, as_json: bool, server_id:
 
 
 def _member(client: SyncClient, name: str) -> SyncClient:
-    members, names = members_of(client), {}
+    members, names = members_of(client), dict[str, str]()
     leader = client.get("/v1/status/leader") if name == "leader" else ""
     for one in client.get(MEMBERS)["Members"]:
         short = one["Name"].removesuffix(f".{one['Tags']['region']}")
