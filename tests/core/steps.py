@@ -35,7 +35,15 @@ from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume,
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.log_format import Idempotency, Stamped, encode
 from volstore.core.model import Capability, MountOptions, Namespace, Topology, TopologyRequest
-from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, ReportNode, SetEligibility, UpdateDrain
+from volstore.core.nodes.commands import (
+    DeleteNodePool,
+    DescribeNode,
+    EndDrain,
+    PutNodePool,
+    ReportNode,
+    SetEligibility,
+    UpdateDrain,
+)
 from volstore.core.nodes.rows import Drain, NodePool, SeenVolume, reported
 
 VOLUME_IDS = ("a", "ab", "b\u00e9")
@@ -90,7 +98,9 @@ _fingerprints = st.builds(
     st.sampled_from(("", "well")),
     st.sampled_from(("", "a1", "a2")),
 )
-_controllers = st.one_of(_fingerprints, st.builds(lambda healthy: controller(healthy=healthy), st.booleans()))
+_controllers = st.one_of(
+    _fingerprints, st.builds(controller, healthy=st.booleans(), provider=_mostly(("ebs",), ("x",)))
+)
 
 _nodes = st.builds(
     lambda id, status, secret, controllers, nodes: node(
@@ -152,6 +162,7 @@ _commands: st.SearchStrategy[Command] = st.one_of(
     _merges,
     st.builds(DeregisterVolume, _namespaces, _volume_ids, st.booleans()),
     st.builds(PutNode, _nodes),
+    st.builds(DescribeNode, _nodes.map(reported), st.just(False), st.booleans()),
     st.builds(
         lambda row, pool, volumes, manages: ReportNode(
             replace(reported(row), node_pool=pool, host_volumes=volumes), manages

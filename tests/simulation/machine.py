@@ -16,10 +16,13 @@ from volstore.agent.state_machine import WatchedFsm
 from volstore.agent.timekeeping import LogClock
 from volstore.core import commands, log_format
 from volstore.core.attach.commands import (
+    CloseAttempt,
     DrainNode,
+    FenceHost,
     FenceNode,
     PutManagedNode,
     ReportAttachments,
+    ReportHost,
     ReportOutcome,
     TargetState,
     VolumeState,
@@ -38,6 +41,8 @@ from volstore.core.commands import (
     UseVolume,
 )
 from volstore.core.log_format import Idempotency, Stamped
+from volstore.core.nodes.commands import DescribeNode
+from volstore.core.nodes.rows import reported
 from volstore.http.server.watch import Watch
 from volstore.http.stream.buffer import EventBuffer
 
@@ -184,18 +189,19 @@ def _of_a_fleet(draw: Random, number: int) -> tuple[commands.Command, ...]:
     """Hosts whose agents manage their volumes, with plugin q: what they and their users say, true or not."""
     host, id = f"host-{draw.randrange(3)}", f"mount-{draw.randrange(4)}"
     there = (VolumeState("q", "ext-managed", draw.random() < 0.5, (TargetState(id, "published"),)),)
+    told = node(host, node_plugins={"q": fingerprint()}, controller_plugins={"q": controller()} if number % 2 else {})
+    new = number % 3 > 0
+    report, outcome = (ReportHost, CloseAttempt) if new else (ReportAttachments, ReportOutcome)
     return (
-        PutManagedNode(
-            node(host, node_plugins={"q": fingerprint()}, controller_plugins={"q": controller()} if number % 2 else {})
-        ),
+        DescribeNode(reported(told), True, number % 5 > 0) if new else PutManagedNode(told),
         RegisterVolumes("default", (volume("managed", plugin_id="q", access_mode="single-node-writer"),)),
         PutAllocations((allocation(id, node_id=host, client_status=draw.choice(_STATUSES)),)),
         UseVolume("default", "managed", id, draw.choice((0, 1)), "", "/srv/x"),
         UseVolume("default", "managed", id, 1),
         ReleaseClaim("default", "managed", id, 3),
-        ReportAttachments(host, "boot", draw.randrange(2 * number + 1), there if draw.random() < 0.3 else ()),
-        ReportOutcome(f"op-{draw.randrange(2 * number + 1)}-0", 1, draw.choice(("OK", "INTERNAL"))),
-        FenceNode(host, draw.random() < 0.3, "simulated", True),
+        report(host, "boot", draw.randrange(2 * number + 1), there if draw.random() < 0.3 else ()),
+        outcome(f"op-{draw.randrange(2 * number + 1)}-0", 1, draw.choice(("OK", "INTERNAL"))),
+        (FenceHost if new else FenceNode)(host, draw.random() < 0.3, "simulated", True),
         DrainNode(host, draw.random() < 0.2),
     )
 

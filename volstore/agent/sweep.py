@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from itertools import chain, islice
 
 from volstore.core.attach.apply import departure_refusal
+from volstore.core.attach.unlisted import may_have_more
 from volstore.core.commands import ClaimKey, Command, FreeClaims, SweepClaims, SweepNode
 from volstore.core.holders import claims_of, is_alive
 from volstore.core.host_volumes.commands import DeleteHostVolume
@@ -56,7 +57,7 @@ def _in_parts(keys: Iterator[ClaimKey]) -> Iterator[tuple[ClaimKey, ...]]:
 def _nodes_down_for_long(state: State, down_for: int, running: bool) -> Iterator[Command]:
     """Removing a node removes its plugin instances and claims too. It is refused if the node reported meanwhile."""
     for node in state.nodes():
-        if node.status == "down" and departure_refusal(state, node.id) is None:
+        if node.status == "down" and departure_refusal(state, node.id) is None and not may_have_more(state, node.id):
             command = SweepNode(node.id, node.modify_index, down_for, running)
             if check_sweep_node(state, command) is None:
                 yield command

@@ -27,11 +27,14 @@ from volstore.core.acl.commands import (
 from volstore.core.acl.rights import level_of_rules
 from volstore.core.attach.commands import (
     CancelOperation,
+    CloseAttempt,
     DrainNode,
     EndAttempt,
+    FenceHost,
     FenceNode,
     PutManagedNode,
     ReportAttachments,
+    ReportHost,
     ReportOutcome,
     SettleAttempt,
 )
@@ -69,7 +72,15 @@ from volstore.core.commands import (
 )
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.model import RELEASE, TAKEN
-from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, ReportNode, SetEligibility, UpdateDrain
+from volstore.core.nodes.commands import (
+    DeleteNodePool,
+    DescribeNode,
+    EndDrain,
+    PutNodePool,
+    ReportNode,
+    SetEligibility,
+    UpdateDrain,
+)
 from volstore.core.nodes.rows import as_first_reported
 from volstore.core.snapshot import level_of as level_of_state
 
@@ -141,6 +152,10 @@ CAME_AT: dict[type, int] = {
     ReplaceRegistry: 5,
     EndAttempt: 6,
     PutClusterKeys: 7,
+    CloseAttempt: 7,
+    DescribeNode: 7,
+    FenceHost: 7,
+    ReportHost: 7,
 }
 """The level that introduced each kind. A command is proposed only if every member knows its level."""
 
@@ -175,6 +190,14 @@ def older_form(command: Command) -> Command | None:
             return TakeClaim(namespace, id, allocation_id, mode, node_id, path)
         case StoreAllocations():
             return ReportAllocations(command.allocations)
+        case DescribeNode(node, manages):
+            return ReportNode(node, manages)
+        case FenceHost(id, on, reason, force):
+            return FenceNode(id, on, reason, force)
+        case ReportHost(id, boot_id, work_index, states, unexpected):
+            return ReportAttachments(id, boot_id, work_index, states, unexpected)
+        case CloseAttempt(id, attempt, code, message, context, unanswered):
+            return EndAttempt(id, attempt, code, message, context, unanswered)
         case EndAttempt(id, attempt, code, message, context):
             return SettleAttempt(id, attempt, code, message, context)
         case SettleAttempt(id, attempt, code, message, context):

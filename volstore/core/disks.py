@@ -58,6 +58,10 @@ class Disks:
         if new is not None:
             self._in_use.setdefault(new, set()).add(key)
 
+    def first(self, plugin_id: str, external_id: str) -> Key | None:
+        there = self._keys.get((plugin_id, external_id))
+        return next(iter(there)) if isinstance(there, Ordered) else there
+
     def sharing(self, volume: Volume, most: int) -> list[Key]:
         """Other volumes on the disk of `volume`, in order. At most `most`, as there may be 100,000."""
         there = self._keys.get((volume.plugin_id, volume.external_id))

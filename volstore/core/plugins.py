@@ -5,11 +5,12 @@ Rows are updated by differences, so the cost of a report depends on its node's i
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
 from msgspec.structs import asdict, replace
 
-from volstore.core.instances import effective
+from volstore.core.instances import effective, requires_controller
 from volstore.core.model import DatedPlugin, Fingerprint, Node, Plugin
 from volstore.core.state import State
 
@@ -17,9 +18,16 @@ _DATED = 3
 """The level since which plugins have dates."""
 
 
-def follow_node(state: State, old: Node | None, new: Node | None) -> None:
+class Agreed(NamedTuple):
+    """What a plugin is according to all its nodes (nodes/agreement.py)."""
+
+    provider: str
+    controller_required: bool
+
+
+def follow_node(state: State, old: Node | None, new: Node | None, agreed: Mapping[str, Agreed] | None = None) -> None:
     """Update the plugins from a node's report `old` to `new` (None: unknown or removed). The caller updates the node's
-    row.
+    row. Plugins that aren't in `agreed` follow the report.
 
     `modify_index` moves with everything in the plugin's own answer, fingerprints included; `touch_index` only with the
     fields that volumes show. A repeated report moves neither.
@@ -33,8 +41,10 @@ def follow_node(state: State, old: Node | None, new: Node | None) -> None:
     for plugin_id in sorted(concerned):
         controllers = _Step(plugin_id, old, new, lambda node: node.controller_plugins)
         nodes = _Step(plugin_id, old, new, lambda node: node.node_plugins)
-        if controllers.moves or nodes.moves:
-            _move(state, plugin_id, controllers, nodes)
+        row, word = state.plugin_row(plugin_id), agreed.get(plugin_id) if agreed else None
+        differs = row is not None and word not in (None, (row.provider, row.controller_required))
+        if controllers.moves or nodes.moves or differs:
+            _move(state, plugin_id, controllers, nodes, word)
 
 
 def put_plugin(state: State, plugin: Plugin) -> None:
@@ -86,7 +96,7 @@ class _Step:
         return (self.after is not None and self.after.healthy) - (self.before is not None and self.before.healthy)
 
 
-def _move(state: State, plugin_id: str, controllers: _Step, nodes: _Step) -> None:
+def _move(state: State, plugin_id: str, controllers: _Step, nodes: _Step, agreed: Agreed | None) -> None:
     row = state.plugin_row(plugin_id) or Plugin(id=plugin_id)
     moved = replace(
         row,
@@ -96,11 +106,16 @@ def _move(state: State, plugin_id: str, controllers: _Step, nodes: _Step) -> Non
         nodes_expected=row.nodes_expected + nodes.expected,
         modify_index=state.index,
     )
-    if controllers.reported is not None:
-        moved = replace(moved, controller_required=_requires_controller(controllers.reported))
-    for fingerprint in (controllers.reported, nodes.reported):
+    if agreed is not None:
+        moved = replace(moved, provider=agreed.provider, controller_required=agreed.controller_required)
+    elif controllers.reported is not None:
+        moved = replace(moved, controller_required=requires_controller(controllers.reported))
+    renamed = moved.provider != row.provider
+    for fingerprint in (controllers.after, nodes.after) if renamed else (controllers.reported, nodes.reported):
+        if fingerprint is None or (agreed is not None and fingerprint.provider != agreed.provider):
+            continue
         # The node hasn't asked this plugin for its name yet: keep the known one.
-        if fingerprint is not None and (fingerprint.provider or fingerprint.provider_version):
+        if fingerprint.provider or fingerprint.provider_version:
             moved = replace(moved, provider=fingerprint.provider, version=fingerprint.provider_version)
     if not moved.present:
         if not state.uses_plugin(plugin_id):
@@ -112,12 +127,3 @@ def _move(state: State, plugin_id: str, controllers: _Step, nodes: _Step) -> Non
     if replace(moved, modify_index=row.modify_index) != row:
         moved = replace(moved, touch_index=state.index)
     put_plugin(state, moved)
-
-
-def _requires_controller(fingerprint: Fingerprint) -> bool:
-    info = fingerprint.controller_info
-    return (
-        fingerprint.requires_controller_plugin
-        and info is not None
-        and (info.supports_attach_detach or info.supports_read_only_attach)
-    )

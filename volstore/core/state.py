@@ -29,6 +29,7 @@ from volstore.core.events import (
 from volstore.core.history.recorder import Recorder
 from volstore.core.host_volumes.tables import HostVolumes
 from volstore.core.idempotency import Outcomes
+from volstore.core.instances import Instances
 from volstore.core.logtime import MAX_STEP, Timers
 from volstore.core.model import (
     DEFAULT_NAMESPACE,
@@ -148,6 +149,10 @@ class State:
         """The plugins with instances, by ID."""
         return sorted((row for row in self._plugins if row.present), key=lambda row: row.id)
 
+    @property
+    def instances(self) -> Instances:
+        return self._nodes.instances
+
     def controller_instances(self, plugin_id: str) -> list[tuple[str, Fingerprint]]:
         """The plugin's controllers by node ID. On a node that is down they count as unhealthy."""
         return self._nodes.instances.controllers(plugin_id, self._nodes.table.rows)
@@ -203,6 +208,10 @@ class State:
     def claiming_allocation_ids(self) -> list[str]:
         """The allocations with any claim, in order. They may be unknown."""
         return self._volumes.claiming()
+
+    def first_on_disk(self, plugin_id: str, external_id: str) -> Volume | None:
+        """The disk's first volume by namespace and ID."""
+        return self._volumes.first_on_disk(plugin_id, external_id)
 
     def sharing_disk(self, volume: Volume, most: int) -> list[Volume]:
         """Other volumes on the same disk (same plugin and external ID), by namespace and ID, at most `most`."""

@@ -88,6 +88,10 @@ class Volumes:
     def claiming(self) -> list[str]:
         return self._index.claiming()
 
+    def first_on_disk(self, plugin_id: str, external_id: str) -> Volume | None:
+        key = self._index.disks.first(plugin_id, external_id)
+        return None if key is None else self.table.rows[key]
+
     def sharing_disk(self, volume: Volume, most: int) -> list[Volume]:
         """Other volumes on the same disk, by namespace and ID, at most `most`."""
         return [self.table.rows[key] for key in self._index.disks.sharing(volume, most)]

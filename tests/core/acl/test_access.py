@@ -38,11 +38,14 @@ from volstore.core.acl.rows import JobAcl, MethodConfig
 from volstore.core.acl.tables import POLICY, TOKEN
 from volstore.core.attach.commands import (
     CancelOperation,
+    CloseAttempt,
     DrainNode,
     EndAttempt,
+    FenceHost,
     FenceNode,
     PutManagedNode,
     ReportAttachments,
+    ReportHost,
     ReportOutcome,
     SettleAttempt,
 )
@@ -83,7 +86,15 @@ from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolu
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.log_format import Idempotency, Outcome, Stamped, decode_outcome, encode
 from volstore.core.model import MountOptions
-from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, ReportNode, SetEligibility, UpdateDrain
+from volstore.core.nodes.commands import (
+    DeleteNodePool,
+    DescribeNode,
+    EndDrain,
+    PutNodePool,
+    ReportNode,
+    SetEligibility,
+    UpdateDrain,
+)
 from volstore.core.nodes.rows import Drain, NodePool, reported
 
 ANONYMOUS = Caller()
@@ -223,6 +234,10 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (EndAttempt("op-1-0", 1, "OK"), {"n1", "n2"}),
     (ReportOutcome("op-1-0", 1, "OK"), {"n1", "n2"}),  # one that is over; it changes nothing
     (FenceNode("n1", True), set()),
+    (FenceHost("n1", True), set()),
+    (ReportHost("n1", "boot", 1), {"n1"}),
+    (CloseAttempt("op-1-0", 1, "OK"), {"n1", "n2"}),
+    (DescribeNode(reported(node("n1"))), {"nodes", "n1"}),
     (DrainNode("n1", True), set()),
     (CancelOperation("op-1-0"), set()),
     (BootstrapAcl("accessor", b"hash"), set(CALLERS)),

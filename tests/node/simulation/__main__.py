@@ -5,9 +5,11 @@ from __future__ import annotations
 import argparse
 import sys
 from contextlib import nullcontext
+from functools import partial
 
 from tests.node.simulation.mistakes import MISTAKES, made
 from tests.node.simulation.world import World
+from volstore.core.levels import LEVEL
 
 
 def main() -> int:
@@ -19,6 +21,7 @@ def main() -> int:
     parser.add_argument("--restores", action="store_true", help="the registry goes back to old backups, too")
     parser.add_argument("--forgets", action="store_true", help="agents that are killed lose their records")
     parser.add_argument("--mistake", choices=list(MISTAKES), help="switch this rule of the product off")
+    parser.add_argument("--level", type=int, default=LEVEL, help="the feature level of the oldest member")
     asked = parser.parse_args()
     with made(MISTAKES[asked.mistake]) if asked.mistake else nullcontext():
         return _run(asked)
@@ -30,13 +33,14 @@ def _say(text: str) -> None:
 
 
 def _run(asked: argparse.Namespace) -> int:
+    world = partial(World, restores=asked.restores, forgets=asked.forgets, level=asked.level)
     if asked.seed is not None:
-        broken = World(asked.seed, restores=asked.restores, forgets=asked.forgets, show=_say).run(asked.seconds)
+        broken = world(asked.seed, show=_say).run(asked.seconds)
         _say(broken or "all rules hold")
         return bool(broken)
     failed = 0
     for seed in range(asked.first, asked.first + asked.seeds):
-        if broken := World(seed, restores=asked.restores, forgets=asked.forgets).run(asked.seconds):
+        if broken := world(seed).run(asked.seconds):
             failed += 1
             _say(f"seed {seed}: {broken}")
     _say(f"{asked.seeds} runs, {failed} failed")

@@ -6,8 +6,11 @@ import pytest
 
 from tests.node.simulation.mistakes import MISTAKES, made
 from tests.node.simulation.world import World
+from volstore.core.levels import LEVEL
 
 FAULTY_SECONDS = 1200.0
+FOUND_AT = 6
+"""The level at which the named seeds were found. At another one, a seed tells another story."""
 FOUND = {
     1000: "an agent that was killed made its call again, and its first one was carried out after the detach",
     101: "the answer to a detach came twice and confirmed itself",
@@ -26,22 +29,23 @@ FOUND_WITH_RESTORES = {
 
 @pytest.mark.parametrize("seed", [*range(8), *FOUND])
 def test_whatever_happens_one_disk_is_on_one_host_and_in_the_end_all_is_as_it_is_wanted(seed: int) -> None:
-    assert World(seed).run(FAULTY_SECONDS) == ""
+    assert World(seed, level=FOUND_AT if seed in FOUND else LEVEL).run(FAULTY_SECONDS) == ""
 
 
-@pytest.mark.parametrize("seed", [1, *FOUND_WITH_RESTORES])
+@pytest.mark.parametrize("seed", [1, 2, *FOUND_WITH_RESTORES])
 def test_a_registry_that_goes_back_to_a_backup_gives_no_disk_to_two_hosts(seed: int) -> None:
-    assert World(seed, restores=True).run(FAULTY_SECONDS) == ""
+    level = FOUND_AT if seed in FOUND_WITH_RESTORES else LEVEL
+    assert World(seed, restores=True, level=level).run(FAULTY_SECONDS) == ""
 
 
 def test_an_agent_that_lost_its_records_gives_no_disk_away() -> None:
-    assert World(701, forgets=True).run(FAULTY_SECONDS) == ""
+    assert World(701, forgets=True, level=FOUND_AT).run(FAULTY_SECONDS) == ""
 
 
 @pytest.mark.parametrize("rule", MISTAKES)
 def test_a_missing_rule_is_noticed(rule: str) -> None:
     mistake = MISTAKES[rule]
     with made(mistake):
-        broken = World(mistake.seed).run(mistake.seconds)
+        broken = World(mistake.seed, level=FOUND_AT).run(mistake.seconds)
     assert broken
     assert broken.startswith(mistake.found)

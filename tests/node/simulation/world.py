@@ -18,7 +18,8 @@ from tests.node.simulation.computers import ATTACHING, PLAIN, SECRET, Computer, 
 from tests.node.simulation.registry import Link
 from tests.node.simulation.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
-from volstore.core.attach.commands import CancelOperation, DrainNode, FenceNode, PutManagedNode
+from volstore.core.attach.commands import CancelOperation, DrainNode, FenceHost, PutManagedNode
+from volstore.core.command_levels import level_of, older_form
 from volstore.core.commands import (
     AdvanceTime,
     BeginRestore,
@@ -35,6 +36,7 @@ from volstore.core.commands import (
     UseVolume,
 )
 from volstore.core.holders import claims
+from volstore.core.levels import LEVEL
 from volstore.core.log_format import Outcome
 from volstore.core.logtime import MAX_STEP
 from volstore.core.model import READ, UNPUBLISHING, WRITE, Capability, Node, NodeInfo, Volume
@@ -85,9 +87,12 @@ class World:
         *,
         restores: bool = False,
         forgets: bool = False,
+        level: int = LEVEL,
         show: Callable[[str], None] | None = None,
     ) -> None:
-        """`restores`: the registry goes back to backups. `forgets`: an agent that is killed loses its records."""
+        """`restores`: the registry goes back to backups. `forgets`: an agent that is killed loses its records.
+        `level`: that of the oldest member."""
+        self._level = level
         self.draw = Random(seed)
         self._show = show
         self.scheduler = Scheduler()
@@ -129,6 +134,8 @@ class World:
         return self.state.log_time + round((self.scheduler.now - self._measured_at) * SECOND)
 
     def do(self, command: Command) -> Outcome:
+        while level_of(command) > self._level and (older := older_form(command)) is not None:
+            command = older
         outcome = self._machine.do(command)
         self.state.take_events()  # nobody else does, and they grow
         if not isinstance(command, MergeVolumes | RestorePiece):
@@ -407,13 +414,13 @@ class World:
         if known is not None and known.status == "down":
             computer.isolated = True
             self.note(computer.name, "isolated and fenced")
-            self.do(FenceNode(computer.name, True, "silent"))
+            self.do(FenceHost(computer.name, True, "silent"))
             self.later(60.0, lambda: self._unfence(computer))
 
     def _unfence(self, computer: Computer) -> None:
         """As soon as the registry lets the host back, the storage does too."""
         host = self.state.attachments.host(computer.name)
-        if host is not None and host.fenced and self.do(FenceNode(computer.name, False)).status != 200:
+        if host is not None and host.fenced and self.do(FenceHost(computer.name, False)).status != 200:
             self.later(60.0, lambda: self._unfence(computer))
             return
         self.note(computer.name, "back")

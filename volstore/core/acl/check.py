@@ -36,11 +36,14 @@ from volstore.core.acl.rights import MANAGEMENT, Acl
 from volstore.core.acl.rows import AclToken, GrantedToken
 from volstore.core.attach.commands import (
     CancelOperation,
+    CloseAttempt,
     DrainNode,
     EndAttempt,
+    FenceHost,
     FenceNode,
     PutManagedNode,
     ReportAttachments,
+    ReportHost,
     ReportOutcome,
     SettleAttempt,
 )
@@ -79,8 +82,16 @@ from volstore.core.commands import (
 from volstore.core.holders import claims_of
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.merging import moves_kept_secrets
-from volstore.core.model import Allocation, Node
-from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, ReportNode, SetEligibility, UpdateDrain
+from volstore.core.model import Allocation
+from volstore.core.nodes.commands import (
+    DeleteNodePool,
+    DescribeNode,
+    EndDrain,
+    PutNodePool,
+    ReportNode,
+    SetEligibility,
+    UpdateDrain,
+)
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 
@@ -204,22 +215,15 @@ def may_join(state: State, rights: Rights, node_id: str) -> bool:
     return known is None or not known.secret_hash
 
 
-def denied_controllers(state: State, rights: Rights, node: Node, *, agent: bool) -> frozenset[str]:
-    """The plugins in a node's report whose controller the node may not have. A controller that attaches volumes gets
-    their secrets, from all namespaces. So the node needs `plugin { policy = "write" }` in its own policy. `agent`: the
-    report is of a node's agent. Without one the registry never asks the node, so node write is enough.
+def may_control(state: State, rights: Rights, node_id: str, *, agent: bool) -> bool:
+    """Whether a node may have controllers that attach volumes. They get the volumes' secrets, from all namespaces. So
+    the node needs `plugin { policy = "write" }` in its own policy. `agent`: the report is of a node's agent. Without
+    one the registry never asks the node, so node write is enough.
 
     `apply` doesn't check this: commands of level 3 keep their effect. The member that gets the report does.
     """
-    if state.access.acl_of_node(node.id).allows_area("plugin", "write"):
-        return frozenset()
-    if rights.acl.allows_area("node", "write") and not agent:
-        return frozenset()
-    return frozenset(
-        id
-        for id, one in node.controller_plugins.items()
-        if one.controller_info is not None and one.controller_info.supports_attach_detach
-    )
+    own = state.access.acl_of_node(node_id).allows_area("plugin", "write")
+    return own or (rights.acl.allows_area("node", "write") and not agent)
 
 
 def _change_node(state: State, rights: Rights, command: SetNodeStatus | DeleteNode) -> bool:
@@ -351,6 +355,7 @@ ALLOWED: dict[type, Callable[[State, Rights, Any], bool]] = {
     PutNode: _put_node,
     PutManagedNode: _put_node,
     ReportNode: _put_node,
+    DescribeNode: _put_node,
     UpdateDrain: _operate_node,
     SetEligibility: _operate_node,
     PutHostVolume: _put_host_volume,
@@ -361,6 +366,8 @@ ALLOWED: dict[type, Callable[[State, Rights, Any], bool]] = {
     ReportOutcome: _report_outcome,
     SettleAttempt: _report_outcome,
     EndAttempt: _report_outcome,
+    CloseAttempt: _report_outcome,
+    ReportHost: _report_attachments,
     SetNodeStatus: _change_node,
     DeleteNode: _change_node,
     PutAllocations: _put_allocations,
@@ -402,6 +409,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         SweepNode,
         AdvanceTime,
         FenceNode,
+        FenceHost,
         DrainNode,
         CancelOperation,
         EndDrain,

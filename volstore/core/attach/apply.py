@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from volstore.core.attach import calls, fences, reports
+from volstore.core.attach import calls, fences, reports, unlisted
 from volstore.core.attach.commands import (
     CancelOperation,
+    CloseAttempt,
     DrainNode,
     EndAttempt,
+    FenceHost,
     FenceNode,
     ReportAttachments,
+    ReportHost,
     ReportOutcome,
     SettleAttempt,
 )
@@ -46,7 +49,10 @@ APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     ReportOutcome: calls.take_outcome,
     SettleAttempt: calls.take_outcome,
     EndAttempt: calls.take_outcome,
+    CloseAttempt: calls.take_outcome,
+    ReportHost: unlisted.take_report,
     FenceNode: fences.fence,
+    FenceHost: unlisted.fence,
     DrainNode: fences.drain,
     CancelOperation: fences.cancel,
 }

@@ -11,7 +11,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.attach import late
-from volstore.core.attach.commands import EndAttempt, ReportOutcome, SettleAttempt
+from volstore.core.attach.commands import CloseAttempt, EndAttempt, ReportOutcome, SettleAttempt
 from volstore.core.attach.rows import (
     ASSIGNED,
     ATTACH,
@@ -120,8 +120,11 @@ def assign(state: State, plugin_id: str) -> None:
         if due is None and call.not_before <= state.log_time:
             due = call
     executor = executor_of(state, plugin_id) if due is not None else None
-    if due is None or executor is None:
-        return
+    if due is not None and executor is not None:
+        _begin_attempt(state, due, executor)
+
+
+def _begin_attempt(state: State, due: ControllerCall, executor: str) -> None:
     state.attachments.put_call(
         replace(
             due,
@@ -137,13 +140,16 @@ def assign(state: State, plugin_id: str) -> None:
 
 def executor_of(state: State, plugin_id: str) -> str | None:
     """The first node, by ID, with an agent and a healthy controller of the plugin."""
-    for node_id, fingerprint in state.controller_instances(plugin_id):
-        node, host, info = state.node(node_id), state.attachments.host(node_id), fingerprint.controller_info
-        if node is None or node.status != "ready" or host is None or host.fenced:
-            continue
-        if fingerprint.healthy and info is not None and info.supports_attach_detach:
-            return node_id
-    return None
+    return next((id for id, _ in state.controller_instances(plugin_id) if _can_call(state, id, plugin_id)), None)
+
+
+def _can_call(state: State, node_id: str, plugin_id: str) -> bool:
+    node, host = state.node(node_id), state.attachments.host(node_id)
+    if node is None or node.status != "ready" or host is None or host.fenced:
+        return False
+    seen = node.controller_plugins.get(plugin_id)
+    info = seen.controller_info if seen is not None and seen.healthy else None
+    return info is not None and info.supports_attach_detach
 
 
 def attaches(state: State, plugin_id: str) -> bool:
@@ -187,13 +193,21 @@ def take_outcome(state: State, command: ReportOutcome) -> Refusal | None:
         raise ValueError("an operation's attachment is there as long as the operation is")
     if isinstance(command, EndAttempt):
         row = late.watched(state, call, row)
-    if _succeeded(call, command):
+    if isinstance(command, CloseAttempt) and command.code == "NOT_FOUND" and _own_node_may_know(state, call):
+        state.attachments.put(row, state.index)
+        _begin_attempt(state, call, call.node_id)
+    elif _succeeded(call, command):
         _succeed(state, call, row, command)
     else:
         unanswered = not isinstance(command, EndAttempt) or command.unanswered
         _fail(state, call, row, command.code, command.message, unanswered=unanswered)
     assign(state, call.plugin_id)
     return None
+
+
+def _own_node_may_know(state: State, call: ControllerCall) -> bool:
+    """Some drivers run a controller on each host that knows only this host (measured: hostpath, mock)."""
+    return call.state == ASSIGNED and call.executor != call.node_id and _can_call(state, call.node_id, call.plugin_id)
 
 
 def _succeed(state: State, call: ControllerCall, row: Attachment, command: ReportOutcome) -> None:

@@ -137,7 +137,8 @@ def take(state: State, volume: Volume, allocation: Allocation, mode: int, path: 
     host, node = state.attachments.host(allocation.node_id), state.node(allocation.node_id)
     if host is None or node is None:
         return
-    row = state.attachments.get((volume.plugin_id, volume.external_id, node.id)) or _new(state, volume, node.id)
+    key = volume.plugin_id, volume.external_id, node.id
+    row = state.attachments.get(key) or new_attachment(state, volume, node.id)
     mine = next((claim for claim in row.claims if claim.allocation_id == allocation.id), None)
     if mine is None:
         mine = HostClaim(
@@ -154,7 +155,8 @@ def take(state: State, volume: Volume, allocation: Allocation, mode: int, path: 
     settle(state, replace(row, claims=(*others, replace(mine, path=path))))
 
 
-def _new(state: State, volume: Volume, node_id: str) -> Attachment:
+def new_attachment(state: State, volume: Volume, node_id: str) -> Attachment:
+    """The row of a volume that comes to a node, without claims."""
     node = state.node(node_id)
     fingerprint = node.node_plugins.get(volume.plugin_id) if node is not None else None
     info = fingerprint.node_info if fingerprint is not None else None

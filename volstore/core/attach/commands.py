@@ -43,6 +43,10 @@ class ReportAttachments(Frozen, frozen=True, tag="report-attachments"):
     unexpected: tuple[UnexpectedMount, ...] = ()
 
 
+class ReportHost(ReportAttachments, frozen=True, tag="report-host"):
+    """As ReportAttachments, but a fenced node's unlisted volumes are revoked (unlisted.py). Level 7."""
+
+
 class ReportOutcome(Frozen, frozen=True, tag="report-outcome"):
     """The result of an operation's attempt: the gRPC code's name, or NOT_SENT. `publish_context` comes from an
     attach."""
@@ -75,6 +79,13 @@ class EndAttempt(SettleAttempt, frozen=True, tag="end-attempt"):
         return f"EndAttempt({self.id}, {self.attempt}, {self.code}, unanswered={self.unanswered})"
 
 
+class CloseAttempt(EndAttempt, frozen=True, tag="close-attempt"):
+    """As EndAttempt, but after another node's NOT_FOUND the volume's own node makes the call, if it can. Level 7."""
+
+    def __repr__(self) -> str:
+        return f"CloseAttempt({self.id}, {self.attempt}, {self.code}, unanswered={self.unanswered})"
+
+
 class FenceNode(Frozen, frozen=True, tag="fence-node"):
     """Declare that a node is off (`on`), or that it may have volumes again. `force`: even while its agent reports."""
 
@@ -82,6 +93,10 @@ class FenceNode(Frozen, frozen=True, tag="fence-node"):
     on: bool
     reason: str = ""
     force: bool = False
+
+
+class FenceHost(FenceNode, frozen=True, tag="fence-host"):
+    """As FenceNode, and it also takes the volumes that the registry doesn't list there (unlisted.py). Level 7."""
 
 
 class DrainNode(Frozen, frozen=True, tag="drain-node"):
@@ -103,7 +118,10 @@ AttachCommand = (
     | ReportOutcome
     | SettleAttempt
     | EndAttempt
+    | CloseAttempt
+    | ReportHost
     | FenceNode
+    | FenceHost
     | DrainNode
     | CancelOperation
 )

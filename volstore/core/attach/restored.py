@@ -30,7 +30,7 @@ def set_up_waits(state: State, row: Attachment) -> str:
         return ""
     for id in state.attachments.unlisted_on(row.plugin_id, row.external_id):
         if id != row.node_id:
-            return f"a backup was restored, and node {id} has it: release this claim, or unmount it there"
+            return f"a backup was restored, and node {id} has it: release this claim, unmount it there, or fence it"
     return _unheard(state, row.plugin_id, but=row.node_id, controllers=False)
 
 

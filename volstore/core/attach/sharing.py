@@ -15,6 +15,8 @@ from volstore.core.rules import Refusal
 from volstore.core.state import State
 
 _ONE_WRITER = "multi-node-single-writer"
+_FENCED = 7
+"""The level since which a fence frees unlisted volumes. Earlier refusals keep their text: it may be stored."""
 
 
 def check_disk(state: State, volume: Volume, allocation: Allocation, mode: int) -> Refusal | None:
@@ -60,10 +62,11 @@ def _unlisted_refusal(state: State, volume: Volume, allocation: Allocation, mode
     attachments = state.attachments
     for id in attachments.unlisted_on(volume.plugin_id, volume.external_id):
         if id != allocation.node_id:
+            fence = f", or, if that host is off for good: volstore node fence {id}" if state.level >= _FENCED else ""
             return Refusal(
                 409,
                 f"volume max claim reached: node {id} has it, though the registry doesn't list that: run volstore node "
-                "adopt there",
+                f"adopt there{fence}",
             )
     for id in attachments.unheard():
         node, host = state.node(id), attachments.host(id)

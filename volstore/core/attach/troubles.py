@@ -38,7 +38,7 @@ def descriptions(state: State) -> Iterator[str]:
             first = host.unexpected[0]
             yield (
                 f"node {host.id} has {len(host.unexpected)} mounts that the registry doesn't list, as "
-                f"{first.external_id or first.path}: run volstore node adopt there"
+                f"{first.external_id or first.path}: run volstore node adopt there, or fence it if it is off"
             )
         if host.revoked:
             yield f"node {host.id} hasn't given up {len(host.revoked)} volumes that a fence took from it"

@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
-from volstore.core.attach.commands import CancelOperation, DrainNode, FenceNode, ReportAttachments, ReportOutcome
+from volstore.core.attach.commands import (
+    CancelOperation,
+    DrainNode,
+    FenceHost,
+    FenceNode,
+    ReportAttachments,
+    ReportHost,
+    ReportOutcome,
+)
 from volstore.core.commands import (
     DeleteNode,
     DetachVolume,
@@ -35,7 +43,9 @@ CAUSES: dict[type, int] = {
     DetachVolume: DETACHED,
     ReportAttachments: NODE_REPORTED,
     ReportOutcome: NODE_REPORTED,
+    ReportHost: NODE_REPORTED,
     FenceNode: NODE_FENCED,
+    FenceHost: NODE_FENCED,
     DrainNode: NODE_DRAINED,
     CancelOperation: CANCELLED,
 }

@@ -15,9 +15,18 @@ from volstore.core.attach.commands import DrainNode, PutManagedNode
 from volstore.core.commands import DeleteNode, PutNode, SetNodeStatus, SweepNode
 from volstore.core.host_volumes import apply as host_volumes
 from volstore.core.model import Node
-from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, ReportNode, SetEligibility, UpdateDrain
+from volstore.core.nodes.agreement import weighed
+from volstore.core.nodes.commands import (
+    DeleteNodePool,
+    DescribeNode,
+    EndDrain,
+    PutNodePool,
+    ReportNode,
+    SetEligibility,
+    UpdateDrain,
+)
 from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, LastDrain, NodePool, ReportedNode, reported
-from volstore.core.plugins import follow_node
+from volstore.core.plugins import Agreed, follow_node
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 
@@ -45,7 +54,7 @@ def pool_refusal(pool: NodePool) -> Refusal | None:
     return None
 
 
-def _put_node(state: State, command: PutNode) -> Refusal | None:
+def _put_node(state: State, command: PutNode, agreed: dict[str, Agreed] | None = None) -> Refusal | None:
     refusal = rules.check_put_node(state, command)
     if refusal is not None:
         return refusal
@@ -59,6 +68,7 @@ def _put_node(state: State, command: PutNode) -> Refusal | None:
             rules.normalised_node(command.node),
             create_index=old.create_index if old is not None else state.index,
         ),
+        agreed,
     )
     return None
 
@@ -73,7 +83,7 @@ def _set_node_status(state: State, command: SetNodeStatus) -> Refusal | None:
     return None
 
 
-def _move_node(state: State, old: Node | None, new: Node) -> None:
+def _move_node(state: State, old: Node | None, new: Node, agreed: dict[str, Agreed] | None = None) -> None:
     same_status = old is not None and old.status == new.status
     moved = replace(
         new,
@@ -86,7 +96,7 @@ def _move_node(state: State, old: Node | None, new: Node) -> None:
         else:
             state.timers.node_up(new.id)
     state.put_node(moved)
-    follow_node(state, old, moved)
+    follow_node(state, old, moved, agreed)
     calls.follow_node(state, moved.id)
 
 
@@ -123,8 +133,11 @@ def _report_node(state: State, command: ReportNode) -> Refusal | None:
     if old is not None:
         before = reported(old)
         node = replace(node, ineligible=before.ineligible, drain=before.drain, last_drain=before.last_drain)
+    agreed = None
+    if isinstance(command, DescribeNode):
+        node, agreed = weighed(state, node, trusted=command.trusted)
     refusal = pool_refusal(NodePool(name=node.node_pool)) if node.node_pool != DEFAULT_POOL else None
-    refusal = refusal or _one_too_many(state, node.node_pool) or _put_node(state, PutNode(node))
+    refusal = refusal or _one_too_many(state, node.node_pool) or _put_node(state, PutNode(node), agreed)
     if refusal is not None:
         return refusal
     if state.pools.get(node.node_pool) is None:  # as in Nomad, a node's report creates its pool
@@ -237,6 +250,7 @@ APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     PutNode: _put_node,
     PutManagedNode: _put_managed_node,
     ReportNode: _report_node,
+    DescribeNode: _report_node,
     UpdateDrain: _update_drain,
     EndDrain: _end_drain,
     SetEligibility: _set_eligibility,

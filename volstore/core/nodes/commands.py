@@ -1,4 +1,4 @@
-"""The commands about nodes and node pools. All came with level 3 (levels.py)."""
+"""The commands about nodes and node pools. They came with level 3 (levels.py), unless noted."""
 
 from __future__ import annotations
 
@@ -14,6 +14,13 @@ class ReportNode(Frozen, frozen=True, tag="report-node"):
 
     node: ReportedNode
     manages: bool = False
+
+
+class DescribeNode(ReportNode, frozen=True, tag="describe-node"):
+    """As ReportNode, but weighed against other nodes' reports (agreement.py). `trusted`: the node may decide whether
+    its plugins need a controller. Level 7."""
+
+    trusted: bool = True
 
 
 class UpdateDrain(Frozen, frozen=True, tag="update-drain"):
@@ -48,4 +55,4 @@ class DeleteNodePool(Frozen, frozen=True, tag="delete-node-pool"):
     name: str
 
 
-NodeCommand = ReportNode | UpdateDrain | EndDrain | SetEligibility | PutNodePool | DeleteNodePool
+NodeCommand = ReportNode | DescribeNode | UpdateDrain | EndDrain | SetEligibility | PutNodePool | DeleteNodePool

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from volstore.core.acl.check import Rights
 from volstore.core.attach.commands import (
     CancelOperation,
-    EndAttempt,
-    FenceNode,
-    ReportAttachments,
+    CloseAttempt,
+    FenceHost,
+    ReportHost,
     TargetState,
     VolumeState,
 )
@@ -64,11 +64,11 @@ def _host(call: Call) -> Question:
 
 
 def _report(call: Call) -> Command:
-    report: ReportAttachments = at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
+    report: ReportHost = at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
     return replace(report, node_id=call.path_id(_MISSING))
 
 
-def _read_report(text: bytes) -> Generator[None, None, ReportAttachments]:
+def _read_report(text: bytes) -> Generator[None, None, ReportHost]:
     """The report without its node. Raises ApiError."""
     body = yield from _REPORT.in_steps(text, BODY_WEIGHT)
     if len(body.attachments) > MOST_VOLUMES or len(body.unexpected) > MOST_VOLUMES:
@@ -94,7 +94,7 @@ def _read_report(text: bytes) -> Generator[None, None, ReportAttachments]:
             UnexpectedMount(*map(_id, (mount.path, mount.plugin_id, mount.external_id, mount.allocation_id)))
         )
         yield
-    return ReportAttachments("", _id(body.boot_id), body.work_index, tuple(volumes), tuple(unexpected))
+    return ReportHost("", _id(body.boot_id), body.work_index, tuple(volumes), tuple(unexpected))
 
 
 def _id(text: str) -> str:
@@ -104,7 +104,7 @@ def _id(text: str) -> str:
 
 
 def _unchanged(state: State, command: Command) -> bool:
-    return isinstance(command, ReportAttachments) and says_nothing_new(state, command)
+    return isinstance(command, ReportHost) and says_nothing_new(state, command)
 
 
 def _reported(call: Call, command: Command, outcome: Outcome) -> Json:
@@ -118,7 +118,7 @@ def _outcome(call: Call) -> Command:
         raise ApiError(400, "validation: Result.publish_context: expected an object of strings")
     if sum(len(key) + len(value) for key, value in context.items()) > PUBLISH_CONTEXT_BYTES:
         raise ApiError(400, f"validation: Result.publish_context has more than {PUBLISH_CONTEXT_BYTES} bytes")
-    return EndAttempt(
+    return CloseAttempt(
         call.path_id("missing operation ID"),
         body.attempt,
         body.code[:64],
@@ -130,11 +130,11 @@ def _outcome(call: Call) -> Command:
 
 def _fence(call: Call) -> Command:
     body = _FENCE.of(call.body or b"{}")
-    return FenceNode(call.path_id(_MISSING), True, body.reason, body.force)
+    return FenceHost(call.path_id(_MISSING), True, body.reason, body.force)
 
 
 def _unfence(call: Call) -> Command:
-    return FenceNode(call.path_id(_MISSING), False)
+    return FenceHost(call.path_id(_MISSING), False)
 
 
 def _cancel(call: Call) -> Command:

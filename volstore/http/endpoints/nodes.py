@@ -10,12 +10,12 @@ from operator import attrgetter
 import structlog
 from msgspec.structs import replace
 
-from volstore.core.acl.check import Rights, denied_controllers, may_join
-from volstore.core.acl.tables import NODE_POLICY
+from volstore.core.acl.check import Rights, may_control, may_join
 from volstore.core.commands import Command, DeleteNode, SetNodeStatus
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
-from volstore.core.nodes.commands import ReportNode
+from volstore.core.nodes.agreement import not_allowed
+from volstore.core.nodes.commands import DescribeNode
 from volstore.core.state import State
 from volstore.http.endpoints.filter_shapes import NODE
 from volstore.http.endpoints.node_body import STATUS, read_status
@@ -111,28 +111,29 @@ def _put(call: Call) -> Command:
         raise path_disagrees("node", path_id, node.id)
     if not report.says:
         raise ApiError(400, f"validation: the body says nothing of node {printable(path_id)}: give it a Name, at least")
-    return ReportNode(replace(node, id=path_id), report.manages)
+    return DescribeNode(replace(node, id=path_id), report.manages)
 
 
 async def _vouched(call: Call, command: Command) -> Command:
     """The report, in which the controllers that this node may not have are unhealthy (core.acl.check). So they get no
-    calls, and their plugin's volumes still wait to be attached."""
-    assert isinstance(command, ReportNode)
+    calls."""
+    assert isinstance(command, DescribeNode)
     if not call.caller.restricted:
         return command
     state = call.service.registry.state
     agent = command.manages or state.attachments.host(command.node.id) is not None
-    denied = denied_controllers(state, call.caller.rights(state), command.node, agent=agent)
-    if not denied:
+    if may_control(state, call.caller.rights(state), command.node.id, agent=agent):
         return command
-    policy = NODE_POLICY + command.node.id
-    why = f'not allowed: grant plugin {{ policy = "write" }} in the policy {policy}, then start the agent again'
-    plugins = {
-        id: replace(one, healthy=False, health_description=why) if id in denied else one
+    why = not_allowed(command.node.id)
+    denied = {
+        id: replace(one, healthy=False, health_description=why)
         for id, one in command.node.controller_plugins.items()
+        if one.controller_info is not None and one.controller_info.supports_attach_detach
     }
-    _log.warning("controllers_not_allowed", node=command.node.id, plugins=sorted(denied), reason=why)
-    return replace(command, node=replace(command.node, controller_plugins=plugins))
+    if denied:
+        _log.warning("controllers_not_allowed", node=command.node.id, plugins=sorted(denied), reason=why)
+    node = replace(command.node, controller_plugins=command.node.controller_plugins | denied)
+    return replace(command, node=node, trusted=False)
 
 
 def _set_status(call: Call) -> Command:

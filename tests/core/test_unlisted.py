@@ -1,0 +1,108 @@
+"""Fences of hosts with volumes that the registry doesn't list, and controllers that know only their own host."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import astuple
+
+from tests.core.machine import Machine, fingerprint, node
+from tests.core.test_attachments import fleet, release, row, take
+from tests.core.test_sharing import restored
+from volstore.agent import sweep
+from volstore.core.attach.commands import CloseAttempt, FenceHost, PutManagedNode, ReportHost
+from volstore.core.attach.rows import UnexpectedMount
+from volstore.core.command_levels import level_of, older_form
+from volstore.core.commands import Command, SetNodeStatus, SweepNode
+from volstore.core.model import NodeInfo
+
+MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")
+FENCE, LIFT = FenceHost("n1", True, force=True), FenceHost("n1", False)
+
+
+def after_a_restore(*, attaches: bool = False) -> Machine:
+    machine = fleet(attaches=attaches)
+    restored(machine, b"".join(machine.fsm.capture().chunks()))
+    tell(machine, "n2")
+    return machine
+
+
+def tell(machine: Machine, node_id: str, *mounts: UnexpectedMount) -> None:
+    machine.done(ReportHost(node_id, "boot", machine.state.index, (), mounts))
+
+
+def answer(machine: Machine, code: str) -> tuple[str, str, str]:
+    """End the only call. Returns its kind, its node and its executor."""
+    (call,) = machine.state.attachments.calls
+    machine.done(CloseAttempt(call.id, call.attempt, code))
+    return call.kind, call.node_id, call.executor
+
+
+@pytest.mark.parametrize(("before", "after"), [(True, False), (False, True), (True, True)])
+def test_a_fence_frees_an_unlisted_volume_whenever_the_host_reports_it(before: bool, after: bool) -> None:
+    machine = after_a_restore()
+    if before:
+        tell(machine, "n1", MOUNT)
+    assert "volstore node fence n1" in take(machine, "a2")[1]
+    machine.done(FENCE)
+    assert machine.do(LIFT).status == 409
+    if after:
+        tell(machine, "n1", MOUNT)
+    for member in (machine.restored(), machine):
+        assert take(member, "a2") == (200, "")
+        assert "hasn't reported yet that ext-v is gone" in member.do(LIFT).text
+        tell(member, "n1")
+        member.done(LIFT)
+
+
+def test_an_unlisted_volume_is_detached_before_another_node_gets_it() -> None:
+    machine = after_a_restore(attaches=True)
+    tell(machine, "n1", MOUNT, UnexpectedMount("/y", "p", "not registered"), UnexpectedMount("/z"))
+    machine.done(FENCE)
+    assert "node n1 gets it detached" in take(machine, "a2")[1]
+    assert answer(machine, "OK") == ("detach", "n1", "n2")
+    assert take(machine, "a2") == (200, "")
+
+
+@pytest.mark.parametrize("name", ["", "storage-n2"])
+def test_a_fenced_host_cannot_have_a_disk_detached_from_another_one(name: str) -> None:
+    machine = fleet()
+    machine.done(FENCE)
+    assert take(machine, "a2") == (200, "")
+    answer(machine, "OK")
+    machine.done(PutManagedNode(node("n1", node_plugins={"p": fingerprint(node_info=NodeInfo(id=name))})))
+    tell(machine, "n1", MOUNT)
+    assert not list(machine.state.attachments.calls)
+
+
+@pytest.mark.parametrize("reported", [True, False])
+def test_time_frees_no_unlisted_volume(reported: bool) -> None:
+    machine = after_a_restore()
+    if reported:
+        tell(machine, "n1", MOUNT)
+    machine.done(SetNodeStatus("n1", "down"))
+    machine.pass_(300)
+    assert sweep.abandoned(machine.state, 1, 10) == []
+    machine.done(FENCE)
+    assert [type(command) for command in sweep.abandoned(machine.state, 1, 10)] == [SweepNode]
+
+
+def test_a_controller_that_does_not_know_a_node_leaves_the_call_to_that_node() -> None:
+    machine = fleet()
+    assert take(machine, "a2") == (200, "")
+    assert answer(machine, "NOT_FOUND") == ("attach", "n2", "n1")
+    assert answer(machine, "OK") == ("attach", "n2", "n2")
+    release(machine, "a2")
+    tell(machine, "n2")
+    assert answer(machine, "NOT_FOUND") == ("detach", "n2", "n1")
+    assert answer(machine, "NOT_FOUND") == ("detach", "n2", "n2")
+    assert row(machine, "n2") is None
+
+
+@pytest.mark.parametrize(
+    "command", [FENCE, ReportHost("n1", "boot", 3, (), (MOUNT,)), CloseAttempt("op", 2, "OK", "m", {"k": "v"}, True)]
+)
+def test_hosts_go_on_beside_older_members(command: Command) -> None:
+    older = older_form(command)
+    assert older is not None
+    assert level_of(older) < level_of(command)
+    assert astuple(older) == astuple(command)
