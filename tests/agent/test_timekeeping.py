@@ -6,8 +6,10 @@ import asyncio
 from typing import cast
 
 from tests.core.machine import SECOND, Machine
-from volstore.agent.timekeeping import LogClock
+from volstore.agent.timekeeping import MEASURED, LogClock
 from volstore.core.acl.commands import PutAclToken
+from volstore.core.attach.commands import ReportOutcome
+from volstore.core.command_levels import CAME_AT
 from volstore.core.commands import AdvanceTime, Command
 from volstore.core.state import State
 from volstore.http.registry import Registry
@@ -64,3 +66,7 @@ def test_nothing_is_measured_before_measured_time_began() -> None:
 
 def test_a_token_without_a_ttl_waits_for_nothing() -> None:
     assert prepared(Machine(), Machine().measured(), 0).caught_up == 0
+
+
+def test_the_pause_after_every_kind_of_outcome_counts_from_now() -> None:
+    assert {kind for kind in CAME_AT if issubclass(kind, ReportOutcome)} <= set(MEASURED)

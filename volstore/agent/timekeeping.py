@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 
 from volstore.core.acl.commands import GrantAclToken, LogIn, OfferSession, OpenSession, PutAclToken
-from volstore.core.attach.commands import ReportOutcome
+from volstore.core.attach.commands import CloseAttempt, EndAttempt, ReportOutcome, SettleAttempt
 from volstore.core.commands import AdvanceTime, Command
 from volstore.core.errors import NoLeader, NotKnownToAll, Overloaded
 from volstore.core.logtime import TICK_EVERY
@@ -20,7 +20,8 @@ LOOK_EVERY = 1.0
 """Seconds between two checks whether log time must advance, and the maximal age of log time where it matters."""
 _DEADLINE = 10.0
 
-MEASURED = (PutAclToken, GrantAclToken, OfferSession, OpenSession, LogIn, ReportOutcome)
+_OUTCOMES = (ReportOutcome, SettleAttempt, EndAttempt, CloseAttempt)
+MEASURED = frozenset((PutAclToken, GrantAclToken, OfferSession, OpenSession, LogIn, *_OUTCOMES))
 """Commands that may need a measure first."""
 
 
