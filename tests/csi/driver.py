@@ -7,6 +7,7 @@ this process takes them from, one by one; each call is written to a log, so that
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import os
 import shutil
 import signal
@@ -52,6 +53,7 @@ class Settings(msgspec.Struct, kw_only=True):
     attaches: bool = False
     stages: bool = True
     stage_mounts: bool = False
+    stages_below: bool = False
     controller: bool = True
     node: bool = True
     needs_secret: bool = False
@@ -150,6 +152,9 @@ class Faulty(DirPlugin):
             raise Refusal("INVALID_ARGUMENT", "Device path not provided")
         await super().node_stage_volume(request)
         staging = request["staging_target_path"]
+        if self._settings.stages_below:  # and leaves that directory behind
+            staging += "/inner"
+            os.makedirs(staging, exist_ok=True)  # noqa: PTH103
         if self._settings.stage_mounts and not mountinfo.read().at(staging):
             syscalls.bind(str(self.volumes.find(request["volume_id"])), staging)
         return {}
@@ -244,6 +249,9 @@ class Faulty(DirPlugin):
                 target = request["target_path"]
                 syscalls.bind(str(self.volumes.find(request["volume_id"])), target)
                 return {}
+            case "mounts_fuse":  # which ends with this process
+                _mount_fuse(request["target_path"])
+                return {}
             case "ignores_readonly":
                 return await answer({**request, "readonly": False})
             case "aborts_if_busy":
@@ -281,6 +289,12 @@ def _mount_later(sign: Path, source: str, target: str, *, shown: bool) -> None:
     """Once there is a file `sign`, in a child that shows the target in its command line or doesn't."""
     told = {**os.environ, "sign": str(sign), "source": source, "target": target}
     subprocess.Popen(["sh", "-c", _LATE_MOUNT, *([target] if shown else [])], env=told)
+
+
+def _mount_fuse(target: str) -> None:
+    Path(target).mkdir()
+    options = f"fd={os.open('/dev/fuse', os.O_RDWR)},rootmode=40000,user_id=0,group_id=0"
+    assert ctypes.CDLL(None).mount(b"test", target.encode(), b"fuse", 0, options.encode()) == 0
 
 
 def write_whole(path: Path, data: bytes) -> None:

@@ -16,8 +16,8 @@ RULES = {
     "a stack of mounts is taken down to one first": ("steps", "    if len(mounts) > 1:", "    if False:"),
     "nothing is unstaged while a target is there": (
         "steps",
-        "        if record.stage.phase == ABSENT or there:",
-        "        if record.stage.phase == ABSENT:",
+        "        if not there and (found",
+        "        if (found",
     ),
     "a call whose end isn't known may come late": (
         "transitions",

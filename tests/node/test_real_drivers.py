@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 from grpclib.server import Server
 
 from tests.replay import REFERENCE
 from volstore.node import csi
-from volstore.node.calls import CODEC, CallFailed, Driver, shown
+from volstore.node.calls import CODEC, CallFailed, Driver, _secrets, shown
 from volstore.node.fingerprint import take_fingerprint
+from volstore.node.operations import _request
+from volstore.node.work import Operation
 from volstore.plugin_dir.serving import Answer, Refusal, Served, listen
 
 EXCHANGES = [json.loads(line) for line in (REFERENCE / "csi-exchanges.jsonl").read_text().splitlines()]
@@ -89,3 +93,24 @@ def test_real_drivers_are_known_by_what_they_say(family: str, attaches: bool, st
     fingerprint = asyncio.run(take_fingerprint(Family(family)))
     assert (fingerprint.controller, fingerprint.node) == (True, True)
     assert (fingerprint.attaches, fingerprint.stages) == (attaches, stages)
+
+
+def test_a_service_that_is_not_advertised_is_not_called() -> None:
+    family = Family("democratic")
+    family._said["GetPluginCapabilities"] = {"response": {}}
+    del family._said["ControllerGetCapabilities"]
+    assert not asyncio.run(take_fingerprint(family)).controller
+
+
+@pytest.mark.parametrize("spelled", [json.dumps, repr, quote, str.strip])
+def test_a_quoted_secret_is_blanked_out(spelled: Callable[[str], str]) -> None:
+    secret = 'horse "ä" \\ staple\n'
+    assert "horse" not in shown(spelled(secret), tuple(_secrets({"secrets": {"key": secret}})))
+
+
+@pytest.mark.parametrize("rpcs", [frozenset(), frozenset({"PUBLISH_READONLY"})])
+@pytest.mark.parametrize(("mode", "reads"), [("MULTI_NODE_READER_ONLY", True), ("MULTI_NODE_SINGLE_WRITER", False)])
+def test_a_volume_for_readers_is_attached_read_only(mode: str, reads: bool, rpcs: frozenset[str]) -> None:
+    args = {"readonly": False, "volume_capability": {"access_mode": {"mode": mode}}}
+    attach = Operation(id="op", attempt=1, kind="attach", plugin_id="p", lease_ns=1, args=args)
+    assert _request(attach, rpcs)["readonly"] == (reads and bool(rpcs))

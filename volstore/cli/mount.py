@@ -30,11 +30,23 @@ _wait = click.option(
 @click.argument("volume")
 @click.argument("path")
 @click.option("--ro", "read_only", is_flag=True, help="To read only.")
+@click.option("--mode", default="", metavar="MODE", help="One of the volume's access modes, as single-node-writer.")
+@click.option("--attachment", type=click.Choice(["file-system", "block-device"]), help="If the volume can be both.")
 @click.option("--job", default="mount", show_default=True, help="What it is for: writers of one job share a volume.")
 @_wait
 @_namespace
 @socket_option
-def mount(volume: str, path: str, read_only: bool, job: str, wait: float, namespace: str, socket_path: Path) -> None:
+def mount(
+    volume: str,
+    path: str,
+    read_only: bool,
+    mode: str,
+    attachment: str | None,
+    job: str,
+    wait: float,
+    namespace: str,
+    socket_path: Path,
+) -> None:
     """Mount VOLUME at PATH on this host, or where the node agent has it, for PATH -.
 
     It waits until the volume is mounted. If that fails, or at Ctrl-C, it undoes its steps. PATH must be empty, and is
@@ -46,6 +58,8 @@ def mount(volume: str, path: str, read_only: bool, job: str, wait: float, namesp
         "Volume": volume,
         "Path": "" if path == "-" else os.path.abspath(path),  # noqa: PTH100  # resolves no links: the agent refuses them
         "ReadOnly": read_only,
+        "AccessMode": mode,
+        "AttachmentMode": attachment,
         "Job": job,
         "Wait": wait,
         "Namespace": namespace,
@@ -55,7 +69,7 @@ def mount(volume: str, path: str, read_only: bool, job: str, wait: float, namesp
 
 @click.command("unmount", cls=SingleDash, short_help="Unmount a volume, and release it.")
 @click.argument("what", metavar="VOLUME|PATH")
-@click.option("--force", is_flag=True, help="Unmount it without the plugin, and under its readers, not its writers.")
+@click.option("--force", is_flag=True, help="Even without the plugin, or if it is unlisted. Never under a writer.")
 @_wait
 @_namespace
 @socket_option

@@ -17,6 +17,7 @@ import structlog
 from volstore.node import reporting
 from volstore.node.codes import DONE as CERTAIN
 from volstore.node.codes import UNKNOWN, Backoff
+from volstore.node.dead_mounts import DeadMounts
 from volstore.node.host import Host
 from volstore.node.journal import Journal
 from volstore.node.mountinfo import MountTable
@@ -27,7 +28,7 @@ from volstore.node.plugins import Plugins
 from volstore.node.record import ABSENT, Record, Seen
 from volstore.node.sight import look
 from volstore.node.steps import FORGET, PUBLISH, STAGE, Step, next_step, wanted
-from volstore.node.transitions import Outcome, calls_over, doubts_over, loaded, rebuilt
+from volstore.node.transitions import Outcome, calls_over, died, doubts_over, forced, loaded, rebuilt
 from volstore.node.volume import Volume
 from volstore.node.work import Attachment, HostReport, RegistryUnavailable, Reports, Work, WorkSource
 from volstore.node.worker import CALL_SECONDS, NotWritten, Worker
@@ -70,6 +71,7 @@ class Agent:
         self._clean_apart = clean_apart_seconds
         self._late_seconds = late_seconds
         self._worker = Worker(host, journal, call_seconds)
+        self._dead_mounts = DeadMounts(host, self._mount_again)
         self._operations = Operations(
             self.plugins, reports, lambda key: self._volume(key).lock, call_seconds=call_seconds, clock=clock
         )
@@ -94,6 +96,7 @@ class Agent:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._poll())
                 group.create_task(self._report())
+                group.create_task(self._dead_mounts.watch())
                 with MountWatch(lambda: self.reconcile()):
                     await asyncio.Event().wait()
         finally:
@@ -153,6 +156,25 @@ class Agent:
         for key, volume in self._volumes.items():
             if key.plugin_id == plugin_id:
                 volume.pauses.clear()
+        self._dead_mounts.plugin_changed()
+        self.reconcile()
+
+    async def force(self, key: VolumeKey, item: str) -> None:
+        """Remove an item without a claim, even without its plugin."""
+        async with (volume := self._volume(key)).lock:
+            if key in self.records:
+                self.records[key] = forced(self.records[key], item)
+                volume.pauses, volume.waits = {}, {}
+        self.reconcile()
+
+    def _mount_again(self, device: str) -> None:
+        """Only while the plugin can do so: until then the dead mount keeps users from the directory below it."""
+        table = self._host.table()
+        for key, record in self.records.items():
+            desired = self._desired.get(key)
+            if wanted(desired) and self._volume(key).task is None and not self.plugins.view(key.plugin_id).why_not:
+                seen = look(table, self._host.paths, key, record, desired, self._host.shows_block_device)
+                self.records[key] = died(record, seen, device)
         self.reconcile()
 
     def reconcile(self) -> None:
@@ -181,9 +203,9 @@ class Agent:
             record = rebuilt(desired, seen, self._boot_id)
             if not record.nothing_left:
                 self.records[key] = record  # report it from now on, even if its plugin stays down for long
+        now = self._clock()
         record = self._without_ended_calls(key, volume, record)
         record = self._without_old_doubts(volume, record, seen)
-        now = self._clock()
         resting = volume.resting(now)
         view = self.plugins.view(key.plugin_id)
         step = next_step(desired, record, seen, view, revoked=key in self._revoked, resting=resting)
@@ -227,7 +249,7 @@ class Agent:
 
     def _wake_at_end_of_pauses(self, volume: Volume, now: float) -> None:
         ends = [pause.until for pause in volume.pauses.values() if pause.until > now]
-        ends += [end for end in (volume.doubts_end, volume.calls_end) if end is not None]
+        ends += [end for end in (volume.doubts_end, volume.calls_end) if end is not None and end > now]
         if volume.timer:
             volume.timer.cancel()
             volume.timer = None

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import socket
 import stat
 import struct
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple, cast
+from urllib.parse import quote
 
 from grpclib.client import Channel, Handler, Stream, UnaryUnaryMethod
 from grpclib.const import Status
@@ -235,6 +237,13 @@ def shown(text: str, secrets: tuple[str, ...] = ()) -> str:
     return "".join(letter if letter.isprintable() else f"\\x{ord(letter):02x}" for letter in text)
 
 
+def _spellings(secret: str) -> set[str]:
+    """A secret as drivers quote it: plain, trimmed, in JSON, Go's or Python's strings, or in a URL."""
+    quoted = (json.dumps(secret), json.dumps(secret, ensure_ascii=False), repr(secret))
+    found = {secret, secret.strip(), quote(secret, safe="", errors="replace"), *(text[1:-1] for text in quoted)}
+    return {text for text in found if len(text) >= _SHORTEST_SECRET}
+
+
 def _secrets(request: Mapping[str, Any]) -> Iterator[str]:
     """The values of all fields that may contain secrets, longest first."""
     found: set[str] = set()
@@ -242,7 +251,7 @@ def _secrets(request: Mapping[str, Any]) -> Iterator[str]:
     def gather(value: Any) -> None:
         if isinstance(value, str):
             if len(value) >= _SHORTEST_SECRET:
-                found.add(value)
+                found.update(_spellings(value))
         elif isinstance(value, Mapping):
             for item in value.values():
                 gather(item)

@@ -83,6 +83,8 @@ class Control:
                     read_only=bool(asked.get("ReadOnly")),
                     job=str(asked.get("Job") or "mount"),
                     wait=float(asked.get("Wait", 300)),
+                    access_mode=str(asked.get("AccessMode") or ""),
+                    attachment_mode=str(asked.get("AttachmentMode") or ""),
                 )
                 if not await self._tell(self._mounting.mount(wanted), reader, writer):
                     self._mounting.undo(wanted)
@@ -122,15 +124,15 @@ class Control:
             {
                 "Volume": target.volume_id,
                 "Namespace": target.namespace,
-                "Path": target.path,
+                "Path": target.path if item else "",
                 "Mode": "ro" if target.read_only else "rw",
-                "State": "unlisted",
-                "Plugin": record.plugin_id,
-                "ExternalID": record.external_id,
-                "AllocationID": target.allocation_id,
-                "Error": self._mounting.why_unlisted(record, target),
+                "State": "unlisted" if item else "staged",
+                "Plugin": key.plugin_id,
+                "ExternalID": key.external_id,
+                "AllocationID": item,
+                "Error": why,
             }
-            for record, target in self._mounting.unlisted()
+            for (key, item, target), why in self._mounting.unclaimed()
         ]
 
     async def _tell(

@@ -10,6 +10,8 @@ from volstore.node.calls import CallFailed
 
 TIMEOUT_SECONDS = 5.0
 """The time limit of each of these calls."""
+NODE_INFO_SECONDS = 60.0
+"""Except for NodeGetInfo, for which drivers ask their storage."""
 _LONGEST_NAME = 63
 _LONGEST_ID = 256
 """Bytes of an ID: CSI says 128 for strings, Nomad and others take more."""
@@ -59,14 +61,14 @@ async def take_fingerprint(driver: Calls) -> Fingerprint:
     plugin = await _ask(driver, "GetPluginCapabilities")
     services = _named(plugin, "service")
     # The plugin's capabilities cover all its processes. Only a call shows whether this socket has a service.
-    controller_rpcs = await _served(driver, "ControllerGetCapabilities")
+    controller_rpcs = await _served(driver, "ControllerGetCapabilities") if "CONTROLLER_SERVICE" in services else None
     node_rpcs = await _served(driver, "NodeGetCapabilities")
     if controller_rpcs is None and node_rpcs is None:
         raise BadDriver("the driver serves neither csi.v1.Controller nor csi.v1.Node")
     node: dict[str, Any] = {}
     if node_rpcs is not None:
         try:
-            node = await _ask(driver, "NodeGetInfo")
+            node = await driver.call("NodeGetInfo", {}, timeout_seconds=NODE_INFO_SECONDS)
         except CallFailed as error:
             if error.code != "UNIMPLEMENTED" or "PUBLISH_UNPUBLISH_VOLUME" in (controller_rpcs or ()):
                 raise

@@ -8,13 +8,12 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Callable
 from pathlib import Path
 
-from volstore.node import mountinfo, syscalls
+from volstore.node import mountinfo, syscalls, users
 from volstore.node.children import in_child
 from volstore.node.mountinfo import MountTable
-from volstore.node.paths import Paths
+from volstore.node.paths import Paths, VolumeKey
 
 UNMOUNT_SECONDS = 30.0
 """The time limit for an unmount, which first writes all buffers."""
@@ -24,6 +23,10 @@ MOST_STACKED = 16
 
 class Refused(Exception):
     """The host's state prevents the step; the text says why."""
+
+
+class NotEmpty(Refused):
+    """A directory has content, so it stays."""
 
 
 def read_boot_id() -> str:
@@ -86,21 +89,32 @@ class Host:
         """The users of a mount, in words; empty if none is visible."""
         if inside := self.table().below(path):
             return f"{', '.join(inside[:3])} is mounted inside"
-        return ", ".join(_users(path, _is_open_in))
+        return ", ".join(users.using(path))
 
     def named_by(self, path: str) -> str:
         """The processes with a path in their command line, as `mount` has; empty if there are none."""
-        named = os.fsencode(path)
-        return ", ".join(_processes(lambda process: named in (process / "cmdline").read_bytes()))
+        return ", ".join(users.naming(path))
 
-    def cut_off_readers(self, path: str) -> None:
-        """Make a mount read-only before a forced unmount. Raises Refused if processes could still write there."""
+    async def other_mount(self, key: VolumeKey, item: str, path: str, *, idle: bool) -> str:
+        return await users.other_mount(self.paths, key, item, path, idle=idle)
+
+    def may_detach(self, path: str) -> bool:
+        """Whether a forced unmount may leave the mount to its readers. Raises Refused if processes could still write.
+
+        A disk's own file system stays mounted for its last reader, and writes to the disk when that one ends.
+        """
         mounts = self.table().at(path)
-        if mounts and not mounts[-1].read_only and (found := _users(path, _may_write_in)):
+        if mounts and not mounts[-1].read_only and (found := users.writing(path)):
             raise Refused(
                 f"{', '.join(found)} would go on writing to {path} after it was unmounted: end that first, or turn "
                 "this machine off and fence the node"
             )
+        return not any(one.root == "/" and (one.fs_type == "btrfs" or one.device[:2] != "0:") for one in mounts)
+
+    async def unmount_tree(self, path: str) -> None:
+        """Unmount at a path and below it. Raises Refused."""
+        for point in (*reversed(self.table().below(path)), path):
+            await self.unmount_all(point)
 
     async def make_read_only(self, path: str) -> None:
         mount = self.table().at(path)[-1]
@@ -139,7 +153,7 @@ class Host:
             pass
         except OSError as error:
             if error.errno == errno.ENOTEMPTY:
-                raise Refused(f"{path} isn't mounted and isn't empty: it is left as it is") from None
+                raise NotEmpty(f"{path} isn't mounted and isn't empty: it is left as it is") from None
             raise Refused(f"{path} can't be removed: {error.strerror}") from None
         for parent in Path(path).parents:
             if str(parent) == stop or not str(parent).startswith(stop):
@@ -148,59 +162,3 @@ class Host:
                 parent.rmdir()
             except OSError:  # it has another target in it, or is gone already
                 return
-
-
-def _users(path: str, uses: Callable[[str], bool]) -> list[str]:
-    """Processes that use a mount, as "name[pid]": those with their directory, root or open files in it. `uses` decides
-    for each such link.
-    """
-    inside = path.rstrip("/") + "/"
-    return _processes(lambda process: _uses(process, path, inside, uses))
-
-
-def _processes(are_meant: Callable[[Path], bool], most: int = 5) -> list[str]:
-    """Processes as "name[pid]", chosen by their directories in /proc."""
-    found = []
-    for process in Path("/proc").iterdir():
-        try:
-            if process.name.isdigit() and are_meant(process):
-                found.append(f"{(process / 'comm').read_text().strip()}[{process.name}]")
-        except OSError:  # it has ended meanwhile
-            continue
-        if len(found) == most:
-            break
-    return found
-
-
-def _is_open_in(link: str) -> bool:
-    return True
-
-
-def _may_write_in(link: str) -> bool:
-    """An open directory is enough to create files in it."""
-    parent, _, name = link.rpartition("/")
-    if not parent.endswith("/fd"):
-        return True
-    try:
-        if stat.S_ISDIR(os.stat(link).st_mode):  # noqa: PTH116  # of /proc
-            return True
-        with open(f"{parent}info/{name}") as file:  # noqa: PTH123
-            flags = next(line.split()[1] for line in file if line.startswith("flags:"))
-    except (OSError, StopIteration):  # The file was closed meanwhile, or its storage is gone.
-        return os.path.lexists(link)
-    return int(flags, 8) & os.O_ACCMODE != os.O_RDONLY
-
-
-def _uses(process: Path, path: str, inside: str, uses: Callable[[str], bool]) -> bool:
-    try:
-        links = [process / "cwd", process / "root", *(process / "fd").iterdir()]
-    except OSError:
-        return False
-    for link in links:
-        try:
-            to = os.readlink(link)  # noqa: PTH115  # 10,000s of these
-        except OSError:
-            continue
-        if (to == path or to.startswith(inside)) and uses(str(link)):
-            return True
-    return False

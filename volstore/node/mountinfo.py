@@ -52,6 +52,10 @@ class MountTable:
         """The mounts on exactly this path; the visible one is the last."""
         return tuple(self._at.get(path, ()))
 
+    def within(self, path: str) -> tuple[Mount, ...]:
+        """The mounts on this path and below it."""
+        return tuple(mount for point in (path, *self.below(path)) for mount in self.at(point))
+
     def __iter__(self) -> Iterator[Mount]:
         for mounts in self._at.values():
             yield from mounts
@@ -68,7 +72,7 @@ class MountTable:
 
 def parse(data: bytes) -> MountTable:
     """The table of a mountinfo file's content. Raises ValueError for anything else."""
-    return MountTable(_mount(line) for line in data.splitlines())
+    return MountTable(_mount(line) for line in data.split(b"\n") if line)  # a path may contain a carriage return
 
 
 def _mount(line: bytes) -> Mount:

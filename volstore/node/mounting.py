@@ -15,12 +15,13 @@ from typing import Any
 import structlog
 
 from volstore.client import segment
-from volstore.node import host, mountinfo, user_path
+from volstore.node import host, mountinfo, remains, user_path
 from volstore.node.agent import Agent
 from volstore.node.codes import Backoff
 from volstore.node.paths import VolumeKey
-from volstore.node.record import ABSENT, DONE, Record, Target
+from volstore.node.record import DONE, Target
 from volstore.node.registry import Refused, Registry
+from volstore.node.reporting import COMING
 from volstore.node.steps import STAGING
 from volstore.node.work import ATTACHED, READ, WRITE, Attachment, Claim, RegistryUnavailable, TargetReport
 
@@ -48,7 +49,8 @@ class Step:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
-    """A requested mount. An empty `path`: only at the agent's own target. `wait`: the time limit in seconds."""
+    """A requested mount. An empty `path`: only at the agent's own target. `wait`: the time limit in seconds.
+    Empty modes: the first of the volume's that fit."""
 
     namespace: str
     volume: str
@@ -56,6 +58,8 @@ class Wanted:
     read_only: bool
     job: str
     wait: float
+    access_mode: str = ""
+    attachment_mode: str = ""
 
 
 class Mounting:
@@ -92,22 +96,9 @@ class Mounting:
     def _find(self, allocation_id: str) -> tuple[Attachment, Claim, TargetReport | None] | None:
         return next((found for found in self.claims() if found[1].allocation_id == allocation_id), None)
 
-    def unlisted(self) -> list[tuple[Record, Target]]:
-        """Mounts here whose claims the registry doesn't list."""
-        listed = {claim.allocation_id for _, claim, _ in self.claims()}
-        return [
-            (record, target)
-            for record in self._agent.records.values()
-            for target in record.targets.values()
-            if target.progress.phase != ABSENT and target.allocation_id not in listed
-        ]
-
-    def why_unlisted(self, record: Record, target: Target) -> str:
-        """What will happen to an unlisted mount."""
-        if self._agent.work is None:
-            return "no server has said yet whether it is claimed"
-        why = self._agent.waits(record.key).get(target.allocation_id, "it is being unmounted")
-        return f"{why} (volstore node adopt has it listed again)" if record.key not in self._agent.revoked else why
+    def unclaimed(self) -> list[tuple[remains.Remnant, str]]:
+        """What is here without a claim, and why."""
+        return [(one, remains.why(self._agent, one)) for one in remains.remains(self._agent)]
 
     async def _heard(self, seconds: float) -> None:
         """An agent that has just started doesn't know the claims on this node yet. Raises Failed."""
@@ -190,6 +181,8 @@ class Mounting:
                         "NodeID": self._registry.identity.id,
                         "Mode": READ if wanted.read_only else WRITE,
                         "Path": wanted.path,
+                        "AccessMode": wanted.access_mode,
+                        "AttachmentMode": wanted.attachment_mode,
                     },
                     parameters={"namespace": wanted.namespace},
                 )
@@ -278,20 +271,22 @@ class Mounting:
         that it is removed properly.
         """
         await self._heard(UNDO_SECONDS)
-        for _, target in self.unlisted():
-            yield await self._claim_again(target)
-        for record in list(self._agent.records.values()):
-            there = any(target.progress.phase != ABSENT for target in record.targets.values())
-            if there or record.stage.phase == ABSENT or record.key in self._agent.wanted:
+        for key, item, last in remains.remains(self._agent):
+            if item != STAGING:
+                yield await self._claim_again(last)
+            elif key in self._agent.wanted:
                 continue
-            if not record.targets:
-                yield Step("waits", f"{record.external_id} is staged, and nothing says which volume it was: it stays")
-                continue
-            last = next(iter(record.targets.values()))
-            yield await self._claim_again(last)
-            async for _ in self._end(last.namespace, last.volume_id, last.allocation_id, _ADOPTED, force=False):
-                pass
-            yield Step("step", f"{last.volume_id} was staged for nobody, and is gone")
+            elif not last.allocation_id:
+                yield Step("waits", f"an unknown volume is staged: volstore unmount -force {key.external_id}")
+            else:
+                yield (step := await self._claim_again(last))
+                if step.kind == "step":
+                    async for step in self._end(
+                        last.namespace, last.volume_id, last.allocation_id, _ADOPTED, force=False
+                    ):
+                        if step.kind == "waits":
+                            yield step
+                    yield Step("step", f"{last.volume_id} was staged for nobody, and is released")
         for one in self._agent.seen.unexpected if self._agent.seen is not None else ():
             if not one.plugin_id:
                 yield Step(
@@ -312,7 +307,7 @@ class Mounting:
             async for _ in self._claim(wanted, target.allocation_id, asyncio.get_running_loop().time()):
                 pass
         except Failed as error:
-            return Step("waits", f"{name} can't be adopted: {error}")
+            return Step("waits", f"{name} can't be adopted: {error}; volstore unmount -force removes it here")
         return Step("step", f"{name} is adopted")
 
     # Unmount.
@@ -326,32 +321,46 @@ class Mounting:
             if what in (claim.path, self.shown_at(one, claim))
             or (claim.volume_id, claim.namespace) == (what, namespace)
         ]
-        if not found:
-            for record, target in self.unlisted():
-                if what in (target.path, self._agent.paths.target(record.key, target.allocation_id), target.volume_id):
-                    raise Failed(f"{what}: {self.why_unlisted(record, target)}")
+        left = [] if found else remains.named(self._agent, what, namespace)
+        places = [one.path or one.allocation_id for one in found or [one.target for one in left]]
+        if not places:
             raise Failed(f"nothing is mounted here by the name {what}")
-        if len(found) > 1:
-            places = ", ".join(claim.path or claim.allocation_id for claim in found)
-            raise Failed(f"volume {what} is mounted more than once ({places}): give the path")
-        claim, released = found[0], False
+        if len(places) > 1:
+            raise Failed(f"volume {what} is mounted more than once ({', '.join(places)}): give the path")
+        if found:
+            claim = found[0]
+            steps = self._end(claim.namespace, claim.volume_id, claim.allocation_id, claim.job_id, force=force)
+        elif force or remains.goes(self._agent, left[0]):
+            steps = self._remove(left[0].key, left[0].item, force=force)
+        else:
+            raise Failed(f"{what}: {remains.why(self._agent, left[0])}")
+        released, why = not found, "it takes longer"
         try:
             async with asyncio.timeout(wait):
-                async for step in self._end(
-                    claim.namespace, claim.volume_id, claim.allocation_id, claim.job_id, force=force
-                ):
-                    released = True
+                async for step in steps:
+                    released, why = True, step.text if step.kind == "waits" else why
                     yield step
         except TimeoutError:
             if not released:
                 raise Failed("no server answers, so it isn't released and stays mounted: try again later") from None
-            held = self._find(claim.allocation_id)
-            why = held[2].error if held and held[2] else ""
-            raise Failed(f"{why or 'it takes longer'}; the agent goes on trying") from None
+            raise Failed(f"{why}; the agent goes on trying") from None
+
+    async def _remove(self, key: VolumeKey | None, item: str, *, force: bool) -> AsyncIterator[Step]:
+        """The end of an unmount: a claim ends with its target, and the volume is unstaged after that."""
+        if key is not None:
+            if force:
+                await self._agent.force(key, item)
+            async for why in remains.going(self._agent, key):
+                yield Step("waits", why)
+            if (record := self._agent.records.get(key)) is not None and record.unanswered:
+                yield Step("waits", COMING)
+        yield Step("step", "unmounted")
 
     async def _end(
         self, namespace: str, volume: str, allocation_id: str, job: str, *, force: bool
     ) -> AsyncIterator[Step]:
+        held = self._find(allocation_id)
+        key = VolumeKey(held[0].plugin_id, held[0].external_id) if held else None
         index = await self._again(lambda: self._release(namespace, volume, allocation_id, force=force))
         yield Step("step", "released")
         said = ""
@@ -370,7 +379,8 @@ class Mounting:
             finally:
                 news.cancel()
         await self._again(lambda: self._set(allocation_id, namespace, job, "complete"))
-        yield Step("step", "unmounted")
+        async for step in self._remove(key, STAGING, force=force):
+            yield step
 
     async def _release(self, namespace: str, volume: str, allocation_id: str, *, force: bool) -> int:
         """Release the claim. Returns the registry's index, 0 if there was nothing to release."""

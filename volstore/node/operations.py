@@ -170,6 +170,8 @@ def _request(operation: Operation, rpcs: frozenset[str]) -> dict[str, Any]:
     if capability := operation.args.get("volume_capability"):
         mode = {"mode": known_mode(capability["access_mode"]["mode"], rpcs)}
         request["volume_capability"] = {**capability, "access_mode": mode}
+        if "PUBLISH_READONLY" in rpcs and mode["mode"].endswith("READER_ONLY"):
+            request["readonly"] = True  # some storage attaches a disk to several nodes only so
     return request
 
 

@@ -23,13 +23,16 @@ and was seen; it is being undone. An undo that has begun is finished before the 
 class Progress(msgspec.Struct, frozen=True, kw_only=True):
     """The progress of a set-up. `doubt`: an earlier failed call may still take effect. `unanswered`: the driver may
     still execute a call. Undoing it proves nothing: the driver finds nothing to undo, and mounts the volume afterwards.
-    `clean`: successful undo calls in a row after which the host was clean.
+    `clean`: successful undo calls in a row after which the host was clean. `force`: a user wants it gone, even without
+    the driver. `owed`: it was removed that way, and the driver hasn't been told yet.
     """
 
     phase: str = ABSENT
     doubt: bool = False
     unanswered: bool = False
     clean: int = 0
+    force: bool = False
+    owed: bool = False
 
     @property
     def cleans_needed(self) -> int:
@@ -78,9 +81,9 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def nothing_left(self) -> bool:
-        """Whether nothing is there, and no earlier call can still take effect."""
+        """Whether nothing is there, no call is owed, and no earlier call can still take effect."""
         parts = [self.stage, *(target.progress for target in self.targets.values())]
-        return all(part.phase == ABSENT and not part.doubt for part in parts) and not any(
+        return all(part.phase == ABSENT and not part.doubt and not part.owed for part in parts) and not any(
             target.bound for target in self.targets.values()
         )
 

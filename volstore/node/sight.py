@@ -26,7 +26,7 @@ def look(
     for target in record.targets.values() if record else ():
         # While it is bound, use the path of the bind, as it must be unbound there even if the claim's path has changed.
         user_paths[target.allocation_id] = target.path
-    seen = Seen(staging=table.at(paths.staging(key)))
+    seen = Seen(staging=table.within(paths.staging(key)))  # some drivers stage in a directory of their own there
     block = record.block if record else desired is not None and desired.attachment_mode == BLOCK_DEVICE
     devices: list[str] = []
     explained: list[str] = []

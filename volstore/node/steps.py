@@ -22,6 +22,7 @@ BIND, UNBIND = "bind", "unbind"
 UNSTACK = "unstack"
 MAKE_READ_ONLY = "make_read_only"
 CLEAN_UP = "clean_up"
+TELL = "tell"
 FORGET = "forget"
 
 STAGING = ""
@@ -31,7 +32,8 @@ ONE_WRITER = frozenset({"single-node-writer", "single-node-single-writer", "mult
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """The kinds of steps. `CLEAN_UP` is `UNPUBLISH` without the driver, at the user's request."""
+    """The kinds of steps. `CLEAN_UP` is `UNPUBLISH` or `UNSTAGE` without the driver, at the user's request. `TELL`
+    makes that call later, so that the driver frees what only it knows of."""
 
     kind: str
     item: str = STAGING
@@ -87,10 +89,12 @@ def _candidates(
         claim = claims.get(target.allocation_id)
         mounted = seen.shows(target.allocation_id)
         if target.progress.phase == ABSENT and not mounted and not target.bound:
+            if target.progress.owed and claim not in claimed and not plugin.why_not and not seen.below:
+                yield target.allocation_id, Step(TELL, target.allocation_id)
             continue
         if _must_go(target, claim, mounted=mounted, all_of_it=revoked or unstaging, claimed=claimed):
             there = True
-            force = claim is not None and claim.force
+            force = is_forced(desired, record, target.allocation_id) or (record.stage.force and bool(plugin.why_not))
             yield target.allocation_id, _tear_down(target, seen, plugin, force=force)
         elif claim is None:
             there = True
@@ -99,18 +103,20 @@ def _candidates(
             there = True
             yield target.allocation_id, f"the volume is {desired.state}"
     if desired is None or unstaging or not claimed:
-        if record.stage.phase == ABSENT or there:
-            return
-        if revoked or unstaging or (desired is not None and desired.state == LEAVING):
-            yield STAGING, _unstage(seen, plugin)
-        elif desired is None:
-            yield STAGING, "staged here, and the registry lists no attachment: nothing is unstaged for that"
+        if not there and (found := _unstage(desired, record, seen, plugin, must=revoked or unstaging)):
+            yield STAGING, found
         return
     if plugin.stages and (record.stage.phase != DONE or (record.stage_mounts and not seen.staging)):
         yield STAGING, plugin.why_not or Step(STAGE)
         return
     for claim in claimed:
         yield from _set_up(claim, desired, record, seen, plugin)
+
+
+def is_forced(desired: Attachment | None, record: Record, item: str) -> bool:
+    """Whether a user wants a target gone without its driver."""
+    claims = desired.claims if desired else ()
+    return record.targets[item].progress.force or any(one.force and one.allocation_id == item for one in claims)
 
 
 def _must_go(target: Target, claim: Claim | None, *, mounted: bool, all_of_it: bool, claimed: list[Claim]) -> bool:
@@ -143,10 +149,19 @@ def _tear_down(target: Target, seen: Seen, plugin: PluginView, *, force: bool) -
     return plugin.why_not or Step(UNPUBLISH, item)
 
 
-def _unstage(seen: Seen, plugin: PluginView) -> Step | str:
+def _unstage(desired: Attachment | None, record: Record, seen: Seen, plugin: PluginView, *, must: bool) -> Step | str:
+    """The step for a volume without targets, its reason for waiting, or "" if there is nothing to do."""
+    stage = record.stage
+    if stage.phase == ABSENT:
+        waits = plugin.why_not or seen.foreign or any(one.progress.owed for one in record.targets.values())
+        return Step(TELL) if stage.owed and not waits else ""
+    if not (must or stage.force or (desired is not None and desired.state == LEAVING)):
+        return "" if desired else "staged here, and the registry lists no attachment: nothing is unstaged for that"
     left = [item for item in (*seen.targets, *seen.devices) if seen.shows(item)]
     if left or seen.foreign:
         return f"still published: {', '.join([*left, *seen.foreign][:3])}"
+    if stage.force and plugin.why_not:
+        return Step(CLEAN_UP)
     return plugin.why_not or Step(UNSTAGE)
 
 

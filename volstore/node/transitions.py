@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from volstore.node.codes import DONE as CERTAIN
 from volstore.node.codes import FINAL, NOT_SENT, WAITS
 from volstore.node.record import ABSENT, DONE, STARTED, UNDOING, Progress, Record, Seen, Target
-from volstore.node.steps import BIND, CLEAN_UP, PUBLISH, STAGE, UNBIND, UNPUBLISH, UNSTAGE, Step
+from volstore.node.steps import CLEAN_UP, PUBLISH, STAGE, STAGING, TELL, UNBIND, UNPUBLISH, UNSTAGE, Step
 from volstore.node.work import BLOCK_DEVICE, READ, Attachment, Claim
 
 MOST_FORMER_TARGETS = 64
@@ -83,7 +83,7 @@ def loaded(record: Record, boot_id: str) -> Record:
     def read(progress: Progress) -> Progress:
         if rebooted:
             phase = STARTED if progress.phase == DONE else progress.phase
-            return Progress(phase=phase)
+            return Progress(phase=phase, force=progress.force, owed=progress.owed)
         began = progress.phase == STARTED
         return replace(progress, doubt=progress.doubt or began, unanswered=progress.unanswered or began)
 
@@ -110,28 +110,50 @@ def doubts_over(record: Record) -> Record:
     """
     late = record.stage.doubt and record.stage.phase == ABSENT
     record = _each(record, lambda progress: replace(progress, doubt=progress.doubt and progress.phase != ABSENT))
-    return replace(record, stage=Progress(phase=UNDOING)) if late else record
+    return _unstaged_again(record) if late else record
 
 
 def calls_over(record: Record) -> Record:
     """All earlier calls have ended. As above, one may have staged the volume late."""
     late = record.stage.unanswered and record.stage.phase == ABSENT
     record = _each(record, lambda progress: replace(progress, unanswered=False))
-    return replace(record, stage=Progress(phase=UNDOING)) if late else record
+    return _unstaged_again(record) if late else record
+
+
+def _unstaged_again(record: Record) -> Record:
+    return replace(record, stage=Progress(phase=UNDOING, force=record.stage.owed))
+
+
+def forced(record: Record, item: str) -> Record:
+    """A user wants an item gone, even without the driver. Staging goes with the last target."""
+    there = {id: target for id, target in record.targets.items() if target.progress.phase != ABSENT}
+    if target := there.pop(item, None):
+        record = _with(record, replace(target, progress=replace(target.progress, phase=UNDOING, force=True)))
+    return record if there or record.stage.phase == ABSENT else replace(record, stage=replace(record.stage, force=True))
+
+
+def died(record: Record, seen: Seen, device: str) -> Record:
+    """A file system has ended under its mounts. Undo them, so that they are set up again."""
+    if record.stage.phase == DONE and any(mount.device == device for mount in seen.staging):
+        return replace(record, stage=replace(record.stage, phase=UNDOING))
+    for item, target in record.targets.items():
+        if target.progress.phase == DONE and any(mount.device == device for mount in seen.targets.get(item, ())):
+            record = _with(record, replace(target, progress=replace(target.progress, phase=UNDOING)))
+    return record
 
 
 def begin(record: Record, step: Step, desired: Attachment | None, seen: Seen) -> Record:
     """The record to write before the step is done."""
     if step.kind == STAGE:
-        return replace(record, stage=replace(record.stage, phase=STARTED, clean=0))
-    if step.kind == UNSTAGE:
+        return replace(record, stage=replace(record.stage, phase=STARTED, clean=0, force=False, owed=False))
+    if step.kind in (UNSTAGE, CLEAN_UP) and step.item == STAGING:
         clean = 0 if seen.staging else record.stage.clean
         return replace(record, stage=replace(record.stage, phase=UNDOING, clean=clean))
     if step.kind == PUBLISH:
         assert desired is not None
         claim = next(claim for claim in desired.claims if claim.allocation_id == step.item)
         old = record.targets.get(step.item)
-        progress = replace(old.progress if old else Progress(), phase=STARTED, clean=0)
+        progress = replace(old.progress if old else Progress(), phase=STARTED, clean=0, force=False, owed=False)
         target = Target(
             allocation_id=claim.allocation_id,
             namespace=claim.namespace,
@@ -142,11 +164,12 @@ def begin(record: Record, step: Step, desired: Attachment | None, seen: Seen) ->
             bound=old.bound if old else None,
             made=old.made if old else False,
         )
-        return replace(record, targets={**record.targets, step.item: target})
+        return _with(replace(record, stage=replace(record.stage, force=False)), target)
     if step.kind in (UNPUBLISH, CLEAN_UP):
         target = record.targets[step.item]
         clean = 0 if seen.shows(step.item) else target.progress.clean
-        return _with(record, replace(target, progress=replace(target.progress, phase=UNDOING, clean=clean)))
+        record = _with(record, replace(target, progress=replace(target.progress, phase=UNDOING, clean=clean)))
+        return forced(record, step.item) if step.kind == CLEAN_UP else record
     return record
 
 
@@ -168,15 +191,18 @@ def finish(record: Record, step: Step, outcome: Outcome) -> Record:
             # "must be staged first": the driver has forgotten, and staging again is harmless.
             return replace(record, stage=replace(record.stage, phase=STARTED))
         return record
+    if step == Step(CLEAN_UP):
+        return replace(record, stage=_torn_down(record.stage, outcome, owed=True))
     if step.kind in (UNPUBLISH, CLEAN_UP):
         target = record.targets[step.item]
-        return _with_former(record, replace(target, progress=_torn_down(target.progress, outcome)))
+        progress = _torn_down(target.progress, outcome, owed=step.kind == CLEAN_UP)
+        return _with_former(record, replace(target, progress=progress))
+    if step.kind == TELL:
+        return _told(record, step.item, outcome)
     if step.kind == UNSTAGE:
         return _unstaged(record, outcome)
     if step.kind == UNBIND and outcome.kind == CERTAIN:
         return _with(record, replace(record.targets[step.item], bound=None, made=False))
-    if step.kind == BIND and outcome.kind == CERTAIN:
-        return record
     return record
 
 
@@ -191,13 +217,22 @@ def _set_up(progress: Progress, outcome: Outcome) -> Progress:
     return replace(progress, doubt=True, unanswered=progress.unanswered or not outcome.answered)
 
 
-def _torn_down(progress: Progress, outcome: Outcome) -> Progress:
+def _told(record: Record, item: str, outcome: Outcome) -> Record:
+    owed = outcome.kind != CERTAIN
+    if item != STAGING:
+        target = record.targets[item]
+        return _with_former(record, replace(target, progress=replace(target.progress, owed=owed)))
+    # After a refusal the targets are unpublished once more, as in `_unstaged`.
+    return _each(record, lambda progress: replace(progress, owed=owed))
+
+
+def _torn_down(progress: Progress, outcome: Outcome, *, owed: bool = False) -> Progress:
     if outcome.kind != CERTAIN:
         return replace(progress, clean=0)
     clean = progress.clean + 1
     if clean < progress.cleans_needed:
         return replace(progress, clean=clean)
-    return replace(progress, phase=ABSENT, clean=0)
+    return replace(progress, phase=ABSENT, clean=0, force=False, owed=owed)
 
 
 def _unstaged(record: Record, outcome: Outcome) -> Record:
@@ -218,7 +253,8 @@ def _unstaged(record: Record, outcome: Outcome) -> Record:
 
 
 def _is_former(target: Target) -> bool:
-    return target.progress.phase == ABSENT and not target.progress.doubt and target.bound is None
+    progress = target.progress
+    return progress.phase == ABSENT and not progress.doubt and not progress.owed and target.bound is None
 
 
 def _with(record: Record, target: Target) -> Record:
@@ -227,7 +263,7 @@ def _with(record: Record, target: Target) -> Record:
 
 def _with_former(record: Record, target: Target) -> Record:
     """The record with a removed target added, and without the oldest ones."""
-    if record.stage.phase == ABSENT and _is_former(target):
+    if record.stage.phase == ABSENT and not record.stage.owed and _is_former(target):
         return replace(record, targets={k: v for k, v in record.targets.items() if k != target.allocation_id})
     targets: Mapping[str, Target] = {**record.targets, target.allocation_id: target}
     former = [item for item, one in targets.items() if _is_former(one)]

@@ -5,30 +5,37 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
+import structlog
+
 from volstore.node import requests, transitions, user_path
 from volstore.node.calls import CallFailed
 from volstore.node.codes import DONE, UNKNOWN, WAITS, classify
-from volstore.node.host import Host, Refused
+from volstore.node.host import Host, NotEmpty, Refused
 from volstore.node.journal import Journal
 from volstore.node.plugins import Plugin
-from volstore.node.record import Progress, Record, Seen
+from volstore.node.record import ABSENT, Progress, Record, Seen
 from volstore.node.steps import (
     BIND,
     CLEAN_UP,
     MAKE_READ_ONLY,
     PUBLISH,
     STAGE,
+    STAGING,
+    TELL,
     UNBIND,
     UNPUBLISH,
     UNSTACK,
     UNSTAGE,
     Step,
+    is_forced,
 )
 from volstore.node.transitions import NOT_MOUNTED, Outcome
-from volstore.node.work import Attachment
+from volstore.node.work import DETACHING, Attachment
 
 CALL_SECONDS = 120.0
 """The time limit of a call, in seconds, as in Nomad and kubelet."""
+
+log = structlog.get_logger()
 
 
 class NotWritten(Exception):
@@ -89,22 +96,26 @@ class Worker:
             assert plugin is not None
             self.host.make_directory(paths.staging(key))
             outcome = await self._call(plugin, "NodeStageVolume", requests.stage(desired, record, paths, _rpcs(plugin)))
-            return replace(outcome, staging_mounted=bool(self.host.table().at(paths.staging(key))))
+            return replace(outcome, staging_mounted=bool(self.host.table().within(paths.staging(key))))
         if step.kind == PUBLISH:
             assert desired is not None
             assert plugin is not None
             return await self._publish(step.item, record, desired, plugin)
-        if step.kind == UNSTAGE:
+        if step.kind in (UNSTAGE, TELL) and step.item == STAGING:
             return await self._unstage(record, plugin)
+        if step == Step(CLEAN_UP):
+            return await self._clear_staging(record)
+        if step.kind in (UNBIND, UNPUBLISH, CLEAN_UP):
+            await self._must_be_last_mount(step.item, record, desired)
         if step.kind == UNBIND:
-            return await self._unbind(step.item, record, force=_forced(desired, step.item))
+            return await self._unbind(step.item, record, force=is_forced(desired, record, step.item))
         target = paths.target(key, step.item)
-        if step.kind == UNPUBLISH:
+        if step.kind in (UNPUBLISH, TELL):
             assert plugin is not None
             return await self._unpublish(step.item, record, plugin)
         if step.kind == CLEAN_UP:
-            self.host.cut_off_readers(target)
-            return await self._remove(target, "p", record.targets[step.item].progress, detach=True)
+            detach = self.host.may_detach(target)
+            return await self._remove(target, record.targets[step.item].progress, detach=detach)
         if step.kind == UNSTACK:
             await self.host.unmount_to(target, 1)
         elif step.kind == MAKE_READ_ONLY:
@@ -142,16 +153,38 @@ class Worker:
             if self.host.table().at(target) and (who := self.host.why_busy(target)):
                 return Outcome(outcome.kind, f"{outcome.text}; {target} is busy: {who}")
             return outcome
-        return await self._remove(target, "p", record.targets[item].progress)
+        return await self._remove(target, record.targets[item].progress)
 
     async def _unstage(self, record: Record, plugin: Plugin | None) -> Outcome:
-        staging = self.host.paths.staging(record.key)
         outcome = Outcome()
         if plugin is not None and plugin.fingerprint is not None and plugin.fingerprint.stages:
             outcome = await self._call(plugin, "NodeUnstageVolume", requests.unstage(record, self.host.paths))
-        return await self._remove(staging, "s", record.stage) if outcome.kind == DONE else outcome
+        return await self._clear_staging(record) if outcome.kind == DONE else outcome
 
-    async def _remove(self, path: str, directory: str, progress: Progress, *, detach: bool = False) -> Outcome:
+    async def _clear_staging(self, record: Record) -> Outcome:
+        """Drivers keep files of their own there. Those stay, and don't hold the volume on this host."""
+        staging = self.host.paths.staging(record.key)
+        mounting = self.host.named_by(staging) if record.stage.doubt else ""
+        await self.host.unmount_tree(staging)
+        try:
+            self.host.remove_mount_point(staging, f"{self.host.paths.base}/s")
+        except NotEmpty:
+            log.warning("staging_not_empty", path=staging, plugin=record.plugin_id, volume=record.external_id)
+        return _unless(mounting, staging)
+
+    async def _must_be_last_mount(self, item: str, record: Record, desired: Attachment | None) -> None:
+        """Raises Refused if somebody could write through another mount after the last writer's target is gone, and the
+        next host has the volume. A fence has given it away already."""
+        idle = not is_forced(desired, record, item)
+        taken = desired is None or desired.state == DETACHING
+        if (taken and idle) or (desired is not None and desired.access_mode == "multi-node-multi-writer"):
+            return
+        writers = [id for id, one in record.targets.items() if not one.read_only and one.progress.phase != ABSENT]
+        path = record.targets[item].path
+        if writers == [item] and (other := await self.host.other_mount(record.key, item, path, idle=idle)):
+            raise Refused(f"{other}: stop that container, or unmount it there")
+
+    async def _remove(self, path: str, progress: Progress, *, detach: bool = False) -> Outcome:
         """Remove a mount point, with a mount that the driver left (measured after a volume was deleted).
 
         After a failed call, a child of a dead driver may still mount there, even if a later call succeeded: then this
@@ -159,8 +192,8 @@ class Worker:
         """
         mounting = self.host.named_by(path) if progress.doubt else ""
         await self.host.unmount_all(path, detach=detach)
-        self.host.remove_mount_point(path, f"{self.host.paths.base}/{directory}")
-        return Outcome(UNKNOWN, f"{mounting} may still mount it at {path}") if mounting else Outcome()
+        self.host.remove_mount_point(path, f"{self.host.paths.base}/p")
+        return _unless(mounting, path)
 
     async def _bind(self, step: Step, record: Record) -> tuple[Record, Outcome]:
         target = record.targets[step.item]
@@ -181,9 +214,7 @@ class Worker:
     async def _unbind(self, item: str, record: Record, *, force: bool) -> Outcome:
         target = record.targets[item]
         assert target.bound is not None
-        if force:
-            self.host.cut_off_readers(target.path)
-        await user_path.hide(self.host, target.path, target.bound, detach=force)
+        await user_path.hide(self.host, target.path, target.bound, detach=force and self.host.may_detach(target.path))
         if target.made:
             user_path.remove_made(target.path)
         return Outcome()
@@ -197,9 +228,9 @@ class Worker:
         return Outcome()
 
 
+def _unless(mounting: str, path: str) -> Outcome:
+    return Outcome(UNKNOWN, f"{mounting} may still mount it at {path}") if mounting else Outcome()
+
+
 def _rpcs(plugin: Plugin) -> frozenset[str]:
     return plugin.fingerprint.node_rpcs if plugin.fingerprint is not None else frozenset()
-
-
-def _forced(desired: Attachment | None, item: str) -> bool:
-    return desired is not None and any(claim.force and claim.allocation_id == item for claim in desired.claims)

@@ -290,6 +290,13 @@ class HostSide:
         if len(there) > left:
             self._computer.mounted([mount for mount in self._computer.mounts if mount not in there[left:]])
 
+    async def unmount_tree(self, path: str) -> None:
+        await self.unmount_to(path, 0)
+
+    async def other_mount(self, key: VolumeKey, item: str, path: str, *, idle: bool) -> str:
+        """There are no containers."""
+        return ""
+
     async def make_read_only(self, path: str) -> None:
         raise AssertionError("these drivers honour readonly")
 

@@ -1,0 +1,189 @@
+"""A volume leaves a host only when nothing there can write to it, and force gets it out without its plugin."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.csi.driver import Fault
+from tests.csi.fleet import Host, fleet_of
+from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
+from tests.node.test_adoption import _snapshot
+from volstore.node import mountinfo
+
+pytestmark = needs_root
+_MAPS = """
+import mmap, os, sys
+mapped = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 0)
+os.closerange(3, 99)
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+def mounted(world: World) -> Path:
+    world.start_driver()
+    world.start_agent()
+    path = world.user / "db"
+    world.want(attachment(claim(path=str(path))))
+    world.published()
+    return path
+
+
+def release(world: World, *, force: bool = False) -> None:
+    world.want(attachment(claim(path=str(world.user / "db"), released=True, force=force), state="leaving"))
+
+
+@contextlib.contextmanager
+def running(*arguments: str) -> Iterator[int]:
+    """A process that has printed a line, and ends with its input."""
+    with subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        assert process.stdout.readline() == b"\n"
+        yield process.pid
+
+
+def container(script: str) -> contextlib.AbstractContextManager[int]:
+    return running("unshare", "-m", "--propagation", "slave", "sh", "-ec", f"{script}; echo; exec cat")
+
+
+@pytest.mark.parametrize(
+    ("script", "force"),
+    [
+        ("mount --bind {path} {inside}", False),
+        ("mount --bind {path}/part {inside}; umount {path} {target}", False),
+        ("umount {target}", False),
+        ("cd {path}", False),
+        ("mount --bind {path} {inside}; cd {inside}", True),
+    ],
+)
+def test_a_volume_stays_while_a_container_can_write_to_it(world: World, script: str, force: bool) -> None:
+    (world.volume() / "part").mkdir()
+    (inside := world.root / "inside").mkdir()
+    path = mounted(world)
+    with container(script.format(path=path, inside=inside, target=world.target())) as pid:
+        release(world, force=force)
+        until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+        assert f"[{pid}]: stop that container" in world.error()
+        assert world.mounts(path) == 1
+    release(world, force=not force)
+    world.gone()
+
+
+def test_a_copy_of_the_hosts_mounts_and_a_read_only_bind_hold_nothing(world: World) -> None:
+    world.volume()
+    (inside := world.root / "inside").mkdir()
+    with container(f"mount -o bind,ro {mounted(world)} {inside}"):
+        release(world)
+        world.gone()
+
+
+def test_force_sees_a_writer_without_an_open_file(world: World) -> None:
+    world.volume()
+    with running(sys.executable, "-ISc", _MAPS, str(mounted(world) / "data")) as pid:
+        release(world, force=True)
+        until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+        assert f"[{pid}] would go on writing" in world.error()
+
+
+def test_force_leaves_no_file_system_of_a_disk_to_a_reader(world: World) -> None:
+    image = world.block(size=4 << 20)
+    subprocess.run(["mkfs.ext4", "-q", image], check=True)
+    subprocess.run(["mount", "-o", "loop", image, world.volume()], check=True)
+    (file := mounted(world) / "data").touch()
+    with file.open():
+        release(world, force=True)
+        until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+        assert "is busy" in world.error()
+    release(world)
+    until(lambda: world.state("a1") == "gone", world.error)
+
+
+def test_what_a_driver_leaves_in_the_staging_directory_holds_no_volume(world: World) -> None:
+    world.driver_settings.stage_mounts = world.driver_settings.stages_below = True
+    data = world.volume() / "data"
+    mounted(world)
+    release(world)
+    until(lambda: (found := world.report()) and not found.attachments, world.error)
+    assert not mountinfo.read().within(str(world.staging()))
+    assert data.read_text() == "precious"
+
+
+@pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="this kernel has no FUSE")
+def test_a_mount_that_died_with_its_driver_is_made_again(world: World) -> None:
+    world.volume()
+    world.start_driver(Fault(call="NodePublishVolume", kind="mounts_fuse"))
+    world.start_agent()
+    world.want(attachment(claim()))
+    world.published()
+    world.kill_driver()
+    world.start_driver()
+    until(lambda: any(one.fs_type != "fuse" for one in mountinfo.read().at(str(world.target()))), world.error)
+    assert (world.target() / "data").read_text() == "precious"
+
+
+def told(host: Host, **request: Any) -> Iterator[dict[str, Any]]:
+    """The agent's answers to a command, without a process for it."""
+    with socket.socket(socket.AF_UNIX) as line:
+        until(lambda: line.connect_ex(str(host.socket)) == 0, host.text)
+        line.sendall(json.dumps({"Wait": 60, **request}).encode() + b"\n")
+        with line.makefile() as answers:
+            yield from map(json.loads, answers)
+
+
+def done(host: Host, **request: Any) -> Any:
+    *_, last = told(host, **request)
+    assert "Done" in last, last
+    return last["Done"]
+
+
+def test_force_and_fences_free_a_volume_however_it_is_stuck(tmp_path: Path) -> None:
+    with fleet_of(tmp_path, stage_mounts=True) as fleet:
+        one, two = fleet.host("h1"), fleet.host("h2")
+        one.start()
+        two.start()
+        fleet.volume()
+        until(lambda: fleet.ask("GET", f"/v1/plugin/csi/{PLUGIN}")["NodesHealthy"] == 2, two.text)
+        backup = _snapshot(fleet, "GET")
+        *_, last = told(one, Do="mount", Volume="db1", AccessMode="multi-node-multi-writer", Wait=1)
+        assert "Failed" in last
+
+        # The plugin is dead. It hears of the unmount when it is back.
+        done(one, Do="mount", Volume="db1", AccessMode="single-node-writer")
+        one.kill_driver()
+        done(one, Do="unmount", What="db1", Force=True)
+        assert not one.holds()
+        done(two, Do="mount", Volume="db1")
+        one.start_driver()
+        until(lambda: not one.leftovers(), one.text)
+        assert len(fleet.calls("NodeUnpublishVolume")) == len(fleet.calls("NodeUnstageVolume")) == 1
+
+        # It dies between the two calls.
+        fleet.faults(Fault(call="NodeUnstageVolume", kind="dies"))
+        assert any("plugin" in line.get("Text", "") for line in told(two, Do="unmount", What="db1"))
+        assert [row["Volume"] for row in done(two, Do="mounts")] == ["db1"]
+        done(two, Do="unmount", What="db1", Force=True)
+        assert not two.holds()
+        two.start_driver()
+
+        # The registry doesn't list it.
+        for host in (one, two):
+            done(host, Do="mount", Volume="db1")
+            _snapshot(fleet, "PUT", backup)
+            until(lambda id=host.id: fleet.ask("GET", f"/v1/node/{id}/volumes")["Unexpected"], host.text)  # type: ignore[misc]
+            if host is one:
+                done(one, Do="unmount", What="db1", Force=True)
+                assert not one.holds()
+        two.kill_agent()
+        fleet.ask("PUT", f"/v1/node/{two.id}/fence", {"Force": True})
+        done(one, Do="mount", Volume="db1")
+        two.start_agent()
+        until(lambda: not two.leftovers(), two.text)
