@@ -6,13 +6,14 @@ import pytest
 from msgspec.structs import astuple
 
 from tests.core.machine import Machine, fingerprint, node
-from tests.core.test_attachments import fleet, release, row, take
+from tests.core.test_attachments import fleet, managed, release, row, take
+from tests.core.test_levels import begin_restore
 from tests.core.test_sharing import restored
 from volstore.agent import sweep
 from volstore.core.attach.commands import CloseAttempt, FenceHost, PutManagedNode, ReportHost
 from volstore.core.attach.rows import UnexpectedMount
 from volstore.core.command_levels import level_of, older_form
-from volstore.core.commands import Command, SetNodeStatus, SweepNode
+from volstore.core.commands import Command, DeleteNode, RestoreBackup, SetNodeStatus, SweepNode
 from volstore.core.model import NodeInfo
 
 MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")
@@ -106,3 +107,28 @@ def test_hosts_go_on_beside_older_members(command: Command) -> None:
     assert older is not None
     assert level_of(older) < level_of(command)
     assert astuple(older) == astuple(command)
+
+
+@pytest.mark.parametrize("fenced", [True, False])
+@pytest.mark.parametrize("known", [True, False])
+def test_a_restore_does_not_forget_what_a_silent_host_has(known: bool, fenced: bool) -> None:
+    machine = fleet()
+    if not known:
+        machine.done(DeleteNode("n1"))
+    begin_restore(machine)
+    machine.done(managed("n1"))
+    assert take(machine, "a1") == (200, "")
+    answer(machine, "OK")
+    if fenced:
+        machine.done(FENCE)
+    same = machine.restored()
+    for member in (machine, same):
+        member.done(RestoreBackup("r"))
+    assert machine.fsm.digest() == same.fsm.digest() == machine.restored().fsm.digest()
+    tell(machine, "n2")
+    assert "volstore node fence n1" in take(machine, "a2")[1]
+    if not fenced:
+        machine.done(FENCE)
+    assert answer(machine, "OK") == ("detach", "n1", "n2")
+    assert take(machine, "a2") == (200, "")
+    assert machine.do(LIFT).status == 409

@@ -29,7 +29,7 @@ from cluster.storage.sealing import Keyring
 from cluster.storage.snapshot_format import SnapshotDamaged
 from cluster.tools import past
 from volstore.agent.keys import KeysError, node_keyring
-from volstore.core.commands import AdoptRestore, CommitRestore, ReplaceRegistry, ReplaceState
+from volstore.core.commands import AdoptRestore, CommitRestore, ReplaceRegistry, ReplaceState, RestoreBackup
 from volstore.core.fsm import Fsm
 from volstore.core.log_format import UnknownCommand, decode
 from volstore.core.snapshot import Reader
@@ -38,7 +38,7 @@ NICE = 10
 """The running node has priority on the processor."""
 
 
-_RESTORING = AdoptRestore | CommitRestore | ReplaceRegistry | ReplaceState
+_RESTORING = AdoptRestore | CommitRestore | ReplaceRegistry | ReplaceState | RestoreBackup
 """Commands that may move the index by more than one."""
 
 

@@ -61,6 +61,7 @@ from volstore.core.commands import (
     ReplaceRegistry,
     ReplaceState,
     ReportAllocations,
+    RestoreBackup,
     RestorePiece,
     SetNodeStatus,
     StoreAllocations,
@@ -156,6 +157,7 @@ CAME_AT: dict[type, int] = {
     DescribeNode: 7,
     FenceHost: 7,
     ReportHost: 7,
+    RestoreBackup: 7,
 }
 """The level that introduced each kind. A command is proposed only if every member knows its level."""
 
@@ -217,6 +219,8 @@ def older_form(command: Command) -> Command | None:
             return PutManagedNode(first) if manages else PutNode(first)
         case UpdateDrain(id, drain):
             return DrainNode(id, drain is not None)
+        case RestoreBackup(id, keep_access):
+            return ReplaceRegistry(id) if keep_access else ReplaceState(id)
         case ReplaceState():
             return AdoptRestore(command.id)
         case AdoptRestore():

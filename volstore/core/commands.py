@@ -244,6 +244,14 @@ class ReplaceRegistry(Frozen, frozen=True, tag="replace-registry"):
     id: str
 
 
+class RestoreBackup(Frozen, frozen=True, tag="restore-backup"):
+    """As ReplaceState, or as ReplaceRegistry with `keep_access`. Volumes that hosts have now count as unlisted there if
+    the backup lacks them, and such hosts stay known."""
+
+    id: str
+    keep_access: bool = False
+
+
 class AbandonRestore(Frozen, frozen=True, tag="abandon-restore"):
     """Drop the received pieces."""
 
@@ -276,6 +284,7 @@ Command = (
     | AdoptRestore
     | ReplaceState
     | ReplaceRegistry
+    | RestoreBackup
     | NoteLeader
     | BoundHistory
     | MergeVolumes

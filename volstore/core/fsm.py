@@ -18,7 +18,7 @@ from volstore.core.acl import apply as acl_tables
 from volstore.core.acl import grants, methods
 from volstore.core.acl.check import check_caller
 from volstore.core.attach import apply as attach
-from volstore.core.attach import calls, claiming, fences
+from volstore.core.attach import calls, claiming, fences, unlisted
 from volstore.core.commands import (
     AbandonRestore,
     AdoptRestore,
@@ -31,6 +31,7 @@ from volstore.core.commands import (
     RegisterVolumes,
     ReplaceRegistry,
     ReplaceState,
+    RestoreBackup,
     RestorePiece,
 )
 from volstore.core.events import Event, LeaderNoted
@@ -264,6 +265,21 @@ def _replace_registry(state: State, command: ReplaceRegistry) -> Refusal | None:
     return refusal
 
 
+def _restore_backup(state: State, command: RestoreBackup) -> Refusal | None:
+    id = command.id
+    refusal = (
+        _replace_registry(state, ReplaceRegistry(id))
+        if command.keep_access
+        else _replace_state(state, ReplaceState(id))
+    )
+    if (after := state.successor) is not None:
+        for host in state.attachments.hosts:
+            if after.attachments.host(host.id) is None and unlisted.may_have_any(state, host):
+                nodes.carry_over(state, after, host.id)
+            unlisted.remember(state, after, host)
+    return refusal
+
+
 def _note_leader(state: State, command: NoteLeader) -> Refusal | None:
     state.note(LeaderNoted(command.name, command.term, command.members))
     return None
@@ -293,6 +309,7 @@ _APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     AdoptRestore: _commit_restore,
     ReplaceState: _replace_state,
     ReplaceRegistry: _replace_registry,
+    RestoreBackup: _restore_backup,
     NoteLeader: _note_leader,
     BoundHistory: _bound_history,
     AbandonRestore: _abandon_restore,

@@ -322,7 +322,7 @@ class Mounting:
             or (claim.volume_id, claim.namespace) == (what, namespace)
         ]
         left = [] if found else remains.named(self._agent, what, namespace)
-        places = [one.path or one.allocation_id for one in found or [one.target for one in left]]
+        places = [claim.path or claim.allocation_id for claim in found] + [one.target.path or one.item for one in left]
         if not places:
             raise Failed(f"nothing is mounted here by the name {what}")
         if len(places) > 1:

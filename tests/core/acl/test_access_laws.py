@@ -44,6 +44,7 @@ from volstore.core.commands import (
     RegisterVolumes,
     ReplaceRegistry,
     ReplaceState,
+    RestoreBackup,
     RestorePiece,
 )
 from volstore.core.fsm import Fsm
@@ -159,7 +160,7 @@ def _backup(*, measured: bool) -> bytes:
     return b"".join(machine.state.capture().chunks())
 
 
-def _restore(backup: bytes, last: type[ReplaceState | ReplaceRegistry]) -> list[Stamped]:
+def _restore(backup: bytes, last: type[ReplaceState | ReplaceRegistry | RestoreBackup]) -> list[Stamped]:
     begin = BeginRestore("r", len(backup), sha256(backup).digest())
     said: tuple[Command, ...] = (begin, RestorePiece("r", 1, backup), last("r"))
     return [Stamped(SECOND, command) for command in said]
@@ -168,7 +169,7 @@ def _restore(backup: bytes, last: type[ReplaceState | ReplaceRegistry]) -> list[
 restores_of_backups = st.builds(
     _restore,
     st.sampled_from([_backup(measured=True), _backup(measured=False)]),
-    st.sampled_from((ReplaceRegistry, ReplaceRegistry, ReplaceState)),
+    st.sampled_from((ReplaceRegistry, ReplaceRegistry, ReplaceState, RestoreBackup)),
 )
 one_step = st.builds(Stamped, st.integers(1, 20).map(lambda t: t * SECOND), commands, st.none(), callers)
 begins_measuring = st.just(Stamped(SECOND, AdvanceTime(0, 0, SECOND)))

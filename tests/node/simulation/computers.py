@@ -291,7 +291,13 @@ class HostSide:
             self._computer.mounted([mount for mount in self._computer.mounts if mount not in there[left:]])
 
     async def unmount_tree(self, path: str) -> None:
-        await self.unmount_to(path, 0)
+        """This unstages the volume of a dead driver."""
+        computer = self._computer
+        dead = {key for key in computer.staged if not computer.drivers[key.plugin_id].up}
+        computer.staged -= {key for key in dead if PATHS.staging(key) == path}
+
+    def may_detach(self, path: str) -> bool:
+        return True
 
     async def other_mount(self, key: VolumeKey, item: str, path: str, *, idle: bool) -> str:
         """There are no containers."""

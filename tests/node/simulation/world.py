@@ -30,7 +30,7 @@ from volstore.core.commands import (
     MergeVolumes,
     PutAllocations,
     ReleaseClaim,
-    ReplaceState,
+    RestoreBackup,
     RestorePiece,
     SetNodeStatus,
     UseVolume,
@@ -303,7 +303,8 @@ class World:
                 case "delete" if row is not None:
                     self.do(DeleteAllocation(row.id))
                 case _:
-                    self.do(ReleaseClaim("default", one.id, claim.allocation_id, 3))
+                    force = self._level >= 7 and draw.random() < 0.3  # the seeds of level 6 keep their stories
+                    self.do(ReleaseClaim("default", one.id, claim.allocation_id, 3, force=force))
             return
         self._count += 1
         id = f"a{self._count}"
@@ -359,7 +360,7 @@ class World:
         self.note("", "restored")
         self.do(BeginRestore("r", len(backup), sha256(backup).digest()))
         self.do(RestorePiece("r", 1, backup))
-        self.do(ReplaceState("r"))
+        self.do(RestoreBackup("r"))
         self._adopt()
 
     def _adopt(self) -> None:

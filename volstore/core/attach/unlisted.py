@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from volstore.core.attach import calls, claiming, fences, reports
 from volstore.core.attach.commands import FenceHost, ReportHost
-from volstore.core.attach.rows import DETACHING, RevokedVolume
+from volstore.core.attach.rows import DETACHING, Host, RevokedVolume, UnexpectedMount
 from volstore.core.attach.tables import LONGEST_UNEXPECTED
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -45,6 +45,29 @@ def may_have_more(state: State, node_id: str) -> bool:
     if host is None or host.fenced:
         return False
     return host.reported_index < state.restored_at or any(one.external_id for one in host.unexpected)
+
+
+def may_have_any(state: State, host: Host) -> bool:
+    return bool(host.fenced or state.attachments.on_node(host.id)) or may_have_more(state, host.id)
+
+
+def remember(before: State, after: State, was: Host) -> None:
+    """A backup replaces the state: note the disks that it doesn't list on a host, until the host reports. It may be cut
+    off and go on writing, or be dead with the disks attached."""
+    host = after.attachments.host(was.id)
+    if host is None:
+        return
+    disks = {(row.plugin_id, row.external_id) for row in before.attachments.on_node(was.id)}
+    disks |= {(one.plugin_id, one.external_id) for one in was.unexpected if one.external_id}
+    lost = [disk for disk in sorted(disks) if after.attachments.get((*disk, was.id)) is None]
+    unexpected = (*(UnexpectedMount("", *disk) for disk in lost), *host.unexpected)[:LONGEST_UNEXPECTED]
+    if was.fenced and not host.fenced:  # the backup didn't know this host
+        revoked = tuple(replace(note, index=after.index) for note in was.revoked)
+        host = replace(host, fenced=True, reason=was.reason, revoked=revoked)
+    after.attachments.put_host(replace(host, unexpected=unexpected))
+    for disk in lost if was.fenced else ():
+        _detach(after, was.id, *disk)
+    _revoke(after, was.id)
 
 
 def _revoke(state: State, node_id: str) -> None:

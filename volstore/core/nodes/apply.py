@@ -148,6 +148,19 @@ def _report_node(state: State, command: ReportNode) -> Refusal | None:
     return None
 
 
+def carry_over(before: State, after: State, node_id: str) -> None:
+    """Bring a node with an agent into a restored state that doesn't know it as one."""
+    node = before.node(node_id)
+    if node is None:
+        raise ValueError("a host is removed with its node")
+    if after.node(node_id) is None:
+        told, agreed = weighed(after, reported(node), trusted=True)
+        if after.pools.get(told.node_pool) is None:
+            after.put_pool(NodePool(name=told.node_pool, create_index=after.index, modify_index=after.index))
+        _move_node(after, None, replace(told, drain=None), agreed)
+    attach.manage(after, node_id)
+
+
 def _one_too_many(state: State, name: str) -> Refusal | None:
     if state.pools.get(name) is not None or len(state.pools.table) < MOST_POOLS:
         return None

@@ -22,8 +22,7 @@ from volstore.core.commands import (
     AbandonRestore,
     BeginRestore,
     Command,
-    ReplaceRegistry,
-    ReplaceState,
+    RestoreBackup,
     RestorePiece,
 )
 from volstore.core.errors import ApiError
@@ -212,7 +211,7 @@ async def _restore(call: Call, keys: BackupKeys) -> Reply:
         await _done(call, BeginRestore(id, len(data), digest))
         for number, start in enumerate(range(0, len(data), RESTORE_PIECE_BYTES), 1):
             await _done(call, RestorePiece(id, number, data[start : start + RESTORE_PIECE_BYTES]))
-        outcome = await _done(call, ReplaceRegistry(id) if keep else ReplaceState(id))
+        outcome = await _done(call, RestoreBackup(id, keep))
     except ApiError as error:
         # If the pieces can't be dropped now, the next restore drops them, or they expire after an hour.
         _log.warning("restore_failed", restore=id, reason=error.text)
