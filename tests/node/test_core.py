@@ -230,3 +230,8 @@ def _all_listed(wanted: Attachment, record: Record) -> list[Claim]:
 
 def _plugin(stages: bool, up: bool) -> PluginView:
     return PluginView(why_not="" if up else "down", stages=stages)
+
+
+def test_a_volume_that_was_leaving_is_unstaged_even_if_the_registry_forgets_it_first() -> None:
+    record = rebuilt(Attachment(plugin_id="p", external_id="v", state="leaving", staged=True), Seen(), "boot")
+    assert next_step(None, record, Seen(), _plugin(stages=True, up=True)) == Step(UNSTAGE)

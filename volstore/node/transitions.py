@@ -15,7 +15,7 @@ from volstore.node.codes import DONE as CERTAIN
 from volstore.node.codes import FINAL, NOT_SENT, WAITS
 from volstore.node.record import ABSENT, DONE, STARTED, UNDOING, Progress, Record, Seen, Target
 from volstore.node.steps import CLEAN_UP, PUBLISH, STAGE, STAGING, TELL, UNBIND, UNPUBLISH, UNSTAGE, Step
-from volstore.node.work import BLOCK_DEVICE, READ, Attachment, Claim
+from volstore.node.work import BLOCK_DEVICE, LEAVING, READ, Attachment, Claim
 
 MOST_FORMER_TARGETS = 64
 """The most removed targets remembered until the volume is unstaged, as a driver may require unpublishing them once
@@ -42,6 +42,8 @@ def rebuilt(desired: Attachment, seen: Seen, boot_id: str) -> Record:
     that the host shows or the registry lists, and assumes that earlier calls may still run.
     """
     perhaps = Progress(phase=STARTED, doubt=True, unanswered=True)
+    # An earlier agent's last report may still end a leaving attachment. Then nothing else would say that it must go.
+    stage = replace(perhaps, phase=UNDOING) if desired.state == LEAVING else perhaps
     targets = {
         claim.allocation_id: Target(
             allocation_id=claim.allocation_id,
@@ -60,7 +62,7 @@ def rebuilt(desired: Attachment, seen: Seen, boot_id: str) -> Record:
         external_id=desired.external_id,
         block=desired.attachment_mode == BLOCK_DEVICE,
         boot_id=boot_id,
-        stage=perhaps if desired.staged or seen.staging or targets else Progress(),
+        stage=stage if desired.staged or seen.staging or targets else Progress(),
         stage_mounts=bool(seen.staging),
         targets=targets,
     )
