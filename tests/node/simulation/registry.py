@@ -29,6 +29,7 @@ class _Request:
 
     id: str
     body: bytes
+    batch: None = None
 
     def path_id(self, missing: str) -> str:
         return self.id
