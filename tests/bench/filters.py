@@ -35,11 +35,11 @@ _AT_A_TIME = 1_000
 def fill(registry: InProcessRegistry, volumes: int) -> None:
     registry.apply(PutNode(node()))
     for start in range(0, volumes, _AT_A_TIME):
-        rows = (_volume(number) for number in range(start, min(start + _AT_A_TIME, volumes)))
+        rows = (volume(number) for number in range(start, min(start + _AT_A_TIME, volumes)))
         registry.apply(RegisterVolumes("default", tuple(rows)))
 
 
-def _volume(number: int) -> Volume:
+def volume(number: int) -> Volume:
     return Volume(
         id=f"volume-{number}",
         name=f"disk {number}",

@@ -48,7 +48,7 @@ from volstore.core.nodes.tables import Draining, Nodes
 from volstore.core.queries import VolumeQuery
 from volstore.core.staging import Staging
 from volstore.core.tables import Framed, Table, grown
-from volstore.core.volumes import Volumes
+from volstore.core.volumes import ChangedRows, Volumes
 
 
 class State:
@@ -112,6 +112,15 @@ class State:
         """Collects the present row of each volume that changes during the block; None for a new one. With them, a
         reader sees one moment while commands are applied."""
         return self._volumes.earlier()
+
+    def note_volumes(self, most: int) -> ChangedRows:
+        """Note the volumes that change from now on. Earlier notes end."""
+        notes = self._volumes.notes = ChangedRows(most)
+        return notes
+
+    def notes_volumes_in(self, notes: ChangedRows) -> bool:
+        """Whether these notes have missed no change, and their reader hasn't ended them."""
+        return self._volumes.notes is notes and notes.most > 0
 
     def newest_volumes(self) -> Iterator[Volume]:
         """The volumes of all namespaces, newest registration first."""

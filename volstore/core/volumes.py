@@ -14,12 +14,23 @@ from volstore.core.queries import VolumeIndex, VolumeQuery
 from volstore.core.tables import Table, grown
 
 
+class ChangedRows:
+    """The volumes that changed (None: removed), for a reader that keeps a copy of the table. The table lets go of it
+    at the first change that finds `most` rows here. It is no part of the replicated state."""
+
+    __slots__ = ("most", "rows")
+
+    def __init__(self, most: int) -> None:
+        self.most = most
+        self.rows: dict[Key, Volume | None] = {}
+
+
 class Volumes:
     """Volumes by namespace and ID. Volumes that leave the table or a filter's results are recorded in `departures`. A
     volume's answer also shows its plugin. So its last *touch* is the later one of its row's and its plugin's.
     """
 
-    __slots__ = ("_departures", "_earlier", "_index", "_plugins", "_touched", "draining", "table")
+    __slots__ = ("_departures", "_earlier", "_index", "_plugins", "_touched", "draining", "notes", "table")
 
     def __init__(self, plugins: Table[str, Plugin], left: Departures) -> None:
         self.table: Table[Key, Volume] = Table(
@@ -31,6 +42,7 @@ class Volumes:
         self._departures = left
         self._earlier: list[dict[Key, Volume | None]] = []
         self.draining = Draining()
+        self.notes: ChangedRows | None = None
 
     @contextmanager
     def earlier(self) -> Iterator[Mapping[Key, Volume | None]]:
@@ -53,6 +65,8 @@ class Volumes:
             rows.setdefault(key, old)
         nodes = self._index.replace(key, old, volume, changed)
         self._touched[volume.namespace] = index
+        if self.notes is not None:
+            self._note(self.notes, key, volume)
         if old is not None and ((nodes and not noted) or old.plugin_id != volume.plugin_id):
             self.left(old, nodes, index)
         return old
@@ -63,7 +77,15 @@ class Volumes:
         for rows in self._earlier:
             rows.setdefault(key, old)
         self.left(old, self._index.replace(key, old, None), index)
+        if self.notes is not None:
+            self._note(self.notes, key, None)
         return old
+
+    def _note(self, notes: ChangedRows, key: Key, volume: Volume | None) -> None:
+        if len(notes.rows) < notes.most:
+            notes.rows[key] = volume
+        else:
+            self.notes = None
 
     def load(self, encoded: bytes) -> None:
         """Add a row of a snapshot."""

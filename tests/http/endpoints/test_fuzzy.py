@@ -10,8 +10,9 @@ import pytest
 
 from tests.http.conftest import Api
 from tests.http.guarded import MANAGEMENT, SEES_PROD, client, served, with_token
+from volstore.core.model import Allocation
 from volstore.core.queries import VolumeQuery
-from volstore.http.endpoints import fuzzy
+from volstore.http.endpoints import fuzzy, volume_catalog
 
 
 @pytest.fixture
@@ -57,7 +58,8 @@ async def test_the_strongest_match_comes_first(api: Api) -> None:
 
 
 async def test_of_many_the_first_are_told_and_that_there_are_more(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fuzzy, "AT_ONCE", 4)
+    monkeypatch.setattr(volume_catalog, "BLOCK", 4)
+    monkeypatch.setattr(volume_catalog, "TURN_SECONDS", 0)
     await api.report_node()
     await api.register(*(f"volume-{number:02}" for number in range(30)))
     _, _, found = await api.do("PUT", "/v1/search/fuzzy", json={"Text": "-1", "Context": "volumes"})
@@ -67,13 +69,14 @@ async def test_of_many_the_first_are_told_and_that_there_are_more(api: Api, monk
 
 
 async def test_volumes_may_come_and_go_while_it_looks(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fuzzy, "AT_ONCE", 2)
+    monkeypatch.setattr(volume_catalog, "BLOCK", 2)
+    monkeypatch.setattr(volume_catalog, "TURN_SECONDS", 0)
     await api.report_node()
     await api.register(*(f"volume-{number:02}" for number in range(30)))
     state, rest = api.registry.state, asyncio.sleep
 
     async def others_turn(_: float) -> None:
-        for volume in list(state.volumes(VolumeQuery(namespace="default")))[2:4]:
+        for volume in list(state.volumes(VolumeQuery(namespace="default")))[:-1][2:4]:
             state.remove_volume(volume.namespace, volume.id)
         await rest(0)
 
@@ -99,3 +102,28 @@ async def test_only_what_the_caller_may_see_is_found(guarded: Api) -> None:
         assert [one["ID"] for one in found["Matches"]["volumes"]] == volumes
     status, _, _ = await guarded.do("PUT", "/v1/search/fuzzy?namespace=test", json={"Text": "of-"}, **token)
     assert status == 403
+
+
+async def test_allocations_are_read_a_few_in_each_turn_and_the_first_are_shown(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fuzzy, "AT_ONCE", 4)
+    monkeypatch.setattr(volume_catalog, "TURN_SECONDS", 0)
+    await api.report_node()
+    ids = [f"alloc-{number:02}" for number in range(60)]
+    await api.allocate(*ids[1::2], *ids[::2])
+    read, rest, field = [set[str]()], asyncio.sleep, vars(Allocation)["namespace"]
+
+    def namespace(row: Allocation) -> object:
+        read[-1].add(row.id)
+        return field.__get__(row)
+
+    async def others_turn(_: float) -> None:
+        read.append(set())
+        await rest(0)
+
+    monkeypatch.setattr(Allocation, "namespace", property(namespace))
+    monkeypatch.setattr(asyncio, "sleep", others_turn)
+    _, _, found = await api.do("PUT", "/v1/search/fuzzy", json={"Text": "alloc-", "Context": "allocs"})
+    assert [one["Scope"][1] for one in found["Matches"]["allocs"]] == ids[:20]
+    assert max(map(len, read[:-1])) == 4

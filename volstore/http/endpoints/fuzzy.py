@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
-from itertools import islice
+from functools import cache
+from itertools import compress
+from operator import attrgetter
 from typing import Any
 
 from volstore.core.acl.check import HOST_VOLUME_READ, READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.errors import ApiError
-from volstore.core.model import Key, Volume
-from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
 from volstore.http.endpoints.search import CONTEXTS, MOST, SEARCHES, contexts_of
 from volstore.http.endpoints.views import View, encode
+from volstore.http.endpoints.volume_catalog import Turn, VolumeCatalog, searched_text
 from volstore.http.json.names import REQUESTS
 from volstore.http.json.parameters import READS
 from volstore.http.json.reader import read_json
@@ -24,8 +25,7 @@ from volstore.http.registry import Contact
 from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import AtOnce, Question, Read
-from volstore.http.server.rights import LIST_VOLUMES, sees_namespace, visible_namespaces
-from volstore.http.server.slices import next_slice
+from volstore.http.server.rights import LIST_VOLUMES, sees_namespace
 
 
 class FoundView(View):
@@ -45,8 +45,8 @@ class FuzzyView(View):
     truncations: dict[str, bool]
 
 
-AT_ONCE = 2000
-"""Rows searched before other tasks of the loop get a turn: some 5 ms of work."""
+AT_ONCE = 500
+"""Rows searched between two looks at the clock."""
 LEAST = 2
 """The fewest characters of a search, as in Nomad."""
 
@@ -66,25 +66,15 @@ BODY: Object[FuzzyRequest] = Object(
 
 @dataclass(frozen=True, slots=True)
 class _Kind:
-    """How to search a kind of object. `rows`: those that the caller may see, unaffected by changes of the tables.
-    `texts`: the searched texts of a row. `shown`: its view."""
+    """How to search a kind of object. `rows`: a copy of its table, in any order; it is made in one turn of the loop, so
+    it must not look at the rows of a large table. `texts`: the searched texts of a row. `shown`: its view. `order`:
+    decides which matches are shown. `one_of`: the capabilities that show rows in their namespace, if they have one."""
 
-    rows: Callable[[State, Acl, str | None], Iterable[Any]]
+    rows: Callable[[State, Acl], list[Any]]
     texts: Callable[[Any], tuple[str, ...]]
     shown: Callable[[Any], FoundView]
-
-
-def _volumes(state: State, acl: Acl, namespace: str | None) -> Iterator[Volume]:
-    """Volumes in order. Each part is read from the present tables, so that other tasks can run in between."""
-    seen = visible_namespaces(state, acl, LIST_VOLUMES)
-    names: tuple[str | None, ...] = (namespace,)
-    if seen is not None:
-        names = seen if namespace is None else tuple({namespace} & set(seen))
-    for name in names:
-        after: Key | None = None
-        while some := list(islice(state.volumes(VolumeQuery(namespace=name), after), AT_ONCE)):
-            yield from some
-            after = some[-1].namespace, some[-1].id
+    order: tuple[str, ...] = ("id",)
+    one_of: tuple[str, ...] = ()
 
 
 def _named(stub: dict[str, Any], id: str) -> str:
@@ -92,49 +82,49 @@ def _named(stub: dict[str, Any], id: str) -> str:
     return name if isinstance(name, str) and name else id
 
 
-_NOTHING = _Kind(lambda state, acl, namespace: (), lambda row: (), lambda row: FoundView(id="", scope=None))
+_NOTHING = _Kind(lambda state, acl: [], lambda row: (), lambda row: FoundView(id="", scope=None))
 _KINDS: dict[str, _Kind] = {
     **dict.fromkeys(CONTEXTS, _NOTHING),
     "allocs": _Kind(
-        lambda state, acl, namespace: [
-            row for row in state.allocations("", namespace) if acl.allows_one(READ_JOB, row.namespace)
-        ],
+        lambda state, acl: state.allocations_in_any_order(),
         lambda row: (row.id, _named(row.stub, row.id)),
         lambda row: FoundView(id=_named(row.stub, row.id), scope=[row.namespace, row.id]),
+        one_of=READ_JOB,
     ),
     "host_volumes": _Kind(
-        lambda state, acl, namespace: [
-            row
-            for row in state.host_volumes.all()
-            if namespace in (None, row.namespace) and acl.allows_one((HOST_VOLUME_READ,), row.namespace)
-        ],
+        lambda state, acl: list(state.host_volumes.volumes),
         lambda row: (row.id, row.name),
         lambda row: FoundView(id=row.name, scope=[row.namespace, row.id]),
+        order=("namespace", "id"),
+        one_of=(HOST_VOLUME_READ,),
     ),
     "namespaces": _Kind(
-        lambda state, acl, namespace: [row for row in state.namespaces() if sees_namespace(acl, row.name)],
+        lambda state, acl: [row for row in state.namespaces() if sees_namespace(acl, row.name)],
         lambda row: (row.name,),
         lambda row: FoundView(id=row.name, scope=None),
+        order=("name",),
     ),
     "node_pools": _Kind(
-        lambda state, acl, namespace: list(state.pools.all("")) if acl.allows_area("node", "read") else (),
+        lambda state, acl: list(state.pools.all("")) if acl.allows_area("node", "read") else [],
         lambda row: (row.name,),
         lambda row: FoundView(id=row.name, scope=[row.name]),
+        order=("name",),
     ),
     "nodes": _Kind(
-        lambda state, acl, namespace: list(state.nodes()) if acl.allows_area("node", "read") else (),
+        lambda state, acl: list(state.nodes()) if acl.allows_area("node", "read") else [],
         lambda row: (row.id, row.name),
         lambda row: FoundView(id=row.name or row.id, scope=[row.id]),
     ),
     "plugins": _Kind(
-        lambda state, acl, namespace: state.plugins() if acl.allows_area("plugin", "list") else (),
+        lambda state, acl: state.plugins() if acl.allows_area("plugin", "list") else [],
         lambda row: (row.id,),
         lambda row: FoundView(id=row.id, scope=None),
     ),
     "volumes": _Kind(
-        _volumes,
+        _NOTHING.rows,  # they come from the catalog
         lambda row: (row.id, row.name),
         lambda row: FoundView(id=row.id, scope=[row.namespace]),
+        one_of=LIST_VOLUMES,
     ),
 }
 
@@ -145,13 +135,13 @@ class FuzzySearch(AtOnce):
     text: str
     kinds: tuple[str, ...]
     caller: HttpCaller
+    catalog: VolumeCatalog
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         acl, index = self.caller.rights(state).acl, max(state.index, 1)
-        rows = {name: _KINDS[name].rows(state, acl, self.namespace) for name in self.kinds}
-        matches, truncations = {}, {}
-        for name, of_kind in rows.items():
-            found = await self._matching(_KINDS[name], of_kind)
+        matches, truncations, turn = {}, {}, Turn()
+        for name in self.kinds:
+            found = await (self._volumes if name == "volumes" else self._matching)(_KINDS[name], state, acl, turn)
             if found:
                 matches[name] = [_KINDS[name].shown(row) for row in self._strongest_first(_KINDS[name], found[:MOST])]
             truncations[name] = len(found) > MOST
@@ -180,16 +170,38 @@ class FuzzySearch(AtOnce):
 
         return sorted(rows, key=strength)
 
-    async def _matching(self, kind: _Kind, rows: Iterable[Any]) -> list[Any]:
+    def _chooser(self, kind: _Kind, acl: Acl) -> Callable[[list[Any]], list[Any]]:
+        """A function that keeps the rows that match and that the caller may see."""
+        wanted, texts = self.text.lower(), kind.texts
+
+        @cache
+        def visible(namespace: str) -> bool:
+            return self.namespace in (None, namespace) and acl.allows_one(kind.one_of, namespace)
+
+        def chosen(rows: list[Any]) -> list[Any]:
+            seen = [row for row in rows if visible(row.namespace)] if kind.one_of else rows
+            return [row for row in seen if any(wanted in text.lower() for text in texts(row))]
+
+        return chosen
+
+    async def _matching(self, kind: _Kind, state: State, acl: Acl, turn: Turn) -> list[Any]:
         """The first matches, one more than are shown."""
-        wanted, found = self.text.lower(), []
-        for number, row in enumerate(rows, 1):
-            if any(wanted in text.lower() for text in kind.texts(row)):
-                found.append(row)
+        rows, chosen, found = kind.rows(state, acl), self._chooser(kind, acl), list[Any]()
+        while rows:
+            await turn.share()
+            found = sorted(found + chosen(rows[-AT_ONCE:]), key=attrgetter(*kind.order))[: MOST + 1]
+            del rows[-AT_ONCE:]
+        return found
+
+    async def _volumes(self, kind: _Kind, state: State, acl: Acl, turn: Turn) -> list[Any]:
+        """The first matches, more than are shown if there are more."""
+        wanted, chosen, found = self.text.lower(), self._chooser(kind, acl), []
+        async with self.catalog.blocks(state, turn) as blocks:
+            for block in blocks:
+                await turn.share()
+                found += chosen(list(compress(block.rows, [wanted in text for text in block.column(searched_text)])))
                 if len(found) > MOST:
                     break
-            if number % AT_ONCE == 0:
-                await next_slice()
         return found
 
 
@@ -199,7 +211,7 @@ def _ask(call: Call) -> Question:
         raise ApiError(400, f"fuzzy search query must be at least {LEAST} characters, got {len(request.text)}")
     kinds = contexts_of(request.context, _KINDS)
     namespace = call.query.namespace
-    return FuzzySearch(None if namespace == "*" else namespace, request.text, kinds, call.caller)
+    return FuzzySearch(None if namespace == "*" else namespace, request.text, kinds, call.caller, call.service.catalog)
 
 
 FUZZY = Read(

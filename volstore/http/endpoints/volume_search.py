@@ -1,23 +1,31 @@
 """Searches volumes for people: by any part of their names and by state, in any order, with counts by state.
 
-A list (`volumes.LIST`) is for programs, in the order of its keys. This search looks at each volume, in slices, and
+A list (`volumes.LIST`) is for programs, in the order of its keys. This search reads the catalog of volumes, and
 keeps only the requested page, so that the console can show 100,000 volumes without fetching them.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
-from typing import Any
-
-from msgspec import Struct
+from contextlib import AbstractAsyncContextManager, nullcontext
 
 from volstore.core.errors import ApiError
 from volstore.core.model import Plugin, Volume, dates
-from volstore.core.queries import VolumeQuery, claimants, claimed_nodes
+from volstore.core.queries import VolumeQuery, claimed_nodes
 from volstore.core.state import State
 from volstore.http.endpoints.lists import Page, rows_of_one_moment
 from volstore.http.endpoints.views import View, encode
+from volstore.http.endpoints.volume_catalog import Block, Turn, VolumeCatalog, in_blocks
+from volstore.http.endpoints.volume_matching import (
+    FREE,
+    IN_USE,
+    RELEASING,
+    SORTS,
+    STATES,
+    UNSCHEDULABLE,
+    Wanted,
+    matching,
+)
 from volstore.http.json.parameters import BLOCKING, Query
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.shape import printable
@@ -26,7 +34,6 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Read
 from volstore.http.server.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
-from volstore.http.server.slices import next_slice
 from volstore.http.server.watch import Topic
 
 LARGEST_PAGE = 500
@@ -37,23 +44,6 @@ LONGEST_SEARCH = 256
 MOST_WORDS = 10
 MOST_NODES = 20
 """The most nodes shown for a volume; thousands may share it."""
-LOOKED_AT = 2000
-"""Volumes checked before other tasks of the loop get a turn: under 5 ms of work."""
-
-IN_USE, FREE, RELEASING, UNSCHEDULABLE = 1, 2, 4, 8
-STATES = {"in-use": IN_USE, "free": FREE, "releasing": RELEASING, "unschedulable": UNSCHEDULABLE}
-"""The states of a volume; it may be in several. One that is being released still has a past claim."""
-
-SORTS: dict[str, Callable[[Volume], Any] | None] = {
-    "id": None,
-    "name": lambda volume: volume.name.lower(),
-    "plugin": lambda volume: volume.plugin_id,
-    "claims": lambda volume: len(volume.read_claims) + len(volume.write_claims),
-    "capacity": lambda volume: volume.capacity or volume.requested_capacity_min,
-    "changed": lambda volume: volume.modify_index,
-    "created": lambda volume: volume.create_index,
-}
-"""The sort keys; None: the tables' own order, by namespace and ID."""
 
 
 class HolderView(View):
@@ -110,24 +100,11 @@ class FoundVolumesView(View):
     volumes: list[FoundVolumeView]
 
 
-class Wanted(Struct, frozen=True):
-    """The search: volumes with all `words` in ID, name or external ID, and with all of `states` (bits)."""
-
-    query: VolumeQuery
-    allocation_id: str = ""
-    words: tuple[str, ...] = ()
-    states: int = 0
-    access_mode: str = ""
-    sort: str = "id"
-    reverse: bool = False
-    size: int = 50
-    offset: int = 0
-
-
 class FindVolumes:
     """The question (`declaration.Question`)."""
 
-    def __init__(self, wanted: Wanted, caller: HttpCaller) -> None:
+    def __init__(self, wanted: Wanted, caller: HttpCaller, catalog: VolumeCatalog) -> None:
+        self._catalog = catalog
         self._wanted = wanted
         self._caller = caller
 
@@ -139,10 +116,15 @@ class FindVolumes:
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         wanted, acl = self._wanted, self._caller.rights(state).acl
-        visible = visible_namespaces(state, acl, LIST_VOLUMES) if wanted.query.namespace is None else None
+        namespace = wanted.query.namespace
+        visible = visible_namespaces(state, acl, LIST_VOLUMES) if namespace is None else (namespace,)
         readable = visible_namespaces(state, acl, READ_VOLUME)
-        volumes, plugins, _ = await rows_of_one_moment(state, Page(wanted.query, visible=visible))
-        page, counts = await _looked_through(volumes, plugins, wanted)
+        turn = Turn()
+        async with await self._candidates(state, turn) as blocks:
+            plugins = state.plugin_rows()
+            page, counts = await matching(
+                blocks, plugins, wanted, None if visible is None else frozenset(visible), turn
+            )
         names = acl.allows_area("node", "read")
 
         def holders(volume: Volume) -> list[HolderView] | None:
@@ -160,63 +142,19 @@ class FindVolumes:
                 unschedulable=_having(counts, UNSCHEDULABLE),
             ),
             total=_having(counts, wanted.states),
-            volumes=[_found(volume, plugins[volume.plugin_id], holders(volume)) for volume in page],
+            volumes=[_found(volume, plugins.get(volume.plugin_id), holders(volume)) for volume in page],
         )
         return Reply(json=Json(encode(found)))
 
-
-async def _looked_through(
-    volumes: list[Volume], plugins: dict[str, Plugin | None], wanted: Wanted
-) -> tuple[list[Volume], Counter[int]]:
-    """The page, and the number of volumes for each combination of states."""
-    useless = {id for id, plugin in plugins.items() if plugin is None or not plugin.schedulable}
-    counts: Counter[int] = Counter()
-    key, best = SORTS[wanted.sort], list[Volume]()
-    if key is None and wanted.reverse:
-        volumes.reverse()
-    most = wanted.offset + wanted.size
-    for start in range(0, len(volumes), LOOKED_AT):
-        if start:
-            await next_slice()
-        # A comprehension for each question: of 100,000 volumes every call of a function would be felt while one types.
-        some = volumes[start : start + LOOKED_AT]
-        for word in wanted.words:
-            some = [one for one in some if word in f"{one.id}\n{one.name}\n{one.external_id}".lower()]
-        if wanted.allocation_id:
-            some = [one for one in some if _holds(one, wanted.allocation_id)]
-        if wanted.access_mode:
-            some = [one for one in some if _offers(one, wanted.access_mode)]
-        states = [states_of(one) if one.read_claims or one.write_claims or one.past_claims else FREE for one in some]
-        if useless:
-            states = [
-                state | UNSCHEDULABLE if one.plugin_id in useless else state
-                for one, state in zip(some, states, strict=True)
-            ]
-        counts.update(states)
-        taken = some
-        if wanted.states:
-            taken = [one for one, state in zip(some, states, strict=True) if state & wanted.states == wanted.states]
-        if key is not None:
-            best = sorted(best + taken, key=key, reverse=wanted.reverse)[:most]
-        elif len(best) < most:
-            best += taken
-    return best[wanted.offset : most], counts
-
-
-def states_of(volume: Volume) -> int:
-    """The states that follow from the volume alone. Whether it can be scheduled depends on its plugin."""
-    if not volume.in_use:
-        return FREE
-    held = IN_USE if volume.read_claims or volume.write_claims else 0
-    return held | (RELEASING if volume.past_claims else 0)
-
-
-def _holds(volume: Volume, allocation_id: str) -> bool:
-    return volume.in_use and allocation_id in claimants(volume)
-
-
-def _offers(volume: Volume, access_mode: str) -> bool:
-    return any(capability.access_mode == access_mode for capability in volume.requested_capabilities)
+    async def _candidates(self, state: State, turn: Turn) -> AbstractAsyncContextManager[list[Block]]:
+        """The volumes of the wanted allocation or node, which the tables index; otherwise all."""
+        query, allocation_id = self._wanted.query, self._wanted.allocation_id
+        if allocation_id:
+            return nullcontext(in_blocks(list(filter(query.matches, state.volumes_claimed_by(allocation_id)))))
+        if query.node_id:
+            volumes, _, _ = await rows_of_one_moment(state, Page(query))
+            return nullcontext(in_blocks(volumes))
+        return self._catalog.blocks(state, turn)
 
 
 def _having(counts: Counter[int], states: int) -> int:
@@ -288,6 +226,7 @@ def _find(call: Call) -> FindVolumes:
             offset=offset,
         ),
         call.caller,
+        call.service.catalog,
     )
 
 

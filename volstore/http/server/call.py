@@ -12,6 +12,7 @@ import msgspec
 from volstore.core.errors import ApiError
 from volstore.http.endpoints.lists import VolumeLists
 from volstore.http.endpoints.volume_cache import VolumeRenderer
+from volstore.http.endpoints.volume_catalog import VolumeCatalog
 from volstore.http.json.parameters import Query
 from volstore.http.json.shape import printable
 from volstore.http.registry import Registry
@@ -30,6 +31,7 @@ class Service:
     renderer: VolumeRenderer
     lists: VolumeLists
     pace: Pace = field(default_factory=Pace)
+    catalog: VolumeCatalog = field(default_factory=VolumeCatalog)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
