@@ -93,6 +93,10 @@ async def test_who_may_read_nodes_learns_of_others_volumes_only_that_they_are_th
         status, _, found = await fleet.get("/v1/node/n1/volumes", **with_token(reader))
         assert (status, len(found["Attachments"]), len(found["Operations"])) == (200, 2, 2)
         assert {word in str(found) for word in ("disk-9", "alloc-default", "of-default", "/srv/db")} == {seen}
+        _, _, listed = await fleet.get("/v1/operations", **with_token(reader))
+        assert (listed["Operations"], listed["Total"], list(listed["NodeNames"])) == (found["Operations"], 2, ["n1"])
+    stranger = client(fleet, 7, 'namespace "*" { policy = "write" }')
+    assert (await fleet.get("/v1/operations", **with_token(stranger)))[0] == 403
 
 
 async def test_a_host_gets_no_secrets_by_saying_that_it_has_a_controller(fleet: Api) -> None:

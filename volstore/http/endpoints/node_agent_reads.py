@@ -207,7 +207,7 @@ class ReadHost:
             draining=host.draining,
             attachments=[_status(state, row, sees) for row in state.attachments.on_node(host.id)],
             operations=[
-                _call_status(state, call, sees)
+                call_status(state, call, sees)
                 for call in state.attachments.calls
                 if host.id in (call.node_id, call.executor)
             ],
@@ -228,7 +228,7 @@ class ReadHost:
         return Reply(json=Json(encode(view)))
 
 
-def _call_status(state: State, call: ControllerCall, sees: Callable[[str], bool]) -> CallStatusView:
+def call_status(state: State, call: ControllerCall, sees: Callable[[str], bool]) -> CallStatusView:
     row = state.attachments.get(call.attachment_key)
     seen = row is not None and _is_seen(row, sees)
     return CallStatusView(
