@@ -52,6 +52,12 @@ def run(work: Callable[[aiohttp.ClientSession], Coroutine[Any, Any, T]]) -> T:
         return thread.submit(asyncio.run, whole()).result()
 
 
+def put(page: Page, path: str, body: Any) -> None:
+    """Write to the page's node, past the page."""
+    answer = page.request.put(f"/v1/{path}", data=body)
+    assert answer.ok, answer.text()
+
+
 @pytest.fixture(scope="package")
 def browser() -> Iterator[Browser]:
     program = chromium()

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import re
+from uuid import uuid4
 
 from playwright.sync_api import Page, expect
+
+from tests.ui.conftest import put
+from tests.ui.fleet import HOSTILE, allocation, node_id, volumes
+from tests.ui.test_looks import PICTURES, for_everybody
 
 FILE = """
 id        = "{id}"
@@ -27,7 +32,8 @@ def test_a_volume_is_registered_by_a_form_that_checks_as_one_types(page: Page) -
     expect(page.get_by_text("Choose the plugin that mounts it.")).to_be_visible()
     page.get_by_label("Plugin").select_option("aws-ebs0")
     page.get_by_label("Parameters").fill("type=gp3")
-    page.get_by_role("button", name="Register", exact=True).click()
+    page.get_by_label("Name", exact=True).press("Enter")
+    page.get_by_role("button", name="Register now").click()
     expect(page.get_by_role("heading", level=1)).to_contain_text("by-hand")
     expect(page.locator(".facts")).to_contain_text(["aws-ebs0", "gp3"])
 
@@ -37,6 +43,7 @@ def test_a_file_fills_the_form(page: Page) -> None:
     page.get_by_label("Paste a volume file").fill(FILE.format(id="from-file"))
     expect(page.get_by_label("ID", exact=True)).to_have_value("from-file")
     page.get_by_role("button", name="Register", exact=True).click()
+    page.get_by_role("button", name="Register now").click()
     expect(page.get_by_role("heading", level=1)).to_contain_text("from-file")
 
 
@@ -47,7 +54,8 @@ def test_a_claim_is_released_after_its_consequence_was_read(page: Page) -> None:
     expect(page.get_by_text("Nobody")).to_have_count(0)
     page.get_by_role("button", name="Release").click()
     expect(page.get_by_role("dialog")).to_contain_text("two writers destroy a file system")
-    expect(page.get_by_role("button", name="Leave it as it is")).to_be_focused()
+    expect(page.get_by_role("button", name="Release it")).to_be_disabled()
+    page.keyboard.type("search-postgres-replica-012")
     page.get_by_role("button", name="Release it").click()
     expect(page.get_by_role("dialog")).to_have_count(0)
     expect(page.get_by_text("Nobody")).to_be_visible()
@@ -72,6 +80,7 @@ def test_deregistering_takes_the_volumes_own_name(page: Page) -> None:
     page.get_by_label("Paste a volume file").fill(FILE.format(id="to-go"))
     expect(page.get_by_label("ID", exact=True)).to_have_value("to-go")
     page.get_by_role("button", name="Register", exact=True).click()
+    page.get_by_role("button", name="Register now").click()
     page.get_by_role("button", name="Deregister").click()
     button = page.get_by_role("dialog").get_by_role("button", name="Deregister")
     expect(button).to_be_disabled()
@@ -91,12 +100,94 @@ def test_an_export_keeps_the_secrets_and_a_change_the_mount_options(page: Page) 
         page.goto("#/register")
         page.get_by_label("Paste a volume file").fill(f"{FILE.format(id='kept')}{more} {secrets}")
         expect(page.get_by_label("ID", exact=True)).to_have_value("kept")
-        with page.expect_response(lambda answer: answer.request.method == "PUT") as put:
-            page.locator("main form").evaluate("form => form.requestSubmit()")
-        assert "secrets are removed" not in put.value.json()["Warnings"]
+        with page.expect_response(lambda answer: answer.request.method == "PUT") as sent:
+            page.get_by_role("button", name="Register", exact=True).click()
+            page.get_by_role("button", name="Register now").click()
+        assert "secrets are removed" not in sent.value.json()["Warnings"]
         expect(page.get_by_role("heading", level=1)).to_contain_text("kept")
     page.goto("#/register/default/kept")
     page.get_by_label("Context").fill("tier=gold")
-    with page.expect_response(lambda answer: answer.request.method == "PUT") as put:
-        page.locator("main form").evaluate("form => form.requestSubmit()")
-    assert put.value.json()["Volumes"][0]["MountOptions"]["MountFlags"] == ["[REDACTED]"]
+    with page.expect_response(lambda answer: answer.request.method == "PUT") as sent:
+        page.get_by_role("button", name="Change it").click()
+        page.get_by_role("button", name="Change now").click()
+    assert sent.value.json()["Volumes"][0]["MountOptions"]["MountFlags"] == ["[REDACTED]"]
+
+
+def test_a_change_keeps_all_that_the_form_does_not_show(page: Page) -> None:
+    id, modes = f"z{uuid4()}", ("single-node-reader-only", "multi-node-multi-writer")
+    made = volumes(1)[0] | {
+        "ID": id,
+        "ExternalID": id,
+        "Context": {"ca": "two\nlines"},
+        "RequestedCapabilities": [{"AccessMode": mode, "AttachmentMode": "file-system"} for mode in modes],
+        "RequestedTopologies": {"Required": [{"Segments": {"zone": "a"}}]},
+    }
+    put(page, "volumes", {"Volumes": [made]})
+    before = page.request.get(f"/v1/volume/csi/{id}").json()
+    page.goto(f"#/register/default/{id}")
+    page.get_by_label("May be used to").select_option("single-node-writer")
+    page.get_by_role("button", name="Change it").click()
+    page.get_by_role("button", name="Change now").click()
+    expect(page.get_by_role("main")).to_contain_text("write on one nodewrite on many nodes")
+    after = page.request.get(f"/v1/volume/csi/{id}").json()
+    for name in ("MountOptions", "Context", "RequestedTopologies", "RequestedCapacityMin"):
+        assert after[name] == before[name]
+    history = page.request.get(f"/v1/volume/csi/{id}/history").json()
+    assert "secret" not in str(history[-1]).lower()
+
+
+def test_a_host_is_taken_out_of_service_and_its_stuck_detach_is_ended(page: Page) -> None:
+    id = str(uuid4())
+    plugin = {"Healthy": True, "RequiresControllerPlugin": True}
+    controller = plugin | {"ControllerInfo": {"SupportsAttachDetach": True}}
+    host = {
+        "Name": HOSTILE,
+        "SecretID": id,
+        "Status": "ready",
+        "ManagesVolumes": True,
+        "CSINodePlugins": {id: plugin | {"NodeInfo": {"ID": "i-1"}}},
+        "CSIControllerPlugins": {id: controller},
+    }
+    made = volumes(1)[0] | {"ID": id, "ExternalID": "vol-stuck", "PluginID": id}
+    put(page, f"node/{id}", host)
+    put(page, "volumes", {"Volumes": [made]})
+    put(page, "allocations", {"Allocations": [allocation(0, made) | {"ID": id, "NodeID": id}]})
+    put(page, f"volume/csi/{id}/claim", {"AllocationID": id, "Mode": "write", "Path": "/srv/data"})
+    page.goto("#/operations")
+    expect(page.locator(".calls")).to_contain_text(f"Attach vol-stuck to {HOSTILE}")
+    (call,) = page.request.get("/v1/operations").json()["Operations"]
+    outcome = {"Attempt": 1, "Code": "OK"}
+    put(page, f"operation/{call['ID']}/outcome", outcome)
+    put(page, f"node/{id}", host | {"CSIControllerPlugins": {id: controller | {"Healthy": False}}})
+    page.goto(f"#/nodes/{id}")
+    confirm(page, "Drain")
+    confirm(page, "Fence", force=True)
+    page.goto("#/operations")
+    expect(page.locator(".calls")).to_contain_text("Detach vol-stuck")
+    expect(page.locator(".calls")).to_contain_text("Waits for attempt 1")
+    page.screenshot(path=PICTURES / "operations-stuck.png")
+    for_everybody(page)
+    confirm(page, "Treat as done")
+    expect(page.get_by_text("Nothing is under way")).to_be_visible()
+    for path in (f"volume/csi/{id}", f"allocation/{id}", f"node/{id}"):
+        answer = page.request.delete(f"/v1/{path}")
+        assert answer.ok, answer.text()
+
+
+def test_a_detach_says_why_a_running_allocation_keeps_its_volume(page: Page) -> None:
+    page.goto("#/volumes/default/orders-postgres-primary-000")
+    page.get_by_role("button", name="Detach node").click()
+    page.keyboard.insert_text("orders-postgres-primary-000")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text(node_id(0))
+    page.screenshot(path=PICTURES / "dialog.png")
+    for_everybody(page)
+
+
+def confirm(page: Page, action: str, *, force: bool = False) -> None:
+    page.get_by_role("button", name=action, exact=True).click()
+    page.keyboard.insert_text(page.locator("dialog label code").inner_text())
+    if force:
+        page.get_by_label("Force it").check()
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("dialog")).to_have_text([])

@@ -120,3 +120,20 @@ def test_events_come_once_the_server_that_has_their_script_is_back(browser: Brow
     expect(page.locator(".events li").first).to_be_visible()
     assert len(broken) == 2
     page.context.close()
+
+
+def test_a_page_that_waits_for_a_silent_server_asks_another(page: Page, nodes: list[Agent]) -> None:
+    page.route(f"{nodes[0].url}/v1/**", lambda route: None)
+    page.goto("#/volumes")
+    expect(page.locator("tbody tr")).to_have_count(30)
+
+
+def test_a_page_behind_a_tunnel_goes_on_after_the_network_was_cut(page: Page, nodes: list[Agent]) -> None:
+    tunnel = nodes[0].url.replace("127.0.0.1", "localhost")
+    for url in tunnel, *(node.url for node in nodes):
+        page.route(f"{url}/v1/**", lambda route: route.abort())
+    page.goto(f"{tunnel}/ui/#/volumes")
+    expect(page.locator(".banner")).to_contain_text("No server has answered")
+    page.unroute(f"{tunnel}/v1/**")
+    expect(page.locator("tbody tr")).to_have_count(30)
+    expect(page.locator(".banner")).to_have_count(0)

@@ -25,6 +25,7 @@ PAGES = {
     "node": f"#/nodes/{node_id(0)}",
     "allocations": "#/allocations",
     "allocation": f"#/allocations/{allocation_id(0)}",
+    "operations": "#/operations",
     "namespaces": "#/namespaces",
     "access": "#/access",
     "events": "#/events",
@@ -39,6 +40,21 @@ pytestmark = pytest.mark.timeout(400)
 
 def shown(page: Page) -> None:
     expect(page.locator("main h1")).to_be_visible()
+    if page.url.endswith("#/events"):
+        expect(page.locator(".events")).to_be_visible()
+
+
+def violations(page: Page) -> list[tuple[str, str]]:
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(AXE.read_text())
+    answer = page.evaluate("rules => axe.run(document, {runOnly: rules})", RULES)
+    return [(one["id"], one["nodes"][0]["html"]) for one in answer["violations"]]
+
+
+def for_everybody(page: Page) -> None:
+    """Check what a test has brought onto the page, where axe-core is."""
+    if AXE.exists():
+        assert violations(page) == []
 
 
 @pytest.mark.parametrize("theme", ["light", "dark"])
@@ -50,9 +66,7 @@ def test_every_page_is_for_everybody(browser: Browser, nodes: list[Agent], theme
     for name, address in PAGES.items():
         page.goto(address)
         shown(page)
-        page.evaluate(AXE.read_text())
-        answer = page.evaluate("rules => axe.run(document, {runOnly: rules})", RULES)
-        found += [(name, one["id"], one["nodes"][0]["html"]) for one in answer["violations"]]
+        found += [(name, *one) for one in violations(page)]
     context.close()
     assert found == []
 
@@ -70,5 +84,6 @@ def test_no_page_is_wider_than_its_window(browser: Browser, nodes: list[Agent], 
             page.goto(address)
             shown(page)
             assert page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0, name
+            assert page.locator(".unguarded").is_visible()
             page.screenshot(path=PICTURES / f"{name}-{width}-{theme}.png")
         context.close()

@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, Page, expect
 from tests.http.endpoints.test_acl_login import CONFIG, OIDC, provider
 from tests.process.agents import agents, leader
 from tests.ui.conftest import run
-from tests.ui.test_looks import PICTURES
+from tests.ui.test_looks import PICTURES, for_everybody
 
 READERS = 'namespace "default" { policy = "read" }\nplugin { policy = "read" }'
 VOLUME = {
@@ -74,6 +74,7 @@ def test_a_token_shows_its_part_and_what_it_lacks_in_words_until_it_is_removed(v
     visitor.goto("#/volumes/default/db")
     sign_in(visitor, "wrong")
     expect(visitor.get_by_role("alert")).to_contain_text("not known here")
+    for_everybody(visitor)
     sign_in(visitor, made["SecretID"])
     expect(visitor.get_by_role("heading", level=1)).to_contain_text("db")
     refused = visitor.get_by_role("button", name="Deregister")
@@ -103,6 +104,8 @@ def test_what_a_policy_says_is_read_beside_its_name(visitor: Page, guarded: Guar
     sign_in(visitor, guarded.token)
     visitor.goto("#/access")
     visitor.get_by_role("link", name="readers").click()
+    expect(visitor.locator("pre")).to_be_visible()
+    for_everybody(visitor)
     expect(visitor.get_by_label("Rules of readers")).to_have_text(READERS)
 
 
@@ -180,3 +183,17 @@ def test_events_are_for_the_eyes_of_the_token_that_saw_them(visitor: Page, guard
     guarded.put("volumes", {"Volumes": [{**VOLUME, "ID": "fresh"}]})
     expect(visitor.locator(".events")).to_contain_text("fresh")
     expect(visitor.locator(".events")).not_to_contain_text("secret-plans")
+
+
+def test_the_form_follows_the_rights_in_the_chosen_namespace(visitor: Page, guarded: Guarded) -> None:
+    guarded.put("namespace/team", {})
+    guarded.put("acl/policy/team", {"Name": "team", "Rules": 'namespace "team" { policy = "write" }'})
+    made = guarded.put("acl/token", {"Type": "client", "Policies": ["team", "readers"]})
+    visitor.route("**/v1/operator/node", lambda route: None)  # nothing else loads the page again
+    visitor.goto("#/volumes")
+    sign_in(visitor, made["SecretID"])
+    visitor.get_by_role("link", name="Register").click()
+    button = visitor.get_by_role("button", name="Register", exact=True)
+    expect(button).to_be_disabled()
+    visitor.get_by_label("Namespace").select_option("team")
+    expect(button).to_be_enabled()

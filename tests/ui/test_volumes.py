@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import re
+from uuid import uuid4
 
 from playwright.sync_api import APIResponse, Page, Route, expect
 
-from tests.ui.fleet import BROKEN, HOSTILE, HOSTILE_ID
+from tests.ui.conftest import put
+from tests.ui.fleet import BROKEN, HOSTILE, HOSTILE_ID, volumes
 
 ROWS = "tbody tr"
 LOOK = "**/v1/operator/node"
-"""The request that a page repeats each second."""
+"""The request that a page repeats twice a second."""
 COUNT_CHANGES = """window.changes = 0
 new MutationObserver((all) => (changes += all.filter(({ target }) => target.nodeName !== 'TIME').length))
   .observe(document, { subtree: true, childList: true, characterData: true, attributes: true })"""
@@ -78,6 +80,7 @@ def test_hostile_names_are_text_everywhere(page: Page) -> None:
     expect(page.locator(".facts").first).to_contain_text(HOSTILE)
     for summary in page.locator("summary").all():
         summary.click()
+    expect(page.get_by_label("Terraform", exact=True)).to_contain_text("`$${7*7}")
     assert page.locator("img, main script").count() == 0
     assert "owned" not in page.title()
 
@@ -112,3 +115,49 @@ def test_a_letter_costs_one_question(page: Page) -> None:
         expect(page.locator(".head p")).to_contain_text(found)
     assert [url for url in asked if "/volumes/find" in url]
     assert not [url for url in asked if "/namespaces" in url or "/plugins" in url]
+
+
+def test_a_filter_without_matches_does_not_say_that_there_are_no_volumes(page: Page) -> None:
+    page.goto("#/volumes?state=free,in-use")
+    expect(page.get_by_text("No volume is like that")).to_be_visible()
+
+
+def test_chosen_columns_show_on_a_laptop_and_follow_the_address(page: Page) -> None:
+    page.set_viewport_size({"width": 1200, "height": 800})
+    page.goto("#/volumes?columns=Capacity,Modes")
+    expect(page.get_by_role("columnheader", name="Capacity")).to_be_visible()
+    page.goto("#/volumes")
+    expect(page.get_by_label("Modes")).not_to_be_checked()
+
+
+def test_the_palette_finds_external_ids_and_says_when_nobody_answers(page: Page) -> None:
+    (volume,) = volumes(1)
+    page.goto("#/namespaces")
+    page.get_by_role("button", name="Find anything").click()
+    page.keyboard.insert_text(volume["ExternalID"])
+    expect(page.get_by_role("option")).to_contain_text([volume["ID"]])
+    page.route("**/search/fuzzy?*", lambda route: route.abort())
+    page.keyboard.press("x")
+    expect(page.get_by_role("dialog")).to_contain_text("does not answer")
+
+
+def test_a_change_shows_without_the_pages_asking(page: Page) -> None:
+    id, frozen = f"z{uuid4()}", page.request.get("/v1/operator/node").text()
+    page.route(LOOK, lambda route: route.fulfill(body=frozen))
+    page.goto(f"#/volumes?search={id}")
+    expect(page.get_by_text("No volume is like that")).to_be_visible()
+    put(page, "volumes", {"Volumes": [volumes(1)[0] | {"ID": id, "ExternalID": id}]})
+    expect(page.locator(ROWS)).to_have_count(1)
+
+
+def test_held_events_stay_as_they_are(page: Page) -> None:
+    id, other = f"z{uuid4()}", page.context.new_page()
+    for tab in other, page:
+        tab.goto(f"#/events?search={id}")
+    page.get_by_role("button", name="Hold").click()
+    put(page, "volumes", {"Volumes": [volumes(1)[0] | {"ID": id, "ExternalID": id}]})
+    expect(other.locator(".events li")).to_have_count(1)
+    page.get_by_role("searchbox").fill(id[:-1])
+    assert page.locator(".events li").count() == 0
+    page.get_by_role("button", name="Go on").click()
+    expect(page.locator(".events li")).to_have_count(1)

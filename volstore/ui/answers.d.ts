@@ -189,6 +189,17 @@ export interface Node extends NodeItem {
 }
 
 /** Only of a node whose agent manages its volumes. */
+export interface Operation {
+  ID: string
+  Kind: string
+  ExternalID: string
+  NodeID: string
+  PluginID: string
+  State: string
+  Error: string
+  Attempt: number
+}
+
 export interface HostStatus {
   Attachments: {
     Claims: {
@@ -210,7 +221,7 @@ export interface HostStatus {
   Draining: boolean
   Fenced: boolean
   Reason: string
-  Operations: { ID: string; Kind: string; ExternalID: string; State: string; Error: string; Attempt: number }[]
+  Operations: Operation[]
   Unexpected: { Path: string; PluginID: string; ExternalID: string }[]
 }
 

@@ -40,23 +40,29 @@ export function signIn(secret, keep) {
   tokens += 1
   sessionStorage.removeItem(KEPT)
   if (keep && token) sessionStorage.setItem(KEPT, token)
+  from = undefined
+  join()
 }
 
 export function signOut() {
   signIn('', false)
 }
 
+const home = new URL('../v1/', document.baseURI).href
 /** The API's address: the node that served the page, until that fails. */
-let base = new URL('../v1/', document.baseURI)
+let base = home
+/** Ends the reads that wait for a member that the page has left: a silent one never answers. */
+let leaving = new AbortController()
 
-/** Use another member. @param {string} address Of its API. */
-export function moveTo(address) {
-  base = new URL(address)
+/** Use another member. @param {string} host */
+export function moveTo(host) {
+  const next = host === location.host ? home : `${location.protocol}//${host}/v1/`
+  if (next === base) return
+  base = next
+  leaving.abort()
+  leaving = new AbortController()
   join()
 }
-
-/** Tell the event stream, if it is followed, the token and the server. */
-let join = () => {}
 
 /**
  * When the last answer came, and since when none comes (0: they come), in milliseconds since 1970. `led`: whether the
@@ -88,7 +94,15 @@ export async function ask(path, { method = 'GET', query = {}, body, signal } = {
   let response, text
   try {
     const content = body === undefined ? undefined : typeof body === 'string' ? body : JSON.stringify(body)
-    response = await fetch(url, { method, headers, body: content, signal, cache: 'no-store', credentials: 'omit' })
+    const ends = reads ? AbortSignal.any([leaving.signal, signal ?? leaving.signal]) : signal
+    response = await fetch(url, {
+      method,
+      headers,
+      body: content,
+      signal: ends,
+      cache: 'no-store',
+      credentials: 'omit',
+    })
     text = await response.text()
   } catch (error) {
     if (signal?.aborted) throw signal.reason
@@ -133,6 +147,18 @@ const script = policy ? policy.createScriptURL('') : file
 
 /** @type {(message: StreamMessage) => void} */
 let tell = () => {}
+let changed = () => {}
+/** The index from which this tab wants events, if it wants any. @type {number | undefined} */
+let from
+
+/** Tell the worker the token and the server. */
+const join = () => port.postMessage({ token, base, index: from })
+
+/** @param {() => void} listener Called when a volume has changed. */
+export function watchVolumes(listener) {
+  changed = listener
+  join()
+}
 
 /** Start it with the page, while the server still answers with its script. */
 let port = connected()
@@ -144,14 +170,14 @@ let port = connected()
  */
 export function streamed(index, listener) {
   tell = listener
-  join = () => port.postMessage({ token, base: base.href, index })
+  from = index
   join()
 }
 
 /** The port to the worker that all tabs share. */
 function connected() {
   const worker = new SharedWorker(script, { type: 'module', name: 'volstore' })
-  worker.port.onmessage = ({ data }) => tell(data)
+  worker.port.onmessage = ({ data }) => (data.changed ? changed() : tell(data))
   worker.onerror = () => {
     tell({ lost: `${location.host} did not send the stream's script.` })
     setTimeout(() => {

@@ -36,7 +36,7 @@ function filled(element, props, children) {
   /** @type {Props} */
   const own = {}
   for (const [name, value] of Object.entries(props)) {
-    if (value === undefined || value === null || value === false) continue
+    if (value === undefined || value === null || (value === false && name !== 'checked')) continue
     if (name === 'key') element.key = String(value)
     else if (name === 'vars') own.vars = value
     else if (name.startsWith('on') || name === 'value' || name === 'checked') own[name] = value
@@ -72,12 +72,13 @@ function complete(element) {
   unmade.delete(element)
 }
 
-/** @param {Child[]} children @returns {(Node | string)[]} */
-function nodes(children) {
-  return /** @type {any[]} */ (children).flat(Infinity).flatMap((child) => {
-    if (child === null || child === undefined || child === false) return []
-    return [child instanceof Node ? child : String(child)]
-  })
+/** @param {Child[]} children @param {(Node | string)[]} [found] */
+function nodes(children, found = []) {
+  for (const child of children) {
+    if (Array.isArray(child)) nodes(child, found)
+    else if (child || child === 0) found.push(child instanceof Node ? child : String(child))
+  }
+  return found
 }
 
 /** @param {any} element @param {string} name @param {any} value */

@@ -7,6 +7,7 @@ import { events } from './pages/events.js'
 import { holders } from './pages/holders.js'
 import { namespaces } from './pages/namespaces.js'
 import { node, nodes } from './pages/nodes.js'
+import { operations } from './pages/operations.js'
 import { overview } from './pages/overview.js'
 import { plugin, plugins } from './pages/plugins.js'
 import { change, register } from './pages/register.js'
@@ -20,6 +21,7 @@ open([
   { name: 'plugins', icon: 'plugins', title: 'Plugins', page: plugins, one: plugin },
   { name: 'nodes', icon: 'nodes', title: 'Nodes', page: nodes, one: node },
   { name: 'allocations', icon: 'allocations', title: 'Allocations', page: allocations, one: allocation },
+  { name: 'operations', icon: 'operations', title: 'Operations', page: operations },
   { name: 'namespaces', icon: 'namespaces', title: 'Namespaces', page: namespaces },
   { name: 'access', icon: 'access', title: 'Access', page: accessPage },
   { name: 'events', icon: 'events', title: 'Events', page: events },

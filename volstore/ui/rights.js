@@ -3,7 +3,7 @@
  * page says the same as a refusal.
  */
 
-import { get, Refused, segment } from './api.js'
+import { get, Refused, segment, session } from './api.js'
 import { access } from './parts/session.js'
 
 const KEPT = 30_000
@@ -12,10 +12,13 @@ const KEPT = 30_000
 /** @type {Map<string, {at: number, why: Promise<string>}>} */
 const known = new Map()
 
+/** Why the token may not do what no policy grants; empty if it may. */
+export const unlessManagement = () => (access.open || access.management ? '' : 'This takes a management token.')
+
 /** Why the token may not do this; empty if it may. @param {string} capability @param {string} [namespace] @returns {Promise<string>} */
 export function denial(capability, namespace = 'default') {
   if (access.open || access.management) return Promise.resolve('')
-  const key = `${access.name} ${capability} ${segment(namespace)}`
+  const key = `${session()} ${capability} ${segment(namespace)}`
   const before = known.get(key)
   if (before && Date.now() - before.at < KEPT) return before.why
   const why = ask(capability, namespace)

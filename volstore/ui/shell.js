@@ -11,7 +11,7 @@
  */
 
 import { read, to } from './address.js'
-import { Refused, signedIn } from './api.js'
+import { Refused, signedIn, watchVolumes } from './api.js'
 import { h, patch } from './dom.js'
 import { icon } from './icons.js'
 import { clusterStrip, lostContact, watchCluster } from './parts/cluster.js'
@@ -19,11 +19,12 @@ import { palette } from './parts/palette.js'
 import { failure, head, linkButton } from './parts/pieces.js'
 import { access, account, learnAccess, notice, signedOutBy, signInPage } from './parts/session.js'
 
-const REST = 20
+const REST = 10
 /**
  * A page waits this many times as long as its last load took before it is loaded again. This limits the cost of an open
  * page.
  */
+const SHORTEST_REST = 200
 const LONGEST_REST = 10_000
 /** Milliseconds. */
 const FADED = 5000
@@ -44,6 +45,7 @@ let loading = false
 let stale = false
 /** When the last load ended, and how long it took, in milliseconds. */
 let loaded = { at: 0, took: 0 }
+let resting = 0
 let menuOpen = false
 
 /** @param {Place[]} given */
@@ -60,6 +62,7 @@ export async function open(given) {
   })
   await learnAccess()
   watchCluster(follow)
+  watchVolumes(() => follow({ changed: true, reworded: false }))
   show()
 }
 
@@ -73,15 +76,23 @@ const samePlace = (one, other) =>
   one.query.from === other.query.from
 
 /**
- * Called after each request for the cluster's state. Most find no change, and cost nothing.
+ * Called when a volume has changed, and after each request for the cluster's state.
  * @param {{changed: boolean, reworded: boolean}} seen
  */
 function follow({ changed, reworded }) {
   const age = performance.now() - loaded.at
   const faded = pageOf(read(location.hash))?.fades && age > FADED
   stale ||= changed || faded || (shown.error !== undefined && !final(shown.error))
-  if (stale && !loading && age > Math.min(REST * loaded.took, LONGEST_REST)) load(running.signal)
+  refresh()
   if (reworded) draw()
+}
+
+/** Load a stale page once it has rested. */
+function refresh() {
+  clearTimeout(resting)
+  if (!stale || loading || document.hidden) return
+  const due = loaded.at + Math.min(SHORTEST_REST + REST * loaded.took, LONGEST_REST)
+  resting = setTimeout(() => load(running.signal), due - performance.now())
 }
 
 /**
@@ -100,8 +111,9 @@ export function show() {
   loading = false
   const of = read(location.hash).path.join('/')
   if (shown.of !== of) shown = { of }
+  const loads = load(running.signal) // first, so that the server works while the page is drawn
   draw()
-  return load(running.signal)
+  return loads
 }
 
 /** @param {AbortSignal} signal */
@@ -109,6 +121,7 @@ async function load(signal) {
   const at = read(location.hash)
   const page = pageOf(at)
   if (!page) return
+  clearTimeout(resting)
   loading = true
   stale = false
   const begun = performance.now()
@@ -125,6 +138,7 @@ async function load(signal) {
   if (signal.aborted) return
   loading = false
   loaded = { at: performance.now(), took: shown.error ? 0 : performance.now() - begun }
+  refresh()
   draw()
 }
 
@@ -153,6 +167,7 @@ function frame() {
       { class: menuOpen ? 'side open' : 'side' },
       h('a', { class: 'skip', href: location.hash || '#/', onclick: skip }, 'Skip to the page'),
       h('a', { class: 'brand', href: to([]) }, icon('volumes'), 'volstore'),
+      access.open && h('a', { class: 'unguarded', href: to(['access']) }, icon('warn'), 'No access control'),
       h(
         'button',
         { class: 'everything', type: 'button', onclick: find, 'aria-keyshortcuts': 'Control+K' },

@@ -2,16 +2,18 @@
  * One event stream for all tabs of a browser, in a SharedWorker. Browsers open at most six connections to a server, so
  * six tabs with their own streams would leave none for requests.
  *
- * A tab sends `{token, base}` and gets `{events}` (`whole`: all kept events) and `{lost, refused}`; it sends `{leave:
- * true}` when it closes.
+ * A tab sends `{token, base}` and gets `{changed}` from a blocking query, which costs a busy server less than events
+ * do. Once a tab adds `index`, the stream replaces the query, and tabs also get `{events}` (`whole`: all kept ones) and
+ * `{lost, refused}`. A tab sends `{leave: true}` when it closes.
  *
- * @typedef {{token: string, base: string, ports: Set<MessagePort>, kept: any[], index: number}} Stream
+ * @typedef {{token: string, base: string, ports: Set<MessagePort>, kept: any[], index?: number,
+ *   request?: AbortController}} Stream
  */
 
 const KEPT = 300
 /** The number of past events that a new tab gets at once. */
 const AGAIN = 1000
-/** Milliseconds until a broken stream is opened again. */
+/** Milliseconds between two requests. */
 const REFUSED = 30_000
 /** The same for a stream that was refused: the token may get the right later. */
 const TOPICS = [
@@ -30,16 +32,18 @@ addEventListener('connect', (event) => {
   if (port) port.onmessage = ({ data }) => (data.leave ? leave(port) : join(port, data))
 })
 
-/** @param {MessagePort} port @param {{token: string, base: string, index: number}} wanted */
+/** @param {MessagePort} port @param {{token: string, base: string, index?: number}} wanted */
 function join(port, { token, base, index }) {
   leave(port, token)
-  let stream = streams.get(token)
-  if (stream) {
-    stream.base = base // the tab's server failed, and it uses another one
-  } else {
-    stream = { token, base, ports: new Set(), kept: [], index: Math.max(index - KEPT, 0) }
-    streams.set(token, stream)
-    follow(stream)
+  const stream = streams.get(token) ?? { token, base: '', ports: new Set(), kept: [] }
+  streams.set(token, stream)
+  const begins = index !== undefined && stream.index === undefined
+  if (begins) stream.index = Math.max(index - KEPT, 0)
+  if (begins || stream.base !== base) {
+    stream.base = base
+    stream.request?.abort()
+    stream.request = new AbortController()
+    follow(stream, stream.request.signal)
   }
   stream.ports.add(port)
   port.postMessage({ events: stream.kept, whole: true })
@@ -50,37 +54,49 @@ function leave(port, token) {
   for (const stream of streams.values()) {
     if (stream.token === token) continue
     stream.ports.delete(port)
-    if (!stream.ports.size) streams.delete(stream.token)
+    if (stream.ports.size) continue
+    streams.delete(stream.token)
+    stream.request?.abort()
   }
 }
 
-/** @param {Stream} stream */
-async function follow(stream) {
+/** @param {Stream} stream @param {AbortSignal} signal */
+async function follow(stream, signal) {
   let topics = 0
-  while (streams.get(stream.token) === stream) {
+  let seen = '0'
+  while (!signal.aborted) {
     let pause = AGAIN
     try {
-      const query = new URLSearchParams([
-        ['namespace', '*'],
-        ['index', String(stream.index + 1)],
-      ])
-      for (const topic of TOPICS[topics] ?? []) query.append('topic', topic)
+      const { index } = stream
+      const blocks = index === undefined
+      const path = blocks
+        ? `volumes?type=csi&per_page=1&index=${seen}`
+        : `event/stream?index=${index + 1}&topic=${TOPICS[topics].join('&topic=')}`
       const headers = stream.token ? { 'X-Nomad-Token': stream.token } : undefined
-      const response = await fetch(`${stream.base}event/stream?${query}`, {
+      const response = await fetch(`${stream.base}${path}&namespace=*`, {
         headers,
+        signal,
         credentials: 'omit',
         cache: 'no-store',
       })
-      if (response.status === 403 && topics < TOPICS.length - 1) {
+      if (response.status === 403 && !blocks && topics < TOPICS.length - 1) {
         topics += 1
         continue
       }
       if (response.status === 403) pause = REFUSED
       if (!response.ok || !response.body)
         throw new Error((await response.text()) || `The server answered ${response.status}.`)
-      tell(stream, { lost: '' })
-      await read(stream, response.body)
+      if (blocks) {
+        await response.text()
+        const now = response.headers.get('X-Nomad-Index') ?? seen
+        if (now !== seen) tell(stream, { changed: true })
+        seen = now
+      } else {
+        tell(stream, { lost: '' })
+        await read(stream, response.body)
+      }
     } catch (error) {
+      if (signal.aborted) return
       tell(stream, { lost: /** @type {Error} */ (error).message, refused: pause === REFUSED })
     }
     await new Promise((done) => setTimeout(done, pause))
@@ -93,7 +109,6 @@ async function read(stream, body) {
   let rest = ''
   for (;;) {
     const { value, done } = await reader.read()
-    if (streams.get(stream.token) !== stream) return reader.cancel()
     if (done) return
     const lines = (rest + value).split('\n')
     rest = lines.pop() ?? ''
@@ -104,6 +119,7 @@ async function read(stream, body) {
     if (!events.length) continue
     stream.kept = [...stream.kept, ...events].slice(-KEPT)
     tell(stream, { events })
+    tell(stream, { changed: true })
   }
 }
 

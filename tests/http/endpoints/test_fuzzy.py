@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -13,6 +12,7 @@ from tests.http.guarded import MANAGEMENT, SEES_PROD, client, served, with_token
 from volstore.core.model import Allocation
 from volstore.core.queries import VolumeQuery
 from volstore.http.endpoints import fuzzy, volume_catalog
+from volstore.http.server.slices import next_slice
 
 
 @pytest.fixture
@@ -73,14 +73,14 @@ async def test_volumes_may_come_and_go_while_it_looks(api: Api, monkeypatch: pyt
     monkeypatch.setattr(volume_catalog, "TURN_SECONDS", 0)
     await api.report_node()
     await api.register(*(f"volume-{number:02}" for number in range(30)))
-    state, rest = api.registry.state, asyncio.sleep
+    state, rest = api.registry.state, next_slice
 
-    async def others_turn(_: float) -> None:
+    async def others_turn() -> None:
         for volume in list(state.volumes(VolumeQuery(namespace="default")))[:-1][2:4]:
             state.remove_volume(volume.namespace, volume.id)
-        await rest(0)
+        await rest()
 
-    monkeypatch.setattr(asyncio, "sleep", others_turn)
+    monkeypatch.setattr(volume_catalog, "next_slice", others_turn)
     status, _, found = await api.do("PUT", "/v1/search/fuzzy", json={"Text": "volume-29", "Context": "volumes"})
     assert (status, found["Matches"]) == (200, {"volumes": [{"ID": "volume-29", "Scope": ["default"]}]})
 
@@ -112,18 +112,18 @@ async def test_allocations_are_read_a_few_in_each_turn_and_the_first_are_shown(
     await api.report_node()
     ids = [f"alloc-{number:02}" for number in range(60)]
     await api.allocate(*ids[1::2], *ids[::2])
-    read, rest, field = [set[str]()], asyncio.sleep, vars(Allocation)["namespace"]
+    read, rest, field = [set[str]()], next_slice, vars(Allocation)["namespace"]
 
     def namespace(row: Allocation) -> object:
         read[-1].add(row.id)
         return field.__get__(row)
 
-    async def others_turn(_: float) -> None:
+    async def others_turn() -> None:
         read.append(set())
-        await rest(0)
+        await rest()
 
     monkeypatch.setattr(Allocation, "namespace", property(namespace))
-    monkeypatch.setattr(asyncio, "sleep", others_turn)
+    monkeypatch.setattr(volume_catalog, "next_slice", others_turn)
     _, _, found = await api.do("PUT", "/v1/search/fuzzy", json={"Text": "alloc-", "Context": "allocs"})
     assert [one["Scope"][1] for one in found["Matches"]["allocs"]] == ids[:20]
     assert max(map(len, read[:-1])) == 4

@@ -13,6 +13,7 @@ from volstore.core.state import State
 from volstore.http.endpoints import volume_catalog
 from volstore.http.endpoints.volume_catalog import Turn, VolumeCatalog, searched_text
 from volstore.http.endpoints.volume_matching import SORTS, Wanted, matching
+from volstore.http.server.pace import Pace
 
 
 @pytest.fixture(autouse=True)
@@ -104,3 +105,15 @@ async def test_an_unused_catalog_is_dropped_and_built_again(monkeypatch: pytest.
         while len(blocks) > left:  # noqa: ASYNC110, it must look after each turn
             await asyncio.sleep(0)
         assert await search(catalog, state, wanted) == scan(state, wanted)
+
+
+async def test_many_searches_of_one_caller_let_another_go_ahead() -> None:
+    catalog, state, pace, ended = VolumeCatalog(), change(State(), Random(1), 40), Pace(), list[str]()
+
+    async def ask(caller: str) -> None:
+        with pace.slices.of(caller):
+            await search(catalog, state, Wanted(VolumeQuery()))
+        ended.append(caller)
+
+    await asyncio.gather(*(ask("greedy") for _ in range(10)), ask("modest"))
+    assert ended.index("modest") <= 2

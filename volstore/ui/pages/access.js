@@ -1,10 +1,10 @@
 /** Who may do what, and by which rule? */
 
 import { to } from '../address.js'
-import { attempt, get, Refused, segment } from '../api.js'
+import { ask, attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
-import { failure, head, nothing, section, stateOf } from '../parts/pieces.js'
+import { failure, head, linkButton, nothing, section, stateOf } from '../parts/pieces.js'
 import { access } from '../parts/session.js'
 import { local } from '../parts/time_ago.js'
 import { adjust } from '../shell.js'
@@ -15,7 +15,7 @@ import { short } from '../words.js'
 /** @typedef {import('../answers.js').Token} Token */
 /** @typedef {{Name: string, Description: string, ID?: string, Policies?: {Name: string}[]}} Named */
 /** @template T @typedef {{value?: T, error?: Error}} Part */
-/** @typedef {{policies: Part<Named[]>, roles: Part<Named[]>, tokens: Part<Token[]>, why: Part<Why>,
+/** @typedef {{policies: Part<Named[]>, roles: Part<Named[]>, tokens: Part<{value: Token[], next: string}>, why: Part<Why>,
  *   opened: Part<{Name: string, Rules: string}>}} Data `opened`: the policy whose rules are shown. */
 
 const ASKED = [
@@ -43,7 +43,7 @@ async function load({ query }, signal) {
   const [policies, roles, tokens, why, opened] = await Promise.all([
     attempt(get('acl/policies', {}, signal)),
     attempt(get('acl/roles', {}, signal)),
-    attempt(get('acl/tokens', { per_page: MOST }, signal)),
+    attempt(ask('acl/tokens', { query: { per_page: MOST, next_token: query.from }, signal })),
     attempt(get('acl/why', { capability, namespace, accessor }, signal)),
     policy ? attempt(get(`acl/policy/${segment(policy)}`, {}, signal)) : {},
   ])
@@ -75,7 +75,7 @@ function draw({ policies, roles, tokens, why, opened }, at) {
     ),
     section(
       'May this token do that?',
-      tester(tokens.value ?? [], at),
+      tester(tokens.value?.value ?? [], at),
       why.value ? verdict(why.value) : why.error && failure(why.error),
     ),
     h(
@@ -84,20 +84,29 @@ function draw({ policies, roles, tokens, why, opened }, at) {
       policies.value && named('Policies', policies.value, (one) => policy(one, at, opened)),
       roles.value && named('Roles', roles.value, role),
     ),
-    tokens.value && section('Tokens', h('ul', { class: 'rows' }, tokens.value.map(token))),
+    tokens.value &&
+      section(
+        'Tokens',
+        h(
+          'ul',
+          { class: 'rows' },
+          tokens.value.value.map((one) => token(one, at)),
+        ),
+      ),
+    tokens.value?.next && h('p', {}, linkButton('More tokens', to(['access'], { from: tokens.value.next }))),
   ]
 }
 
 /** @param {Token[]} tokens @param {Address} at */
 function tester(tokens, { query }) {
-  const ask = (/** @type {string} */ name) => (/** @type {Event} */ event) =>
+  const set = (/** @type {string} */ name) => (/** @type {Event} */ event) =>
     adjust(to(['access'], { ...query, [name]: /** @type {HTMLInputElement} */ (event.target).value }))
   return h(
     'div',
     { class: 'find' },
     h(
       'select',
-      { 'aria-label': 'Token', value: query.accessor ?? '', onchange: ask('accessor') },
+      { 'aria-label': 'Token', value: query.accessor ?? '', onchange: set('accessor') },
       h('option', { value: '' }, 'The one that I use'),
       tokens.map((one) =>
         h('option', { value: one.AccessorID, key: one.AccessorID }, one.Name || short(one.AccessorID)),
@@ -105,13 +114,13 @@ function tester(tokens, { query }) {
     ),
     h(
       'select',
-      { 'aria-label': 'What', value: query.capability ?? 'csi-read-volume', onchange: ask('capability') },
+      { 'aria-label': 'What', value: query.capability ?? 'csi-read-volume', onchange: set('capability') },
       ASKED.map(([name, words]) => h('option', { value: name }, words)),
     ),
     h('input', {
       'aria-label': 'Namespace',
       value: query.namespace ?? 'default',
-      oninput: ask('namespace'),
+      oninput: set('namespace'),
       spellcheck: 'false',
     }),
   )
@@ -169,15 +178,19 @@ const role = ({ Name: name, Description: about, Policies: policies = [] }) =>
     h('p', {}, 'Gives ', policies.map((one) => one.Name).join(', ') || 'nothing'),
   )
 
-/** @param {Token} one */
-function token(one) {
+/** @param {Token} one @param {Address} at */
+function token(one, { query }) {
   const roles = one.Roles?.map((role) => role.Name) ?? []
   const grants = one.Type === 'management' ? 'everything' : [...(one.Policies ?? []), ...roles].join(', ') || 'nothing'
   const ends = one.ExpirationTime ? `until ${local(new Date(one.ExpirationTime)).slice(0, 16)}` : 'without end'
   return h(
     'li',
     { key: one.AccessorID },
-    h('a', { href: to(['access'], { accessor: one.AccessorID }) }, one.Name || short(one.AccessorID)),
+    h(
+      'a',
+      { href: to(['access'], { ...query, accessor: one.AccessorID }), onclick: () => scrollTo(0, 0) },
+      one.Name || short(one.AccessorID),
+    ),
     h('span', {}, grants),
     h('span', {}, ends),
   )

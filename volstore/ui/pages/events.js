@@ -2,7 +2,7 @@
 
 import { to } from '../address.js'
 import { get, Refused, session, signedIn, streamed } from '../api.js'
-import { h } from '../dom.js'
+import { h, madeOf } from '../dom.js'
 import { icon } from '../icons.js'
 import { chip, chips, failure, head, nothing } from '../parts/pieces.js'
 import { searchField } from '../parts/listing.js'
@@ -11,10 +11,13 @@ import { clock } from '../parts/time_ago.js'
 import { adjust, draw as redraw, show } from '../shell.js'
 import { counted, short } from '../words.js'
 
-/** @typedef {{Topic: string, Type: string, Key: string, Namespace: string, Summary: string, Index: number, Time: string}} Event */
+/** @typedef {{Topic: string, Type: string, Key: string, Namespace: string, Summary: string, Index: number, Time: string,
+ *   number: number}} Event */
 
 const MOST = 500
 /** Events that are kept on the page. */
+const TOGETHER = 200
+/** Milliseconds of events that are drawn at once. */
 
 /** @type {Record<string, {label: string, sign: string, place?: (event: Event) => string[]}>} */
 const TOPICS = {
@@ -39,7 +42,10 @@ let lost = ''
 let refused = false
 /** The session whose events these are. */
 let following = -1
-let held = false
+/** The events that are shown while new ones wait. @type {Event[] | null} */
+let held = null
+let numbered = 0
+let drawing = 0
 
 /** @type {import('../shell.js').Page} */
 export const events = { title: 'Events', load, draw }
@@ -48,6 +54,7 @@ export const events = { title: 'Events', load, draw }
 async function load(_, signal) {
   if (following === session()) return null
   seen = []
+  held = null
   lost = ''
   refused = false
   // Ask for a sign-in here: a refused stream shows no error page.
@@ -58,8 +65,12 @@ async function load(_, signal) {
   streamed(index, (message) => {
     if (message.lost !== undefined) [lost, refused] = [message.lost, message.refused ?? false]
     if (lost && signedOutBy(new Refused(403, lost))) show()
+    for (const event of message.events ?? []) event.number = numbered += 1
     if (message.events) seen = [...message.events.toReversed(), ...(message.whole ? [] : seen)].slice(0, MOST)
-    if (!held && location.hash.startsWith('#/events')) redraw()
+    drawing ||= setTimeout(() => {
+      drawing = 0
+      if (location.hash.startsWith('#/events')) redraw()
+    }, TOGETHER)
   })
   return null
 }
@@ -68,7 +79,7 @@ async function load(_, signal) {
 function draw(_, { query }) {
   const address = (/** @type {Record<string, string>} */ change) => to(['events'], { ...query, ...change })
   const text = (query.search ?? '').toLowerCase()
-  const shown = seen.filter(
+  const shown = (held ?? seen).filter(
     (event) =>
       (!query.topic || event.Topic === query.topic) &&
       (!text || `${event.Key} ${event.Summary}`.toLowerCase().includes(text)),
@@ -85,7 +96,7 @@ function draw(_, { query }) {
         : held
           ? 'Held: new ones wait.'
           : 'Everything that changes shows here at once, the newest first.',
-      h('button', { type: 'button', 'aria-pressed': String(held), onclick: hold }, held ? 'Go on' : 'Hold'),
+      h('button', { type: 'button', onclick: hold }, held ? 'Go on' : 'Hold'),
     ),
     searchField('events', query.search, (search) => adjust(address({ search }))),
     chips(
@@ -96,25 +107,25 @@ function draw(_, { query }) {
     ),
     shown.length
       ? h('ol', { class: 'card events', 'aria-label': counted(shown.length, 'event') }, shown.map(row))
-      : nothing('Nothing has happened yet', 'Register or claim a volume, and see it come.'),
+      : seen.length
+        ? nothing('No event is like that', h('a', { href: to(['events']) }, 'Show all'))
+        : nothing('Waiting for events', 'Register or claim a volume, and see it come.'),
   ]
 }
 
 function hold() {
-  held = !held
+  held = held ? null : seen
   redraw()
 }
 
-/** @param {Event} event @param {number} place */
-function row(event, place) {
+/** @param {Event} event */
+function row(event) {
   const { label = event.Topic, sign = 'warn', place: at } = TOPICS[event.Topic] ?? {}
   const name = short(event.Key ?? '')
-  return h(
-    'li',
-    { key: `${event.Index} ${event.Topic} ${event.Key} ${place === seen.indexOf(event) ? '' : place}` },
+  return madeOf(h('li', { key: event.number }), [event], () => [
     h('time', { datetime: event.Time }, event.Time ? clock(new Date(event.Time)) : ''),
     h('span', { class: 'topic', title: label }, icon(sign)),
     h('span', {}, at ? h('a', { href: to(at(event)) }, name) : h('b', {}, name), ' ', event.Summary),
     h('small', {}, event.Index),
-  )
+  ])
 }

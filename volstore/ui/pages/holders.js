@@ -76,7 +76,7 @@ function draw({ Volumes: volumes, Total: total }) {
             s(
               'svg',
               { width: 22, height: 14, 'aria-hidden': 'true' },
-              s('rect', { x: 1, y: 1, width: 20, height: 12, rx: 3 }),
+              s('rect', { x: 1, y: 1, width: 20, height: 12, rx: 2 }),
             ),
             words,
           ),
@@ -173,7 +173,7 @@ function one(volume, x, y, width, named) {
       }),
     },
     s('title', {}, text),
-    s('rect', { x, y, width, height: 18, rx: 4 }),
+    s('rect', { x, y, width, height: 18, rx: 2 }),
     // The frame cuts the text off, so a screen reader still reads the whole name.
     named && s('svg', { x: x + 7, y, width: width - 12, height: 18 }, s('text', { y: 13 }, volume.ID)),
   )

@@ -5,12 +5,10 @@ import { ask, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
 import { listing } from '../parts/listing.js'
-import { access } from '../parts/session.js'
+import { unlessManagement } from '../rights.js'
 import { counted } from '../words.js'
 
 /** @typedef {{Name: string, Description: string}} Namespace */
-
-const why = () => (access.open || access.management ? '' : 'Only a management token may change namespaces.')
 
 export const namespaces = listing({
   title: 'Namespaces',
@@ -29,10 +27,10 @@ export const namespaces = listing({
     {
       name: 'Action',
       right: true,
-      cell: (one) => one.Name !== 'default' && action('Remove', why(), () => remove(one.Name), 'small'),
+      cell: (one) => one.Name !== 'default' && action('Remove', unlessManagement(), () => remove(one.Name), 'small'),
     },
   ],
-  actions: () => action('Make a namespace', why(), make),
+  actions: () => action('Make a namespace', unlessManagement(), make),
   empty: ['No namespace that you may see', 'Ask for a policy that grants one.'],
 })
 

@@ -8,8 +8,9 @@ import { action, confirm } from '../parts/action.js'
 import { listing } from '../parts/listing.js'
 import { dotted, facts, head, linkButton, nothing, section, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
-import { denials } from '../rights.js'
+import { denials, unlessManagement } from '../rights.js'
 import { counted, instanceState, short, used } from '../words.js'
+import { pending } from './operations.js'
 
 /** @typedef {import('../answers.js').NodeItem} NodeItem */
 /** @typedef {import('../answers.js').Node} Node */
@@ -91,7 +92,7 @@ function draw({ found, host, held, denied }) {
         'div',
         {},
         section('What it has', host ? attachments(host) : volumes(held)),
-        host && [unexpected(host), operations(host)],
+        host && [unexpected(host), pending(host.Operations, { [found.ID]: found.Name })],
       ),
       h(
         'div',
@@ -101,6 +102,7 @@ function draw({ found, host, held, denied }) {
           facts([
             ['ID', h('code', {}, found.ID)],
             ['State since', found.StatusUpdatedAt && ago(found.StatusUpdatedAt * 1e9)],
+            ['Heartbeats', found.Status === 'down' ? 'none since then' : 'none is overdue'],
             ['Datacenter', found.Datacenter],
             ['Pool', found.NodePool],
             ['Class', found.NodeClass],
@@ -130,7 +132,8 @@ function draw({ found, host, held, denied }) {
 
 /** @param {Found | undefined} held */
 function volumes(held) {
-  if (!held?.Total) return nothing('Nothing', 'No volume is claimed on this node.')
+  if (!held) return nothing('Not known', 'Its volumes couldn’t be listed with your token.')
+  if (!held.Total) return nothing('Nothing', 'No volume is claimed on this node.')
   return [
     h(
       'ul',
@@ -194,25 +197,6 @@ export const mountState = (step, released, error) => ({
   why: error,
 })
 
-/** @param {Pick<HostStatus, 'Operations'>} host */
-export const operations = ({ Operations: calls }) =>
-  calls.length > 0 &&
-  section(
-    'Calls of its plugins’ controllers',
-    h(
-      'ul',
-      { class: 'claims' },
-      calls.map((one) =>
-        h(
-          'li',
-          { key: one.ID },
-          h('div', {}, one.Kind, h('small', { class: 'line' }, one.ExternalID)),
-          stateOf({ tone: one.Error ? 'bad' : 'wait', word: one.State, why: one.Error || `attempt ${one.Attempt}` }),
-        ),
-      ),
-    ),
-  )
-
 /** @param {Node} found @param {HostStatus | undefined} host @param {string} why */
 function nodeActions(found, host, why) {
   const path = `node/${segment(found.ID)}`
@@ -242,9 +226,9 @@ function nodeActions(found, host, why) {
             act: () => ask(`${path}/drain`, { method: 'PUT', body: { DrainSpec: { Deadline: 0 } } }),
           }),
         ),
-    host && !host.Fenced && action('Fence', why, () => fence(path, name)),
+    host && !host.Fenced && action('Fence', unlessManagement(), () => fence(path, name)),
     host?.Fenced &&
-      action('End the fence', why, () =>
+      action('End the fence', unlessManagement(), () =>
         confirm({
           title: `End the fence of ${name}?`,
           consequence: ['It may have volumes again. Its agent first gives up what was taken from it.'],

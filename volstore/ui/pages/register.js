@@ -1,45 +1,24 @@
 /**
  * Register or change a volume, by a form that is checked while one types, or by a file in HCL or JSON that the server
  * reads.
- *
- * The draft has the API's fields, so fields of a file that the form doesn't show aren't lost.
  */
 
 import { to, volumeAddress } from '../address.js'
-import { ask, attempt, get, Refused, segment } from '../api.js'
+import { ask, attempt, get, segment, session } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
 import { head } from '../parts/pieces.js'
 import { denials } from '../rights.js'
-import { draw as redraw } from '../shell.js'
+import { draw as redraw, show } from '../shell.js'
 import { ACCESS_MODES, counted, modeInWords } from '../words.js'
+import { begin, faults, MAPS, settable, submit, writing } from './draft.js'
 import { WRITE } from './volume_actions.js'
 
 /** @typedef {import('../answers.js').PluginItem} PluginItem */
 /** @typedef {import('../address.js').Address} Address */
 /** @typedef {Record<string, any>} Draft */
 /** @typedef {{plugins: PluginItem[], namespaces: string[], denied: Record<string, string>}} Data */
-
-const MAPS = ['Secrets', 'Parameters', 'Context']
-/** A register without mount options removes them, and one without the topology request is refused. */
-const REPEATED = ['MountOptions', 'RequestedTopologies']
-const SETTABLE = ['ID', 'Name', 'Namespace', 'ExternalID', 'PluginID', 'Context', 'RequestedCapabilities', ...REPEATED]
-
-/** The draft, its address, and the outcome of the last attempt. */
-const writing = {
-  of: '',
-  /** @type {Draft} */ draft: {},
-  /** The maps as typed text, one line for each entry. @type {Record<string, string>} */ lines: {},
-  /** Volumes of a file with more than one. @type {Draft[]} */ many: [],
-  /** The registered volume with the draft's ID. @type {Draft | null} */ there: null,
-  /** The draft comes from an export, which doesn't know the secrets. */ keepSecrets: false,
-  source: '',
-  sourceProblem: '',
-  problem: '',
-  tried: false,
-  busy: false,
-}
 
 /** @type {import('../shell.js').Page} */
 export const register = { title: 'Register a volume', load, draw }
@@ -48,7 +27,7 @@ export const change = { title: ({ path }) => `Change ${path[2]}`, load, draw }
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load({ path: [, namespace, id] }, signal) {
-  const of = [namespace, id].join('/')
+  const of = [session(), namespace, id].join('/')
   if (writing.of !== of) {
     const there = id ? await get(`volume/csi/${segment(id)}`, { namespace }, signal) : null
     begin(
@@ -73,46 +52,12 @@ async function load({ path: [, namespace, id] }, signal) {
   }
 }
 
-/** @param {Draft} draft */
-function begin(draft) {
-  const lines = Object.fromEntries(
-    MAPS.map((name) => [
-      name,
-      Object.entries(draft[name] ?? {})
-        .map(([key, value]) => `${key}=${value}`)
-        .join('\n'),
-    ]),
-  )
-  Object.assign(writing, { draft, lines, many: [], keepSecrets: false, problem: '', tried: false, busy: false })
-}
-
-/** The fields of a registered volume that a change may set. @param {Draft} volume @returns {Draft} */
-const settable = (volume) => Object.fromEntries(SETTABLE.map((name) => [name, volume[name]]))
-
-/** The draft's errors, by field. */
-function faults() {
-  const { draft, lines } = writing
-  /** @type {Record<string, string>} */
-  const found = {}
-  const id = draft.ID ?? ''
-  const odd = /[\s/?#%\p{Cc}]/u.exec(id)
-  if (!id) found.ID = 'Every volume needs an ID.'
-  else if (odd) found.ID = `An ID can’t contain ${odd[0].trim() ? odd[0] : 'white space'}.`
-  else if (id === '.' || id === '..') found.ID = 'This would mean another place in an address.'
-  if (!draft.PluginID) found.PluginID = 'Choose the plugin that mounts it.'
-  for (const name of MAPS) {
-    const wrong = (lines[name] ?? '').split('\n').find((line) => line.trim() && !/^[^=]+=/.test(line))
-    if (wrong) found[name] = `“${wrong.trim().slice(0, 40)}” is no name=value.`
-  }
-  return found
-}
-
 /** @param {Data} data @param {Address} at */
 function draw({ plugins, namespaces, denied }, at) {
   const changing = at.path.length > 1
-  const { draft, lines, many, there, tried, problem, busy } = writing
+  const { draft, lines, many, there, tried } = writing
   const wrong = faults()
-  const capability = draft.RequestedCapabilities?.[0] ?? {}
+  const [capability = {}, ...others] = draft.RequestedCapabilities ?? []
   const plugin = plugins.find((one) => one.ID === draft.PluginID)
   return [
     h(
@@ -136,14 +81,13 @@ function draw({ plugins, namespaces, denied }, at) {
       { class: 'sides' },
       h(
         'form',
-        { class: 'card form', onsubmit: submit, novalidate: true },
+        { class: 'card form', onkeydown: enter },
         many.length > 0 ? several() : fields(),
-        problem && h('p', { class: 'problem', role: 'alert' }, icon('bad'), problem),
         h(
           'div',
           { class: 'buttons' },
           action(
-            busy ? 'Registering…' : changing ? 'Change it' : many.length ? `Register ${many.length}` : 'Register',
+            changing ? 'Change it' : many.length ? `Register ${many.length}` : 'Register',
             denied[WRITE] ?? '',
             submit,
             'main',
@@ -154,6 +98,13 @@ function draw({ plugins, namespaces, denied }, at) {
     ),
   ]
 
+  /** @param {KeyboardEvent} event */
+  function enter(event) {
+    if (event.key !== 'Enter' || !(event.target instanceof HTMLInputElement) || denied[WRITE]) return
+    event.preventDefault()
+    submit()
+  }
+
   function fields() {
     const mode = [
       choice(
@@ -161,7 +112,7 @@ function draw({ plugins, namespaces, denied }, at) {
         'May be used to',
         capability.AccessMode ?? '',
         ACCESS_MODES.map((mode) => [mode, modeInWords(mode)]),
-        (value) => (draft.RequestedCapabilities = [{ ...capability, AccessMode: value }]),
+        (value) => (draft.RequestedCapabilities = [{ ...capability, AccessMode: value }, ...others]),
       ),
       choice(
         'attachment',
@@ -171,7 +122,7 @@ function draw({ plugins, namespaces, denied }, at) {
           ['file-system', 'a file system'],
           ['block-device', 'a block device'],
         ],
-        (value) => (draft.RequestedCapabilities = [{ ...capability, AttachmentMode: value }]),
+        (value) => (draft.RequestedCapabilities = [{ ...capability, AttachmentMode: value }, ...others]),
       ),
     ]
     if (changing) {
@@ -187,7 +138,7 @@ function draw({ plugins, namespaces, denied }, at) {
         'Namespace',
         draft.Namespace ?? 'default',
         [...new Set([draft.Namespace ?? 'default', ...namespaces])].map((one) => [one, one]),
-        (value) => (draft.Namespace = value),
+        (value) => ([draft.Namespace, writing.there] = [value, null]),
       ),
       text('ExternalID', 'External ID', { hint: 'How its provider knows the disk, like vol-0a1b2c3d.' }),
       choice(
@@ -239,7 +190,7 @@ function draw({ plugins, namespaces, denied }, at) {
   /** @param {string} name */
   function map(name) {
     const secret = changing
-      ? 'Secrets are never shown, and those that you don’t give again are removed.'
+      ? 'They are never shown. Leave this empty to keep them; new ones replace all.'
       : 'Only who mounts the volume gets them.'
     return field(
       name,
@@ -279,7 +230,7 @@ function field(name, label, fault, hint, input) {
 function choice(name, label, value, options, choose) {
   const onchange = (/** @type {Event} */ event) => {
     choose(valueOf(event))
-    redraw()
+    show() // another namespace has other rights
   }
   return field(name, label, writing.tried && faults()[name], '', (described) =>
     h(
@@ -296,7 +247,7 @@ const valueOf = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ 
 async function typed(name, event) {
   const { draft } = writing
   draft[name] = valueOf(event)
-  writing.there = null
+  if (name === 'ID') writing.there = null
   redraw()
   if (name !== 'ID' || faults().ID) return
   const id = draft.ID
@@ -354,49 +305,8 @@ async function parse(source) {
   if (value) {
     const volumes = value.value.Volumes
     begin(volumes[0])
-    writing.keepSecrets = value.value.KeepSecrets
+    Object.assign(writing, { there: null, keepSecrets: value.value.KeepSecrets })
     if (volumes.length > 1) writing.many = volumes
   }
-  redraw()
+  show()
 }
-
-/** @param {Event} [event] */
-async function submit(event) {
-  event?.preventDefault()
-  const { draft, lines, many } = writing
-  writing.tried = true
-  if (!many.length && Object.keys(faults()).length) {
-    redraw()
-    return document.querySelector('[aria-invalid]')?.scrollIntoView({ block: 'center' })
-  }
-  const maps = Object.fromEntries(
-    MAPS.filter((name) => lines[name]?.trim()).map((name) => [name, entries(lines[name] ?? '')]),
-  )
-  const volumes = many.length
-    ? many
-    : [{ ...Object.fromEntries(Object.entries(draft).filter(([name]) => !MAPS.includes(name))), ...maps }]
-  Object.assign(writing, { busy: true, problem: '' })
-  redraw()
-  try {
-    const query = { namespace: draft.Namespace, keep_secrets: String(writing.keepSecrets) }
-    await ask('volumes', { method: 'PUT', query, body: { Volumes: volumes } })
-    writing.of = ''
-    location.hash = many.length
-      ? to(['volumes'], { sort: 'changed', order: 'down' })
-      : volumeAddress({ Namespace: draft.Namespace || 'default', ID: draft.ID })
-  } catch (error) {
-    writing.problem =
-      error instanceof Refused ? error.message.replace(/^validation: /, '') : /** @type {Error} */ (error).message
-    writing.busy = false
-    redraw()
-  }
-}
-
-/** @param {string} lines */
-const entries = (lines) =>
-  Object.fromEntries(
-    lines
-      .split('\n')
-      .filter((line) => line.trim())
-      .map((line) => [line.slice(0, line.indexOf('=')).trim(), line.slice(line.indexOf('=') + 1)]),
-  )

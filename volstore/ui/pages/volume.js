@@ -1,7 +1,7 @@
 /** One volume: can it be used, who uses it, and what is it? */
 
 import { to } from '../address.js'
-import { attempt, get, segment } from '../api.js'
+import { attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { copying, facts, head, nothing, section, stateOf } from '../parts/pieces.js'
@@ -10,7 +10,8 @@ import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
 import { denials } from '../rights.js'
 import { bytes, modeInWords, short, volumeState } from '../words.js'
-import { mountState, operations } from './nodes.js'
+import { mountState } from './nodes.js'
+import { pending } from './operations.js'
 import { claimActions, MOUNT, volumeActions, WRITE } from './volume_actions.js'
 
 /** @typedef {import('../answers.js').Volume} Volume */
@@ -42,7 +43,8 @@ async function load({ path: [, namespace, id] }, signal) {
     denials([WRITE, MOUNT], namespace),
   ])
   const changes = history.value ?? []
-  if (volume.error && !changes.length) throw volume.error
+  const gone = volume.error instanceof Refused && volume.error.status === 404
+  if (volume.error && !(gone && changes.length)) throw volume.error
   const hosts = volume.value ? await askHosts(volume.value, signal) : { steps: new Map(), calls: [] }
   return { volume: volume.value, gone: volume.error?.message, changes, denied, ...hosts }
 }
@@ -66,7 +68,7 @@ async function askHosts({ ID: id, Namespace: namespace, ExternalID: disk, ...vol
     ),
   )
   const calls = answers.flatMap((one) => one.value?.Operations ?? []).filter((call) => call.ExternalID === disk)
-  return { steps: new Map(steps), calls }
+  return { steps: new Map(steps), calls: [...new Map(calls.map((call) => [call.ID, call])).values()] }
 }
 
 /** @param {Pick<Volume, 'WriteClaims' | 'ReadClaims' | 'PastClaims'>} volume */
@@ -87,7 +89,7 @@ function draw({ volume, gone, changes, denied, steps, calls }, at) {
     h(
       'div',
       { class: 'sides' },
-      h('div', {}, users(volume, denied, changes, steps), operations({ Operations: calls }), history, snippets(volume)),
+      h('div', {}, users(volume, denied, changes, steps), pending(calls), history, snippets(volume)),
       h('div', {}, section('What it is', facts(described(volume))), more(volume)),
     ),
   ]
@@ -187,7 +189,7 @@ function described(volume) {
         ),
       ),
     ],
-    ['Used to', volume.AccessMode && modeInWords(volume.AccessMode)],
+    ['In use to', volume.AccessMode && modeInWords(volume.AccessMode)],
     ['File system', options?.FSType],
     ['Reachable from', volume.Topologies.map((one) => h('span', { class: 'line' }, pairs(one.Segments ?? one)))],
     ['Created', volume.CreateTime && ago(volume.CreateTime)],

@@ -82,6 +82,7 @@ export function claimActions(volume, claim, denied) {
           },
         ],
         does: 'Release it',
+        typed: volume.ID,
         act: ({ force }) =>
           ask(`${path}/claim`, {
             method: 'PUT',
@@ -98,6 +99,7 @@ export function claimActions(volume, claim, denied) {
           'An allocation that may still run keeps its claim, and then this is refused.',
         ],
         does: 'Detach it',
+        typed: volume.ID,
         act: () => ask(`${path}/detach`, { method: 'DELETE', query: { ...query, node: claim.NodeID } }),
       }),
     ),

@@ -171,8 +171,8 @@ function draw({ found, namespaces, plugins }, at) {
           query,
           address,
         })
-      : none(narrowed),
-    pager(address, page, PAGE, total),
+      : none(narrowed || counts.All > 0),
+    found.Volumes.length > 0 && pager(address, page, PAGE, total),
   ]
 
   /** @param {Record<string, string>} change */

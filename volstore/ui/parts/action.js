@@ -50,7 +50,7 @@ export function confirm({ title, consequence, does, typed = '', danger = true, f
     'form',
     { onsubmit: submit, oninput: () => (button.disabled = !ready()) },
     h('h2', {}, title),
-    consequence.map((text) => h('p', {}, text)),
+    consequence.map((text) => text && h('p', {}, text)),
     fields.map(({ name, label }, place) => [
       h('label', { for: name }, label),
       h('input', { id: name, name, autofocus: place === 0, autocomplete: 'off', spellcheck: 'false' }),

@@ -2,7 +2,7 @@
  * The cluster's state on every page, as the page's server sees it: the leader, members that are behind, members that
  * are down.
  *
- * It is requested once a second while the page is visible, which is cheaper than reading a volume. Its index shows
+ * It is requested twice a second while the page is visible, which is cheaper than reading a volume. Its index shows
  * whether the page must be loaded again.
  */
 
@@ -15,7 +15,8 @@ import { clock } from './time_ago.js'
 /** @typedef {import('../answers.js').Member} Member */
 /** @typedef {import('../answers.js').Peer} Peer */
 
-const EVERY = 1000
+const EVERY = 500
+const CUT_OFF = 1000
 const SOON = 200
 /** Milliseconds without an answer until another member is asked. */
 const EVERY_WITHOUT_INDEX = 5000
@@ -71,11 +72,11 @@ export async function watchCluster(tell) {
   }
 }
 
-/** Use another member for this page. */
+/** Use another member. The page's own address stays among them: behind a proxy no other may be in reach. */
 function askNext() {
-  const all = [...members.values()]
+  const all = [...new Set([location.host, ...members.values()])]
   asked = all[(all.indexOf(asked) + 1) % all.length] ?? asked
-  moveTo(`${location.protocol}//${asked}/v1/`)
+  moveTo(asked)
 }
 
 /** @param {Peer} peer @returns {import('../words.js').State} */
@@ -92,7 +93,7 @@ const memberWords = () =>
   JSON.stringify(node && [node.name, node.leader, node.peers.map((peer) => [peer.server.name, memberState(peer)])])
 
 /** Whether no server answers. Usually another member answers at once. */
-const cutOff = () => contact.lostSince > 0 && Date.now() - contact.lostSince >= EVERY
+const cutOff = () => contact.lostSince > 0 && Date.now() - contact.lostSince >= CUT_OFF
 
 /** The members in the frame. */
 export function clusterStrip() {
@@ -140,7 +141,7 @@ function amiss() {
   if (node && !node.leader)
     return `${node.name} knows of no leader. Writes wait until there is one, and what is shown may be old.`
   const moved = elsewhere()
-  return moved ? `The server that this page came from is gone. It goes on with ${moved}.` : ''
+  return moved ? `The server that this page came from stopped answering. It goes on with ${moved}.` : ''
 }
 
 /**

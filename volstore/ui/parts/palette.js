@@ -1,7 +1,7 @@
 /** `Ctrl-K`: find any object, page or action by keyboard. */
 
 import { to, volumeAddress } from '../address.js'
-import { ask, attempt } from '../api.js'
+import { ask, attempt, get } from '../api.js'
 import { h, patch } from '../dom.js'
 import { icon } from '../icons.js'
 import { short } from '../words.js'
@@ -41,6 +41,8 @@ export function palette(always) {
   /** @type {Entry[]} */
   let entries = always
   let chosen = 0
+  let asking = new AbortController()
+  const status = h('p', { role: 'status' })
   const list = h('ul', { role: 'listbox', id: 'found', 'aria-label': 'Found' })
   const field = /** @type {HTMLInputElement} */ (
     h('input', {
@@ -56,7 +58,10 @@ export function palette(always) {
       onkeydown: move,
     })
   )
-  const close = modal(h('h2', { class: 'unseen' }, 'Find anything'), h('div', { class: 'palette' }, field, list))
+  const close = modal(
+    h('h2', { class: 'unseen' }, 'Find anything'),
+    h('div', { class: 'palette' }, field, list, status),
+  )
   field.closest('dialog')?.addEventListener('close', () => (open = false))
   show()
 
@@ -65,19 +70,34 @@ export function palette(always) {
     const own = always.filter((one) => one.label.toLowerCase().includes(text.toLowerCase()))
     entries = own
     chosen = 0
+    status.textContent = ''
     show()
+    asking.abort()
+    const { signal } = (asking = new AbortController())
     if (text.length < LEAST) return
-    const { value } = await attempt(
-      ask('search/fuzzy', { method: 'PUT', query: { namespace: '*' }, body: { Text: text, Context: 'all' } }),
-    )
-    if (field.value.trim() !== text) return
-    entries = [...own, ...Object.keys(KINDS).flatMap((context) => matched(context, value?.value.Matches?.[context]))]
+    const [{ value, error }, disks] = await Promise.all([
+      attempt(
+        ask('search/fuzzy', {
+          method: 'POST',
+          query: { namespace: '*' },
+          body: { Text: text, Context: 'all' },
+          signal,
+        }),
+      ),
+      attempt(get('volumes/find', { namespace: '*', search: text, per_page: EACH }, signal)),
+    ])
+    if (signal.aborted) return
+    // Only the second search knows external IDs, and takes several words.
+    const volumes = disks.value?.Volumes.map((/** @type {any} */ one) => ({ ID: one.ID, Scope: [one.Namespace] }))
+    const matches = { volumes, ...value?.value.Matches }
+    entries = [...own, ...Object.keys(KINDS).flatMap((context) => matched(context, matches[context]))]
+    status.textContent = error?.message ?? (entries.length ? '' : 'Nothing is called so.')
     show()
   }
 
   function show() {
     field.setAttribute('aria-activedescendant', entries.length ? `found-${chosen}` : '')
-    patch(list, entries.length ? entries.map(option) : h('li', { class: 'none' }, 'Nothing is called so.'))
+    patch(list, entries.map(option))
     list.querySelector('[aria-selected="true"]')?.scrollIntoView({ block: 'nearest' })
   }
 

@@ -48,7 +48,7 @@ export function failure(error) {
   const next =
     status === 403
       ? 'Sign in with another token, or ask for a policy that grants it.'
-      : away && 'It is tried again every second.'
+      : away && 'The page keeps trying.'
   return h(
     'div',
     { class: status === 403 ? 'failure refused' : 'failure', role: 'alert' },

@@ -91,19 +91,13 @@ export function signedOutBy(error) {
   if (!(signedIn() && error instanceof Refused && error.message === 'ACL token not found')) return false
   signOut()
   askHow()
+  Object.assign(access, { name: '', management: false, asking: true })
   access.problem = 'Your token was removed, or it has expired.'
   return true
 }
 
 export function account() {
-  if (access.open) {
-    return h(
-      'p',
-      { class: 'account', title: 'Start the servers with --acl-enabled to change that.' },
-      icon('access'),
-      'Access control is off: everybody may do everything',
-    )
-  }
+  if (access.open) return false
   if (!signedIn()) {
     const wish = () => {
       access.asking = true

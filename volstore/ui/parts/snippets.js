@@ -9,7 +9,7 @@ import { copying, section } from './pieces.js'
 export const forShell = (text) => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`)
 
 /** A string in HCL, in which `${` and `%{` begin templates. @param {string} text */
-export const forHcl = (text) => JSON.stringify(text).replaceAll('${', '$${').replaceAll('%{', '%%{')
+export const forHcl = (text) => JSON.stringify(text).replace(/[$%](?=\{)/g, (sign) => sign + sign)
 
 /** @param {Volume} volume */
 export function snippets(volume) {
@@ -49,5 +49,11 @@ function terraform(volume) {
     (one) =>
       `\n  capability {\n    access_mode     = ${forHcl(one.AccessMode)}\n    attachment_mode = ${forHcl(one.AttachmentMode)}\n  }`,
   )
-  return [`resource "nomad_csi_volume_registration" "${name}" {`, ...lines, ...capabilities, '}'].join('\n')
+  const maps = Object.entries({ parameters: volume.Parameters, context: volume.Context }).flatMap(([field, map]) => {
+    const pairs = Object.entries(map).map(([key, value]) => `    ${forHcl(key)} = ${forHcl(value)}`)
+    return pairs.length ? [`\n  ${field} = {`, ...pairs, '  }'] : []
+  })
+  const system = volume.MountOptions?.FSType
+  if (system) lines.push(`\n  mount_options {\n    fs_type = ${forHcl(system)}\n  }`)
+  return [`resource "nomad_csi_volume_registration" "${name}" {`, ...lines, ...capabilities, ...maps, '}'].join('\n')
 }

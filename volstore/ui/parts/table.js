@@ -36,7 +36,7 @@ export function table({ label, columns, rows, key, query = {}, address }) {
   const down = query.order === 'down'
   return h(
     'table',
-    { 'aria-label': label },
+    { 'aria-label': label, class: query.columns && 'chosen' },
     h('thead', {}, h('tr', {}, shown.map(heading))),
     madeOf(h('tbody'), [rows, query.columns], () =>
       rows.map((row) =>
@@ -51,7 +51,7 @@ export function table({ label, columns, rows, key, query = {}, address }) {
 
   /** @param {Column<Row>} column @param {Row} row */
   function cell(column, row) {
-    return h('td', { key: column.name, class: classes(column) }, h('div', {}, column.cell(row)))
+    return h('td', { key: column.name, class: classes(column) }, column.cell(row))
   }
 
   /** @param {Column<Row>} column */

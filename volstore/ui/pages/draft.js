@@ -1,0 +1,108 @@
+/** The volume that somebody writes. It has the API's fields, so those that the form doesn't show aren't lost. */
+
+import { to, volumeAddress } from '../address.js'
+import { ask } from '../api.js'
+import { confirm } from '../parts/action.js'
+import { draw } from '../shell.js'
+import { counted } from '../words.js'
+
+/** @typedef {Record<string, any>} Draft */
+
+export const MAPS = ['Secrets', 'Parameters', 'Context']
+
+/** The draft, and the session and address that it belongs to. */
+export const writing = {
+  of: '',
+  /** @type {Draft} */ draft: {},
+  /** The maps as typed text, one line for each entry. @type {Record<string, string>} */ lines: {},
+  /** Volumes of a file with more than one. @type {Draft[]} */ many: [],
+  /** The registered volume with the draft's ID. @type {Draft | null} */ there: null,
+  /** A file decides this itself, as on the command line. */ keepSecrets: true,
+  source: '',
+  sourceProblem: '',
+  tried: false,
+}
+
+// A change begins with the volume as it is now, not as it was at the last visit.
+addEventListener('hashchange', () => writing.there && (writing.of = ''))
+
+/** @param {Record<string, string> | null} map */
+const asLines = (map) =>
+  Object.entries(map ?? {})
+    .map((pair) => pair.join('='))
+    .join('\n')
+
+/** Only these maps are read from their lines, which can't hold values of several lines. */
+const edited = () => MAPS.filter((name) => writing.lines[name] !== asLines(writing.draft[name]))
+
+/** @param {Draft} draft */
+export function begin(draft) {
+  const lines = Object.fromEntries(MAPS.map((name) => [name, asLines(draft[name])]))
+  Object.assign(writing, { draft, lines, many: [], keepSecrets: true, tried: false })
+}
+
+/** What a change must repeat, or may set. The server knows redacted mount flags again. */
+const REPEATED = 'ID Name Namespace ExternalID PluginID Context MountOptions RequestedCapabilities RequestedTopologies'
+
+/** @param {Draft} volume */
+export const settable = (volume) => Object.fromEntries(REPEATED.split(' ').map((name) => [name, volume[name]]))
+
+/** The draft's errors, by field. */
+export function faults() {
+  const { draft, lines } = writing
+  /** @type {Record<string, string>} */
+  const found = {}
+  const id = draft.ID ?? ''
+  const odd = /[\s/?#%\p{Cc}]/u.exec(id)
+  if (!id) found.ID = 'Every volume needs an ID.'
+  else if (odd) found.ID = `An ID can’t contain ${odd[0].trim() ? odd[0] : 'white space'}.`
+  else if (id === '.' || id === '..') found.ID = 'This would mean another place in an address.'
+  if (!draft.PluginID) found.PluginID = 'Choose the plugin that mounts it.'
+  for (const name of edited()) {
+    const wrong = (lines[name] ?? '').split('\n').find((line) => line.trim() && !/^[^=]+=/.test(line))
+    if (wrong) found[name] = `“${wrong.trim().slice(0, 40)}” is no name=value.`
+  }
+  if (writing.there?.Context && edited().includes('Context') && !lines.Context.trim())
+    found.Context = 'A context can be replaced, but not emptied.'
+  return found
+}
+
+export function submit() {
+  const { draft, lines, many, there, keepSecrets } = writing
+  writing.tried = true
+  if (!many.length && Object.keys(faults()).length) {
+    draw()
+    return /** @type {HTMLElement} */ (document.querySelector('[aria-invalid]')).focus()
+  }
+  const maps = Object.fromEntries(edited().map((name) => [name, entries(lines[name])]))
+  const verb = there ? 'Change' : 'Register'
+  confirm({
+    title: `${verb} ${many.length ? counted(many.length, 'volume') : draft.ID}?`,
+    consequence: [
+      there
+        ? 'Later mounts use the new values.'
+        : 'Allocations can claim what is registered. A volume with the same ID is changed.',
+      keepSecrets ? 'Its secrets stay unless you gave new ones.' : 'Secrets that you didn’t give again are removed.',
+      'No disk is made or changed.',
+    ],
+    does: `${verb} now`,
+    danger: false,
+    act: async () => {
+      const body = { Volumes: many.length ? many : [{ ...draft, ...maps }] }
+      await ask('volumes', { method: 'PUT', query: { namespace: draft.Namespace, keep_secrets: keepSecrets }, body })
+      writing.of = ''
+      location.hash = many.length
+        ? to(['volumes'], { sort: 'changed', order: 'down' })
+        : volumeAddress({ Namespace: draft.Namespace || 'default', ID: draft.ID })
+    },
+  })
+}
+
+/** @param {string} lines */
+const entries = (lines) =>
+  Object.fromEntries(
+    lines
+      .split('\n')
+      .filter((line) => line.trim())
+      .map((line) => [line.slice(0, line.indexOf('=')).trim(), line.slice(line.indexOf('=') + 1)]),
+  )
