@@ -132,11 +132,13 @@ def test_chosen_columns_show_on_a_laptop_and_follow_the_address(page: Page) -> N
 
 def test_the_palette_finds_external_ids_and_says_when_nobody_answers(page: Page) -> None:
     (volume,) = volumes(1)
+    cut = False
+    page.route("**/search/fuzzy?*", lambda route: route.abort() if cut else route.continue_())
     page.goto("#/namespaces")
     page.get_by_role("button", name="Find anything").click()
     page.keyboard.insert_text(volume["ExternalID"])
     expect(page.get_by_role("option")).to_contain_text([volume["ID"]])
-    page.route("**/search/fuzzy?*", lambda route: route.abort())
+    cut = True
     page.keyboard.press("x")
     expect(page.get_by_role("dialog")).to_contain_text("does not answer")
 
