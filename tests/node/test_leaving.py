@@ -17,7 +17,8 @@ from tests.csi.driver import Fault
 from tests.csi.fleet import Host, fleet_of
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
 from tests.node.test_adoption import _snapshot
-from volstore.node import mountinfo
+from volstore.node import mountinfo, syscalls
+from volstore.node.work import Revoked
 
 pytestmark = needs_root
 _MAPS = """
@@ -128,6 +129,20 @@ def test_a_mount_that_died_with_its_driver_is_made_again(world: World) -> None:
     world.start_driver()
     until(lambda: any(one.fs_type != "fuse" for one in mountinfo.read().at(str(world.target()))), world.error)
     assert (world.target() / "data").read_text() == "precious"
+
+
+def test_a_revoked_volume_is_reported_while_it_is_mounted_even_if_its_record_was_lost(world: World) -> None:
+    world.volume()
+    path = mounted(world)
+    world.kill_agent()
+    for record in world.agent_settings.state.iterdir():
+        record.unlink()
+    world.want(revoked=[Revoked(plugin_id=PLUGIN, external_id="db1")])
+    world.start_agent()
+    assert [one.external_id for one in until(world.report, "it reports").attachments] == ["db1"]
+    for point in (path, world.target()):
+        syscalls.unmount(str(point))
+    until(lambda: world.calls("NodeUnstageVolume"), world.error)
 
 
 def told(host: Host, **request: Any) -> Iterator[dict[str, Any]]:

@@ -30,7 +30,7 @@ from volstore.node.sight import look
 from volstore.node.steps import FORGET, PUBLISH, STAGE, Step, next_step, wanted
 from volstore.node.transitions import Outcome, calls_over, died, doubts_over, forced, loaded, rebuilt
 from volstore.node.volume import Volume
-from volstore.node.work import Attachment, HostReport, RegistryUnavailable, Reports, Work, WorkSource
+from volstore.node.work import LEAVING, Attachment, HostReport, RegistryUnavailable, Reports, Work, WorkSource
 from volstore.node.worker import CALL_SECONDS, NotWritten, Worker
 
 CLEAN_APART_SECONDS = 5.0
@@ -81,7 +81,7 @@ class Agent:
         """The host's last observed state."""
         self._news = asyncio.Event()
         self._desired: dict[VolumeKey, Attachment] = {}
-        self._revoked: set[VolumeKey] = set()
+        self._revoked: dict[VolumeKey, None] = {}
         self._volumes: dict[VolumeKey, Volume] = {}
         self._to_report = asyncio.Event()
 
@@ -140,7 +140,7 @@ class Agent:
         for key in self._desired.keys() - desired.keys():
             self._volume(key).forgotten = None
         self._desired = desired
-        self._revoked = {VolumeKey(one.plugin_id, one.external_id) for one in work.revoked}
+        self._revoked = {VolumeKey(one.plugin_id, one.external_id): None for one in work.revoked}
         self.work = work
         self._tell()
         self.reconcile()
@@ -182,7 +182,7 @@ class Agent:
         if self.work is None:
             return
         table = self._host.table()
-        for key in self._desired | self.records:
+        for key in self._desired | self.records | self._revoked:
             volume = self._volume(key)
             if volume.task is None and isinstance(self._next(key, volume, table)[0], Step):
                 volume.task = asyncio.create_task(self._drive(key, volume))
@@ -197,6 +197,10 @@ class Agent:
         """The volume's next step, if there is one now, with the facts that it is based on."""
         desired, record = self._desired.get(key), self.records.get(key)
         seen = look(table, self._host.paths, key, record, desired, self._host.shows_block_device)
+        if record is None and desired is None and key in self._revoked and (seen.staging or seen.foreign):
+            # Its record was lost. Without one, the next report would say that the volume was given up.
+            taken = Attachment(plugin_id=key.plugin_id, external_id=key.external_id, state=LEAVING)
+            record = self.records[key] = rebuilt(taken, seen, self._boot_id)
         if record is None:
             if desired is None or (volume.forgotten == desired.epoch and not wanted(desired)):
                 return None, None, seen

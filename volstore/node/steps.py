@@ -159,7 +159,8 @@ def _unstage(desired: Attachment | None, record: Record, seen: Seen, plugin: Plu
         return "" if desired else "staged here, and the registry lists no attachment: nothing is unstaged for that"
     left = [item for item in (*seen.targets, *seen.devices) if seen.shows(item)]
     if left or seen.foreign:
-        return f"still published: {', '.join([*left, *seen.foreign][:3])}"
+        by_hand = "; no record says for whom, so unmount it and its binds by hand" if seen.foreign else ""
+        return f"still published: {', '.join([*left, *seen.foreign][:3])}{by_hand}"
     if stage.force and plugin.why_not:
         return Step(CLEAN_UP)
     return plugin.why_not or Step(UNSTAGE)

@@ -62,7 +62,7 @@ def rebuilt(desired: Attachment, seen: Seen, boot_id: str) -> Record:
         external_id=desired.external_id,
         block=desired.attachment_mode == BLOCK_DEVICE,
         boot_id=boot_id,
-        stage=stage if desired.staged or seen.staging or targets else Progress(),
+        stage=stage if desired.staged or seen.staging or seen.foreign or targets else Progress(),
         stage_mounts=bool(seen.staging),
         targets=targets,
     )
