@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given, settings
@@ -14,6 +15,8 @@ from tests.core.machine import Machine
 from tests.http.registry import SERVER, InProcessRegistry
 from volstore.agent.cluster_keys import KeySharing, next_change, opened
 from volstore.backup.token_secrets import TokenSecrets
+from volstore.core.acl.commands import PutClusterKeys
+from volstore.core.acl.rows import KeyHolder
 from volstore.core.errors import ApiError
 
 
@@ -67,18 +70,46 @@ def test_another_cluster_keeps_the_copies_until_it_gets_a_key_of_the_first() -> 
     assert first in opened(machine.state.access.cluster_keys, members["a"])
 
 
-async def test_nothing_is_sealed_until_a_majority_has_the_key(monkeypatch: pytest.MonkeyPatch) -> None:
+def member(registry: InProcessRegistry, name: str, disks: str = "01") -> KeySharing:
+    """One of the members a, b and c, with a key of its own."""
+    servers = tuple(replace(SERVER, name=one, incarnation=disks) for one in "abc")
+    seen = Mock(wraps=registry, state=registry.state)
+    seen.cluster.return_value = replace(registry.cluster(), name=name, servers=servers)
+    return KeySharing(seen, ring())
+
+
+async def test_nothing_is_sealed_until_a_majority_has_the_key() -> None:
     registry, backup_keys = InProcessRegistry(), Keyring()
-    view = replace(registry.cluster(), name="a", servers=tuple(replace(SERVER, name=name) for name in "abc"))
-    monkeypatch.setattr(registry, "cluster", lambda: view)
-    sharing = KeySharing(registry, ring())
+    sharing = member(registry, "a")
     secrets = TokenSecrets(backup_keys, sharing)
     assert await sharing.step()
     with pytest.raises(ApiError, match="share no key"):
         secrets.seal("t", "secret")
-    change = next_change(registry.state.access.cluster_keys, ring(), "b", set("abc"))
-    assert change is not None
-    registry.apply(change)
+    assert await member(registry, "b").step()
     copy = secrets.seal("t", "secret")
     backup_keys.use([os.urandom(32)])
     assert secrets.open("t", copy) == TokenSecrets(backup_keys).open("t", secrets.seal("t", "secret")) == "secret"
+
+
+async def test_after_a_restore_namesakes_in_the_first_cluster_get_no_new_key_and_make_no_majority() -> None:
+    registry = InProcessRegistry()
+    namesake, restored = member(registry, "b"), member(registry, "a", disks="02")
+    assert await namesake.step()
+    assert await restored.step()
+    assert restored.opening().current not in namesake.opening().ids
+    with pytest.raises(ApiError, match="share no key"):
+        restored.sealing()
+
+
+@pytest.mark.parametrize("flaw", ["a cut copy", "another key's ID"])
+async def test_a_damaged_copy_hinders_no_new_secret(flaw: str) -> None:
+    registry = InProcessRegistry()
+    first, second = member(registry, "a"), member(registry, "b")
+    await first.step()
+    keys = registry.state.access.cluster_keys
+    holder, (id, copy) = keys.holders[0], keys.holders[0].copies[0]
+    id, copy = (id, copy[:-1]) if flaw == "a cut copy" else (id ^ 1, copy)
+    registry.apply(PutClusterKeys((KeyHolder(holder.name, holder.public_key, ((id, copy),)),), id, keys.modify_index))
+    assert await first.step()
+    assert await second.step()
+    assert first.sealing().current == second.sealing().current

@@ -3,6 +3,9 @@
 A member derives an X25519 key pair from its own key, and writes the public half to the log. The state has a copy of
 every cluster key for each of these public keys, so neither a backup nor a disk reveals one. Any member that can open a
 key adds the missing copies. When a member leaves or changes its own key, its copies go and a new cluster key seals.
+
+A holder's name includes its member's disk. A restored backup or a replaced member may have the same names as the
+present members, and those holders must get no new key.
 """
 
 from __future__ import annotations
@@ -16,11 +19,11 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X
 from msgspec.structs import replace
 
 from cluster.storage.records import NONCE_BYTES
-from cluster.storage.sealing import KEY_BYTES, Keyring, key_id_of
+from cluster.storage.sealing import KEY_BYTES, Keyring, key_id_of, key_name
 from volstore.core.acl.commands import PutClusterKeys
 from volstore.core.acl.rows import ClusterKeys, KeyHolder
 from volstore.core.errors import ApiError
-from volstore.http.registry import Registry
+from volstore.http.registry import Registry, ServerView
 from volstore.quorum import majority
 
 LOOK_EVERY = 0.2
@@ -37,7 +40,7 @@ def opened(keys: ClusterKeys, own: Keyring) -> dict[int, bytes]:
     for holder in keys.holders:
         for private in (_private(own, key_id, holder.name) for key_id in own.ids):
             if _public(private) == holder.public_key:
-                found |= {id: _open(copy, private) for id, copy in holder.copies}
+                found |= {id: key for id, copy in holder.copies if (key := _open(id, copy, private))}
     return found
 
 
@@ -83,7 +86,7 @@ class KeySharing:
     def sealing(self) -> Keyring:
         """Raises ApiError 503 until a majority has the key: a secret must survive whatever its token survives."""
         keys, ring = self._registry.state.access.cluster_keys, self.opening()
-        voters = {server.name for server in self._registry.cluster().servers if server.voter}
+        voters = {_holder_name(server) for server in self._registry.cluster().servers if server.voter}
         holding = {holder.name for holder in keys.holders if keys.current in dict(holder.copies)}
         if ring.current != keys.current or len(voters & holding) < majority(len(voters)):
             why = self._trouble or "most of them need acl_readable_secrets and encryption_key_file"
@@ -98,8 +101,8 @@ class KeySharing:
                 try:
                     settled = None if await self.step() else seen
                     self._trouble = ""
-                except (ApiError, ValueError) as error:  # ValueError: a restored backup has a forged copy
-                    trouble = str(error) or "a copy of a key is damaged"
+                except (ApiError, ValueError) as error:  # ValueError: a restored backup has a forged public key
+                    trouble = str(error)
                     if trouble != self._trouble:
                         _log.warning("cluster_key_not_shared", reason=trouble)
                     self._trouble = trouble
@@ -110,7 +113,9 @@ class KeySharing:
         """Propose the next change, and return whether there was one. Another member's may win. Raises ApiError."""
         registry, deadline = self._registry, asyncio.get_running_loop().time() + _DEADLINE
         await registry.barrier(stale=False, deadline=deadline)
-        change = next_change(registry.state.access.cluster_keys, self._own, registry.cluster().name, self._members())
+        members = self._members()
+        name = members.get(registry.cluster().name, "")
+        change = next_change(registry.state.access.cluster_keys, self._own, name, members.values())
         if change is not None:
             await registry.submit(change, deadline)
         return change is not None
@@ -118,8 +123,12 @@ class KeySharing:
     def _seen(self) -> object:
         return self._registry.state.access.cluster_keys, self._members(), self._own.current, self._own.ids
 
-    def _members(self) -> set[str]:
-        return {server.name for server in self._registry.cluster().servers}
+    def _members(self) -> dict[str, str]:
+        return {server.name: _holder_name(server) for server in self._registry.cluster().servers}
+
+
+def _holder_name(server: ServerView) -> str:
+    return f"{server.name}/{server.incarnation}"
 
 
 def _with_copies(holder: KeyHolder, known: dict[int, bytes]) -> KeyHolder:
@@ -138,13 +147,20 @@ def _public(private: X25519PrivateKey) -> bytes:
 
 def _copy(key: bytes, public_key: bytes) -> bytes:
     """ECIES: an ephemeral public key, a nonce, and `key` under HKDF of the agreed secret and both public keys."""
-    ephemeral = X25519PrivateKey.generate()
+    ephemeral = X25519PrivateKey.from_private_bytes(os.urandom(KEY_BYTES))
     agreed, sender = Keyring([ephemeral.exchange(X25519PublicKey.from_public_bytes(public_key))]), _public(ephemeral)
     return sender + b"".join(agreed.seal(agreed.current, sender + public_key, key, b""))
 
 
-def _open(copy: bytes, private: X25519PrivateKey) -> bytes:
-    """Raises ValueError."""
+def _open(id: int, copy: bytes, private: X25519PrivateKey) -> bytes | None:
+    """None if it is no copy of that key: a backup was changed. The key counts as unknown then, and a new one seals."""
     sender, rest = copy[:_PUBLIC_BYTES], copy[_PUBLIC_BYTES:]
-    agreed = Keyring([private.exchange(X25519PublicKey.from_public_bytes(sender))])
-    return agreed.open(agreed.current, sender + _public(private), rest[:NONCE_BYTES], rest[NONCE_BYTES:], b"")
+    try:
+        agreed = Keyring([private.exchange(X25519PublicKey.from_public_bytes(sender))])
+        key = agreed.open(agreed.current, sender + _public(private), rest[:NONCE_BYTES], rest[NONCE_BYTES:], b"")
+    except ValueError:
+        key = b""
+    if len(key) == KEY_BYTES and key_id_of(key) == id:
+        return key
+    _log.warning("cluster_key_damaged", key=key_name(id))
+    return None

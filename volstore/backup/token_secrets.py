@@ -21,7 +21,7 @@ class SecretUnreadable(Exception):
 
 class SharedKeys(Protocol):
     def opening(self) -> Keys:
-        """Those that this member has. Raises ValueError if its copies are forged."""
+        """Those that this member has."""
 
     def sealing(self) -> Keys:
         """The same, if the current one may be used. Raises ApiError otherwise."""
