@@ -9,6 +9,7 @@ from cluster.api import Applied, ReadMode
 from cluster.api import NoLeader as LogHasNoLeader
 from cluster.log import ReplicatedLog
 from volstore.agent import sweep
+from volstore.agent.cluster_admin import _server_view
 from volstore.agent.state_machine import WatchedFsm
 from volstore.agent.timekeeping import LogClock, Timekeeper
 from volstore.core import log_format
@@ -16,7 +17,7 @@ from volstore.core.commands import Command
 from volstore.core.errors import NoLeader
 from volstore.core.log_format import Stamped
 from volstore.core.state import State
-from volstore.http.registry import Registry
+from volstore.http.registry import ClusterView, Registry
 
 if TYPE_CHECKING:
     from tests.simulation.server import Server
@@ -53,6 +54,11 @@ class Duties:
     @property
     def state(self) -> State:
         return self._machine.fsm.state
+
+    def cluster(self) -> ClusterView:
+        status = self._log.status()
+        servers = tuple(_server_view(member, status.leader) for member in status.members)
+        return ClusterView(status.name, "", "", next((one for one in servers if one.leader), None), servers, {})
 
     def _term(self) -> int | None:
         engine = self._server.node.engine if self._server.node is not None else None

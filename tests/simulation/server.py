@@ -159,6 +159,8 @@ class Server:
                 loop.create_task(self._ask_who_they_are(log))
             if self.duties is not None:
                 loop.create_task(self.duties.sweep())
+            if self.world.settings.shares_keys:
+                self.world.keys.begin(self)
             await asyncio.shield(log.failed)
         except PowerCut:
             return

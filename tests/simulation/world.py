@@ -13,6 +13,7 @@ from cluster.options import Options
 from cluster.raft.engine import Timing
 from tests.simulation.clocks import Clocks
 from tests.simulation.holes import Hole
+from tests.simulation.keys import Keys
 from tests.simulation.loop import NodeLoop, Scheduler
 from tests.simulation.machine import Flavour, RegisterFlavour, RegistryFlavour
 from tests.simulation.network import Wire
@@ -30,6 +31,8 @@ class Settings:
     seed: int
     nodes: int = 3
     registry: bool = False
+    shares_keys: bool = False
+    """Needs the registry."""
     clients: int = 4
     hole: Hole | None = None
     """Open in this run; none for `cluster` as it is."""
@@ -62,6 +65,7 @@ class World:
         self.flavour: Flavour = RegistryFlavour() if settings.registry else RegisterFlavour()
         self.observer = Observer(self)
         self.clocks = Clocks(self)
+        self.keys = Keys(self)
         self.servers: dict[str, Server] = {}
         self._next_name = 1
         names = [self._name() for _ in range(settings.nodes)]
