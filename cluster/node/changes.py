@@ -87,7 +87,7 @@ class Changes:
 
     async def move_member(self, name: str, address: str, deadline: float) -> None:
         """Change the address of `name`, which keeps its disk."""
-        await self._change(lambda configuration: configuration.moved(name, address), deadline)
+        await self._change(lambda configuration: self._peers.moves.made(configuration, name, address), deadline)
 
     async def _change(self, make: Callable[[Configuration], Configuration], deadline: float) -> None:
         """Append a configuration and wait for its commit. The one before must be committed (dissertation §4.1)."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from cluster.raft.membership import Configuration
 
@@ -31,6 +32,17 @@ class Moves:
     def heard(self, name: str, meta: Mapping[str, str]) -> None:
         """A member with the right disk has passed a handshake."""
         self._asked[name] = meta.get(MOVES_TO, "")
+
+    def made(self, configuration: Configuration, name: str, address: str) -> Configuration:
+        """The configuration with `name` at `address`. Members that have traded their addresses move in one change:
+        each would wait for the next one otherwise. Raises LogError."""
+        holders = {member.address: member.name for member in configuration.members}
+        ring, wanted = {name: address}, address
+        while (holder := holders.get(wanted)) is not None and holder not in ring:
+            wanted = ring[holder] = self.asked_by(holder)
+        if holder != name:
+            return configuration.moved(name, address)
+        return Configuration(tuple(replace(m, address=ring.get(m.name, m.address)) for m in configuration.members))
 
     def follow(self, before: Configuration | None, configuration: Configuration) -> None:
         """Forget the requests that a new configuration has met or overruled."""

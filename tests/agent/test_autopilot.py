@@ -9,7 +9,7 @@ import pytest
 from cluster.api import Member, MemberStatus
 from tests.cluster.node.group import STEADY, Members, running
 from tests.process.agents import until
-from volstore.agent.autopilot import remove_the_dead, to_remove
+from volstore.agent.autopilot import check_move, remove_the_dead, to_remove
 
 AWAY = 60.0
 
@@ -60,3 +60,9 @@ async def test_a_leader_removes_a_dead_member_and_no_second_one() -> None:
         assert asked == [first]
 
     await running(Members(["s1", "s2", "s3", "s4"], timing=STEADY), test)
+
+
+async def test_a_member_on_another_machine_is_not_followed_to_loopback() -> None:
+    """It has started without its settings, and the leader would reach itself there."""
+    with pytest.raises(ValueError, match="other machines can't reach"):
+        await check_move("10.0.0.3:4647", "127.0.0.1:1")

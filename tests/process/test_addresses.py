@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from functools import partial
 from pathlib import Path
 
@@ -33,12 +34,19 @@ async def _start(session: aiohttp.ClientSession, nodes: list[Agent]) -> None:
         await until(partial(arrived, node), what=f"{node.name} at {node.raft}")
 
 
+def _trade(nodes: list[Agent]) -> None:
+    """Each gets the address of the next, as containers may after their host's restart."""
+    for node, address in zip(nodes, [one.raft for one in (*nodes[1:], nodes[0])], strict=True):
+        node.kill()
+        node.raft = address
+
+
 async def test_with_tls_the_leader_follows_one_member_and_then_all(tmp_path: Path) -> None:
     with secured_agents(tmp_path, 3) as nodes:
         async with aiohttp.ClientSession() as session:
             await _start(session, nodes)
-            for moved in (nodes[2:], nodes):
-                _move(moved)
+            for move, moved in ((_move, nodes[2:]), (_move, nodes), (_trade, nodes)):
+                move(moved)
                 for node in moved:
                     node.servers = [f"{one.name}={one.raft}" for one in nodes]
                 await _start(session, moved)
@@ -56,3 +64,16 @@ async def test_a_survivor_is_recovered_at_another_address(tmp_path: Path) -> Non
             done = await asyncio.to_thread(CliRunner().invoke, recover, [*arguments, nodes[0].raft])
             assert done.exit_code == 0, done.output
             await _start(session, nodes)
+
+
+async def test_a_member_is_not_followed_to_an_address_where_nobody_listens(tmp_path: Path) -> None:
+    """It would never hear of that move, and so wouldn't ask to come back once its setting is right again."""
+    with secured_agents(tmp_path, 3) as nodes:
+        async with aiohttp.ClientSession() as session:
+            await _start(session, nodes)
+            nodes[2].kill()
+            nodes[2].flags = [*nodes[2].flags, "--raft-advertise", f"127.0.0.1:{free_ports(1)[0]}"]
+            nodes[2].start()
+            said = await until(lambda: re.search("member_(not_)?moved.*", "".join(node.output() for node in nodes)))
+            assert "can't be reached there" in said[0]
+            await until(partial(ready, session, nodes[2]))

@@ -8,9 +8,10 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 
 from cluster.api import MemberStatus
-from volstore.agent.values import reachable
+from volstore.agent.values import is_loopback, reachable
 from volstore.core.errors import ApiError
 from volstore.http.cluster_admin import LeadershipMoved
+from volstore.text import host_and_port
 
 _FEWEST = 3
 """The least voters that must remain. With fewer, removing one makes nothing safer, and the member might come back."""
@@ -19,6 +20,7 @@ _LOOKS = 10
 _DEADLINE = 10.0
 _MOVES_EVERY = 0.5
 """Seconds between two looks for members that moved."""
+_CONNECT_SECONDS = 2.0
 
 _log = structlog.get_logger("volstore.agent")
 
@@ -58,6 +60,20 @@ async def remove_the_dead(
             _log.warning("dead_member_removed", name=name, away_seconds=away_seconds)
 
 
+async def check_move(old: str, new: str) -> None:
+    """Raises ValueError if the move would cut its member off. The member would never hear of such a move, and so
+    wouldn't ask to come back once its setting is right again."""
+    host, port = host_and_port(reachable(new))
+    if is_loopback(host) and not is_loopback(host_and_port(old)[0]):
+        raise ValueError(f"other machines can't reach {new}: check its raft_advertise")
+    try:
+        async with asyncio.timeout(_CONNECT_SECONDS):
+            connection, _ = await asyncio.get_running_loop().create_connection(asyncio.Protocol, host, port)
+    except OSError as error:
+        raise ValueError(f"it can't be reached there ({str(error) or 'no answer'}): check its raft_advertise") from None
+    connection.close()
+
+
 async def follow_moves(
     members: Callable[[], Sequence[MemberStatus]], move: Callable[[str, str, float], Awaitable[None]]
 ) -> None:
@@ -66,11 +82,12 @@ async def follow_moves(
     while True:
         await asyncio.sleep(_MOVES_EVERY)
         for status in members():
-            if not status.moves_to or status.refused:
+            if not status.moves_to or status.refused or status.match_index is None:  # Only a leader has that index.
                 continue
             name = status.member.name
             try:
-                await move(name, reachable(status.moves_to), asyncio.get_running_loop().time() + _DEADLINE)
+                await check_move(status.member.address, status.moves_to)
+                await move(name, status.moves_to, asyncio.get_running_loop().time() + _DEADLINE)
             except LeadershipMoved:
                 break  # The leader hears the same request.
             except (ApiError, ValueError) as error:

@@ -60,14 +60,18 @@ def judge(asked: NodeView, reports: Sequence[Report]) -> ClusterHealth:
         for peer in leader.peers:
             problems += _of_peer(peer)
             if peer.server.name in cut_off & said.keys() and not peer.refused:
-                problems.append(
-                    f"{peer.server.name} answers, but has no connection to the leader {leader.name}, which looks for "
-                    f"it at {peer.server.raft_address}"
-                )
+                problems.append(_cut_off(said[peer.server.name], leader.name, peer.server.raft_address))
     problems += _differences(said)
     if tolerance <= 0 and len(voters) > 1 and leader is not None:
         problems.append(f"no other voter may be lost: {len(able)} of {len(voters)} can be asked, {quorum} are needed")
     return ClusterHealth(not problems, max(tolerance, 0), tuple(problems))
+
+
+def _cut_off(node: NodeView, leader: str, address: str) -> str:
+    text = f"{node.name} answers, but has no connection to the leader {leader}, which looks for it at {address}"
+    if node.advertised in ("", address):
+        return text
+    return f"{text}: if its raft_advertise is right, run `volstore operator move-peer {node.name} {node.advertised}`"
 
 
 def _of_node(node: NodeView) -> list[str]:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from cluster.api import Member
+import pytest
+
+from cluster.api import LogError, Member
 from cluster.node.moves import MOVES_TO, Moves
 from cluster.raft.membership import Configuration
 
@@ -33,3 +35,13 @@ def test_a_member_that_is_back_at_its_old_address_asks_no_more() -> None:
     moves.heard("b", {MOVES_TO: "b:2"})
     moves.heard("b", {})
     assert moves.asked_by("b") == ""
+
+
+def test_a_member_gets_the_address_of_another_only_in_a_trade() -> None:
+    moves = Moves("a", "a:1", {})
+    for asked in ("", "b:1", "b:2"):
+        moves.heard("b", {MOVES_TO: asked})
+        with pytest.raises(LogError, match="belongs to another member"):
+            moves.made(FIRST, "a", "b:1")
+    moves.heard("b", {MOVES_TO: "a:1"})
+    assert moves.made(FIRST, "a", "b:1").members == (Member("a", "b:1", b"a"), Member("b", "a:1", b"b"))
