@@ -47,6 +47,7 @@ class Changes:
         if to is None:
             if not others:
                 raise LogError("no other voter is connected")
+            others = self._answering(others)
             enough = max(map(engine.match_index, others)) - CAUGHT_UP
             to = min(
                 (name for name in others if engine.match_index(name) >= enough),
@@ -66,6 +67,13 @@ class Changes:
         if host.engine.leads or leader is None:
             raise LogError(f"{target!r} did not take over")
         return leader
+
+    def _answering(self, names: list[str]) -> list[str]:
+        """The members that answered this leader lately. A machine without power stays connected for seconds."""
+        engine = self._host.engine
+        heard = [name for name in names if engine.match_index(name) > 0] or names
+        since = max(engine.progress[name].contact for name in heard) - self._host.options.timing.election_min
+        return [name for name in heard if engine.progress[name].contact >= since]
 
     async def add_member(self, member: Member, deadline: float) -> None:
         """Add a member as a learner; make it a voter once it has caught up."""
@@ -98,6 +106,8 @@ class Changes:
         changed = make(host.engine.configuration)
         term = host.engine.term
         host.step(self._append, changed)
+        if not host.running:
+            raise LogError("this node stops")  # It took no step: the index below would be that of an earlier change.
         index = host.engine.configuration.index
         # Leadership may end meanwhile. The next leader then keeps this entry or replaces it.
         await self._until(lambda: applier.index >= index, deadline, "the change was not committed (it may still be)")
