@@ -21,7 +21,7 @@ from volstore.http.server.turns import Turns
 
 _ACCEPT_PAUSE = 1.0
 """Seconds to wait after `accept` failed for lack of descriptors or memory."""
-_ACCEPTS_AT_ONCE = 64
+_ACCEPTS_AT_ONCE = 16
 _WELCOME_SECONDS = 0.0002
 """About what a new connection costs after its turn, with its first read."""
 _MOST_FAREWELLS = 64
