@@ -89,14 +89,16 @@ def _takes_gzip(accepted: str) -> bool:
     return False
 
 
-async def pretty(json: Json) -> Json:
-    """The answer with indentation. Raises ApiError as `next_slice` does."""
+async def indent(reply: Reply) -> None:
+    """Indent the reply's JSON, unless that is done. Raises ApiError as `next_slice` does."""
+    if reply.json is None or reply.json.raw.endswith(b"\n"):
+        return
     text = bytearray()
-    for piece in indented(json.raw):
+    for piece in indented(reply.json.raw):
         if text:
             await next_slice()
         text += piece
-    return Json(cast(bytes, text) if len(text) >= LARGE else bytes(text))  # A copy of a long one would stop the loop.
+    reply.json = Json(cast(bytes, text) if len(text) >= LARGE else bytes(text))  # A long copy would stop the loop.
 
 
 class _Date:

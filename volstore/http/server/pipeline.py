@@ -20,6 +20,7 @@ from volstore.core.state import State
 from volstore.http.json.parameters import WAIT_JITTER
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.registry import Contact
+from volstore.http.server.answers import indent
 from volstore.http.server.authorize import admit, authorize
 from volstore.http.server.bodies import QUICK, apart
 from volstore.http.server.call import Call
@@ -105,6 +106,8 @@ class Pipeline:
             if endpoint.is_costly:
                 with call.in_slices():
                     reply = await question.answer(state, contact)
+                    if call.query.pretty:  # Here, as a rendered list must not wait for a place again with its memory.
+                        await indent(reply)
             else:
                 reply = await question.answer(state, contact)
         except Absent as error:

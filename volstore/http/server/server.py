@@ -27,7 +27,7 @@ from volstore.http.json.reader import in_one_turn, read_batch
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.registry import Registry
 from volstore.http.server.admission import Admission, Ticket
-from volstore.http.server.answers import Answer, answer_to, pretty
+from volstore.http.server.answers import Answer, answer_to, indent
 from volstore.http.server.audit import AuditLog
 from volstore.http.server.audited import NOT_AUDITED, AuditedRequest
 from volstore.http.server.bodies import MUCH, SMALL, Bodies, Share
@@ -291,5 +291,5 @@ class HttpServer:
         if reply.json is not None and query.pretty:
             # The answer to a write is short, and must not be refused: the write is done.
             with call.in_slices() if isinstance(endpoint, Read) else nullcontext():
-                reply.json = await pretty(reply.json)
+                await indent(reply)
         return reply
