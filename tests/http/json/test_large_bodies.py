@@ -519,6 +519,7 @@ async def test_large_pieces_of_many_connections_take_turns_of_the_loop_and_none_
         together.append(0)
 
     monkeypatch.setattr(Connection, "_take", slow)
+    monkeypatch.setattr("volstore.http.server.turns.LEAST_SHARE", 0)  # The clients keep this loop busy.
     monkeypatch.setattr(Turns, "_end", turn)
     body = b'{"Volumes":[]}' + b" " * (512 * 1024)
     request = b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body
@@ -551,6 +552,7 @@ async def test_connections_with_large_bodies_are_handed_to_aiohttp_in_turns_too(
         turns(self)
 
     monkeypatch.setattr(Connection, "connection_made", slow)
+    monkeypatch.setattr("volstore.http.server.turns.LEAST_SHARE", 0)  # The clients keep this loop busy.
     monkeypatch.setattr(Turns, "_end", turn)
     body = b'{"Volumes":[]}' + b" " * (512 * 1024)
     request = b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body
