@@ -150,3 +150,9 @@ def test_a_volume_says_how_far_its_host_is_with_mounting_it(page: Page, nodes: l
     run(mount)
     page.goto("#/volumes/default/mounted-by-us")
     expect(page.locator(".claims")).to_contain_text("On its hostattached")
+
+
+def test_a_browser_without_shared_workers_shows_events(page: Page) -> None:
+    page.add_init_script("delete window.SharedWorker")
+    page.goto("#/events")
+    expect(page.locator(".events li").first).to_be_visible()

@@ -174,10 +174,11 @@ export function streamed(index, listener) {
   join()
 }
 
-/** The port to the worker that all tabs share. */
+/** The port to the worker that all tabs share. Some phones can't share one: there each tab has its own. */
 function connected() {
-  const worker = new SharedWorker(script, { type: 'module', name: 'volstore' })
-  worker.port.onmessage = ({ data }) => (data.changed ? changed() : tell(data))
+  const worker = new (window.SharedWorker ?? Worker)(script, { type: 'module', name: 'volstore' })
+  const mine = worker.port ?? worker
+  mine.onmessage = ({ data }) => (data.changed ? changed() : tell(data))
   worker.onerror = () => {
     tell({ lost: `${location.host} did not send the stream's script.` })
     setTimeout(() => {
@@ -185,7 +186,7 @@ function connected() {
       join()
     }, AGAIN)
   }
-  return worker.port
+  return mine
 }
 addEventListener('pagehide', () => port.postMessage({ leave: true }))
 addEventListener('pageshow', (event) => event.persisted && join())

@@ -27,10 +27,11 @@ const TOPICS = [
 /** By token, because each sees other events. @type {Map<string, Stream>} */
 const streams = new Map()
 
-addEventListener('connect', (event) => {
-  const port = /** @type {MessageEvent} */ (event).ports[0]
-  if (port) port.onmessage = ({ data }) => (data.leave ? leave(port) : join(port, data))
-})
+/** @param {MessagePort} port */
+const serve = (port) => (port.onmessage = ({ data }) => (data.leave ? leave(port) : join(port, data)))
+
+addEventListener('connect', (event) => serve(/** @type {MessageEvent} */ (event).ports[0]))
+serve(/** @type {any} */ (self)) // as the worker of one tab
 
 /** @param {MessagePort} port @param {{token: string, base: string, index?: number}} wanted */
 function join(port, { token, base, index }) {
