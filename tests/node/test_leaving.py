@@ -79,6 +79,17 @@ def test_a_volume_stays_while_a_container_can_write_to_it(world: World, script: 
     world.gone()
 
 
+def test_a_fenced_host_has_not_given_up_what_a_container_can_write_to(world: World) -> None:
+    """Otherwise its fence could end, and the host would get its way to the storage back."""
+    world.volume()
+    (inside := world.root / "inside").mkdir()
+    with container(f"mount --bind {mounted(world)} {inside}") as pid:
+        world.want(revoked=[Revoked(plugin_id=PLUGIN, external_id="db1")])
+        until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+        assert f"[{pid}]: stop that container" in world.error()
+    world.gone()
+
+
 def test_a_copy_of_the_hosts_mounts_and_a_read_only_bind_hold_nothing(world: World) -> None:
     world.volume()
     (inside := world.root / "inside").mkdir()

@@ -174,15 +174,24 @@ class Worker:
 
     async def _must_be_last_mount(self, item: str, record: Record, desired: Attachment | None) -> None:
         """Raises Refused if somebody could write through another mount after the last writer's target is gone, and the
-        next host has the volume. A fence has given it away already."""
+        next host has the volume. A fence has given it away already, but must not end while this host can write."""
         idle = not is_forced(desired, record, item)
         taken = desired is None or desired.state == DETACHING
-        if (taken and idle) or (desired is not None and desired.access_mode == "multi-node-multi-writer"):
+        if taken and idle and self._is_with_another_agent(record):
+            return  # its mounts can't be told from a container's
+        if desired is not None and desired.access_mode == "multi-node-multi-writer":
             return
         writers = [id for id, one in record.targets.items() if not one.read_only and one.progress.phase != ABSENT]
         path = record.targets[item].path
         if writers == [item] and (other := await self.host.other_mount(record.key, item, path, idle=idle)):
             raise Refused(f"{other}: stop that container, or unmount it there")
+
+    def _is_with_another_agent(self, record: Record) -> bool:
+        """Whether a second agent on this kernel has a target of the volume."""
+        paths = self.host.paths
+        inside = paths.volume(record.key).removeprefix(paths.base) + "/"
+        own = tuple(paths.target(record.key, item).removeprefix(paths.base) for item in record.targets)
+        return any(inside in mount.point and not mount.point.endswith(own) for mount in self.host.table())
 
     async def _remove(self, path: str, progress: Progress, *, detach: bool = False) -> Outcome:
         """Remove a mount point, with a mount that the driver left (measured after a volume was deleted).
