@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import signal
+import socket
 from pathlib import Path
 
 import pytest
@@ -61,6 +63,18 @@ def test_a_volume_goes_from_host_to_host(fleet: Fleet) -> None:
     until(lambda: len(fleet.calls("ControllerUnpublishVolume")) == 2, "it was detached from both")
     nodes = [call["request"]["node_id"] for call in fleet.calls("ControllerPublishVolume")]
     assert nodes == ["storage-h1", "storage-h2"]
+
+
+def test_who_repeats_a_mount_and_hangs_up_unmounts_nothing(fleet: Fleet) -> None:
+    host = one_host(fleet)
+    path = host.mount()
+    with socket.socket(socket.AF_UNIX) as client:
+        client.connect(str(host.socket))
+        client.shutdown(socket.SHUT_RD)
+        client.sendall(json.dumps({"Do": "mount", "Volume": "db1", "Path": str(path)}).encode() + b"\n")
+    assert "published" in host.run("mounts")[1]
+    assert not fleet.shown()["PastClaims"]
+    assert (path / "data").exists()
 
 
 def test_a_path_that_can_not_be_mounted_on_is_refused_before_the_claim(fleet: Fleet) -> None:

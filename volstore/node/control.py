@@ -1,6 +1,6 @@
 """The agent's socket for commands on this host: a request is a line of JSON; the answer is lines of JSON, the last one
 `Done` or `Failed`. Everybody who may open the socket may mount. If a client hangs up during a mount, the mount is
-undone."""
+undone, unless it was there before."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
 
-from volstore.node.mounting import Failed, Mounting, Step, Wanted
+from volstore.node.claiming import Failed, Step, Wanted
+from volstore.node.mounting import Mounting
 from volstore.node.sockets import make_room
 from volstore.node.work import READ
 
@@ -86,7 +87,8 @@ class Control:
                     access_mode=str(asked.get("AccessMode") or ""),
                     attachment_mode=str(asked.get("AttachmentMode") or ""),
                 )
-                if not await self._tell(self._mounting.mount(wanted), reader, writer):
+                is_new = self._mounting.there(wanted) is None
+                if not await self._tell(self._mounting.mount(wanted), reader, writer) and is_new:
                     self._mounting.undo(wanted)
             case "unmount":
                 steps = self._mounting.unmount(

@@ -9,57 +9,26 @@ from __future__ import annotations
 import asyncio
 import uuid
 from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass
-from typing import Any
 
 import structlog
 
-from volstore.client import segment
 from volstore.node import host, mountinfo, remains, user_path
 from volstore.node.agent import Agent
-from volstore.node.codes import Backoff
+from volstore.node.claiming import Claiming, Failed, Step, Wanted
 from volstore.node.paths import VolumeKey
 from volstore.node.record import DONE, Target
-from volstore.node.registry import Refused, Registry
+from volstore.node.registry import Registry
 from volstore.node.reporting import COMING
 from volstore.node.steps import STAGING
-from volstore.node.work import ATTACHED, READ, WRITE, Attachment, Claim, RegistryUnavailable, TargetReport
+from volstore.node.work import ATTACHED, Attachment, Claim, TargetReport
 
 _SPACE = uuid.UUID("6f4e5f0c-5b0f-4f0e-8a1c-0d6a7c9d1e55")
-_RETRY = Backoff(0.5, 5)
 _ADOPTED = "mount"
 """The job of adopted mounts: that of `volstore mount`, as their own is unknown."""
 UNDO_SECONDS = 10.0
 """Seconds for which a caller waits while its failed mount is undone. The undoing goes on in any case."""
 
 log = structlog.get_logger()
-
-
-class Failed(Exception):
-    """The operation failed; the text says why."""
-
-
-@dataclass(frozen=True, slots=True)
-class Step:
-    """A completed step (`kind` "step"), or the reason for waiting ("waits"), in words."""
-
-    kind: str
-    text: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Wanted:
-    """A requested mount. An empty `path`: only at the agent's own target. `wait`: the time limit in seconds.
-    Empty modes: the first of the volume's that fit."""
-
-    namespace: str
-    volume: str
-    path: str
-    read_only: bool
-    job: str
-    wait: float
-    access_mode: str = ""
-    attachment_mode: str = ""
 
 
 class Mounting:
@@ -69,6 +38,7 @@ class Mounting:
         self._agent = agent
         self._problem = problem
         self._registry = registry
+        self._claiming = Claiming(registry, problem)
         self._undoing: dict[str, asyncio.Task[None]] = {}
         """Tasks that undo mounts, by allocation. They go on without their caller."""
 
@@ -96,6 +66,10 @@ class Mounting:
     def _find(self, allocation_id: str) -> tuple[Attachment, Claim, TargetReport | None] | None:
         return next((found for found in self.claims() if found[1].allocation_id == allocation_id), None)
 
+    def _is_held(self, allocation_id: str) -> bool:
+        found = self._find(allocation_id)
+        return found is not None and not found[1].released
+
     def unclaimed(self) -> list[tuple[remains.Remnant, str]]:
         """What is here without a claim, and why."""
         return [(one, remains.why(self._agent, one)) for one in remains.remains(self._agent)]
@@ -120,9 +94,7 @@ class Mounting:
         early, the mount is undone in the background."""
         allocation_id = self.allocation_id(wanted.namespace, wanted.volume, wanted.path)
         deadline = asyncio.get_running_loop().time() + wanted.wait
-        mine = self._find(allocation_id)
-        held = mine is not None and not mine[1].released
-        if (held or self._agent.work is None) and (there := self._there(allocation_id)) is not None:
+        if (there := self.there(wanted)) is not None:
             # Others use it: nothing that fails from here on may undo it.
             path, target = there
             if target.read_only != wanted.read_only:
@@ -130,10 +102,10 @@ class Mounting:
                 raise Failed(f"{wanted.volume} is mounted there already, {mode}: unmount it first")
             yield Step("path", path)
             return
-        if not held:
+        if not self._is_held(allocation_id):
             self._path_must_be_free(wanted.path, allocation_id)
         try:
-            async for step in self._claim(wanted, allocation_id, deadline):
+            async for step in self._claiming.claim(wanted, allocation_id, deadline):
                 yield step
             async for step in self._come_up(allocation_id, deadline):
                 yield step
@@ -146,8 +118,11 @@ class Mounting:
                 raise Failed(f"{error}; it can't be undone: {problem}") from None
             raise Failed(f"{error}; nothing of it is left") from None
 
-    def _there(self, allocation_id: str) -> tuple[str, Target] | None:
-        """A mount that is complete, and its path."""
+    def there(self, wanted: Wanted) -> tuple[str, Target] | None:
+        """The mount and its path, if an earlier request has completed it and it stays."""
+        allocation_id = self.allocation_id(wanted.namespace, wanted.volume, wanted.path)
+        if self._agent.work is not None and not self._is_held(allocation_id):
+            return None
         for record in self._agent.records.values():
             target = record.targets.get(allocation_id)
             if target is not None and target.progress.phase == DONE:
@@ -165,43 +140,6 @@ class Mounting:
                 user_path.check_place(path, self._agent.paths.base)
             except host.Refused as refusal:
                 raise Failed(str(refusal)) from None
-
-    async def _claim(self, wanted: Wanted, allocation_id: str, deadline: float) -> AsyncIterator[Step]:
-        failures, said = 0, ""
-        while True:
-            try:
-                if problem := self._problem():  # no agent would handle a claim on an unknown node
-                    raise RegistryUnavailable(problem)
-                await self._set(allocation_id, wanted.namespace, wanted.job, "running")
-                await self._registry.done(
-                    "PUT",
-                    f"/v1/volume/csi/{segment(wanted.volume)}/claim",
-                    {
-                        "AllocationID": allocation_id,
-                        "NodeID": self._registry.identity.id,
-                        "Mode": READ if wanted.read_only else WRITE,
-                        "Path": wanted.path,
-                        "AccessMode": wanted.access_mode,
-                        "AttachmentMode": wanted.attachment_mode,
-                    },
-                    parameters={"namespace": wanted.namespace},
-                )
-            except Refused as error:
-                if error.status != 409:
-                    raise Failed(str(error)) from None
-                why = str(error)
-            except RegistryUnavailable as error:
-                why = f"the registry can't be asked: {error}"
-            else:
-                yield Step("step", "claimed")
-                return
-            failures += 1
-            if asyncio.get_running_loop().time() >= deadline:
-                raise Failed(why)
-            if why != said:
-                said = why
-                yield Step("waits", why)
-            await asyncio.sleep(min(_RETRY.after(failures), max(0.1, deadline - asyncio.get_running_loop().time())))
 
     async def _come_up(self, allocation_id: str, deadline: float) -> AsyncIterator[Step]:
         attached = staged = False
@@ -304,7 +242,7 @@ class Mounting:
             wait=0,
         )
         try:
-            async for _ in self._claim(wanted, target.allocation_id, asyncio.get_running_loop().time()):
+            async for _ in self._claiming.claim(wanted, target.allocation_id, asyncio.get_running_loop().time()):
                 pass
         except Failed as error:
             return Step("waits", f"{name} can't be adopted: {error}; volstore unmount -force removes it here")
@@ -361,7 +299,7 @@ class Mounting:
     ) -> AsyncIterator[Step]:
         held = self._find(allocation_id)
         key = VolumeKey(held[0].plugin_id, held[0].external_id) if held else None
-        index = await self._again(lambda: self._release(namespace, volume, allocation_id, force=force))
+        index = await self._claiming.release(namespace, volume, allocation_id, force=force)
         yield Step("step", "released")
         said = ""
         while True:
@@ -378,51 +316,6 @@ class Mounting:
                 await news
             finally:
                 news.cancel()
-        await self._again(lambda: self._set(allocation_id, namespace, job, "complete"))
+        await self._claiming.complete(allocation_id, namespace, job)
         async for step in self._remove(key, STAGING, force=force):
             yield step
-
-    async def _release(self, namespace: str, volume: str, allocation_id: str, *, force: bool) -> int:
-        """Release the claim. Returns the registry's index, 0 if there was nothing to release."""
-        try:
-            answer = await self._registry.done(
-                "PUT",
-                f"/v1/volume/csi/{segment(volume)}/claim",
-                {"AllocationID": allocation_id, "Mode": "release", "Force": force},
-                parameters={"namespace": namespace},
-            )
-        except Refused as error:
-            if error.status != 404:
-                raise
-            return 0
-        return answer.number("X-Nomad-Index") or 0
-
-    async def _set(self, allocation_id: str, namespace: str, job: str, status: str) -> None:
-        await self._registry.done(
-            "PUT",
-            "/v1/allocations",
-            {
-                "Allocations": [
-                    {
-                        "ID": allocation_id,
-                        "Namespace": namespace,
-                        "NodeID": self._registry.identity.id,
-                        "JobID": job,
-                        "ClientStatus": status,
-                        "DesiredStatus": "run" if status == "running" else "stop",
-                    }
-                ]
-            },
-        )
-
-    async def _again(self, do: Callable[[], Any]) -> Any:
-        """Repeat a request until a server answers. Raises Failed for a refusal."""
-        failures = 0
-        while True:
-            try:
-                return await do()
-            except Refused as error:
-                raise Failed(str(error)) from None
-            except RegistryUnavailable:
-                failures += 1
-                await asyncio.sleep(_RETRY.after(failures))
