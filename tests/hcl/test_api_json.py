@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from volstore.hcl.volume_file import VolumeFileError, parse
-from volstore.http.endpoints.volume_views import ClaimedVolumeView, VolumeView
+from volstore.http.endpoints.volume_views import AttachedVolumeView, ClaimedVolumeView
 
 VOLUME = {
     "ID": "v",
@@ -71,7 +71,7 @@ def test_a_list_may_have_volumes_of_both_spellings() -> None:
     assert file.volumes == [{"ID": "a", "PluginID": "p"}, {"ID": "b"}, {"ID": "a", "Namespace": "other"}]
 
 
-@pytest.mark.parametrize("view", [VolumeView, ClaimedVolumeView])
+@pytest.mark.parametrize("view", [AttachedVolumeView, ClaimedVolumeView])
 def test_each_field_that_our_own_server_answers_is_known(view: type[msgspec.Struct]) -> None:
     """None of them is refused as unknown, so that `status -json` can always be registered."""
     names = [field.encode_name for field in msgspec.structs.fields(view)]

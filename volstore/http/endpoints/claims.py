@@ -13,6 +13,7 @@ from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
 from volstore.core.model import READY_TO_FREE, RELEASE, TAKEN
 from volstore.core.state import State
+from volstore.http.endpoints.claim_wait import attachment_of, until_attached
 from volstore.http.endpoints.kinds import IDENTIFIER, NAME
 from volstore.http.endpoints.views import encode
 from volstore.http.endpoints.volume_views import ClaimedVolumeView, Sees, claimed_volume_view, nobody
@@ -84,7 +85,10 @@ def _claim(call: Call) -> Command:
     if asked.mode is None:
         raise ApiError(400, f"validation: missing claim mode, one of: {', '.join(MODES)}")
     namespace, id, state = call.query.namespace, call.path_id(MISSING_ID), asked.state
+    wait = call.query.wait if call.query.given("wait") else None  # a malformed one must claim nothing
     if asked.mode == RELEASE:
+        if wait is not None:
+            raise ApiError(400, "validation: wait is for claims to read or write: a release is answered at once")
         return ReleaseClaim(
             namespace, id, asked.allocation_id, READY_TO_FREE if state is None else state, asked.node_id, asked.force
         )
@@ -124,6 +128,9 @@ def _claimed(call: Call, command: Command, outcome: Outcome) -> Json:
         sees,
         held=isinstance(command, UseVolume) and is_held(volume, command),
     )
+    if call.query.given("wait") and isinstance(command, UseVolume):
+        row = attachment_of(state, command)
+        view.publish_context = {} if row is None else row.publish_context
     return Json(encode(view))
 
 
@@ -145,11 +152,12 @@ CLAIM = Write(
     before_body=_may_claim,
     summary="Claim a volume for an allocation, or release it",
     answer=ClaimedVolumeView,
-    parameters=("namespace",),
+    parameters=("namespace", "wait"),
     statuses=(404,),
     body=REQUEST,
     command=_claim,
     foresee=foreseen_refusal,
+    settled=until_attached,
     render=_claimed,
 )
 DETACH = Write(

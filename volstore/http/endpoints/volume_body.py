@@ -19,7 +19,7 @@ from volstore.http.endpoints.kinds import (
     TOPOLOGY,
     TOPOLOGY_REQUEST,
 )
-from volstore.http.endpoints.volume_views import VolumeItem, VolumeView
+from volstore.http.endpoints.volume_views import AttachedVolumeView, ClaimedVolumeView, VolumeItem
 from volstore.http.json.names import REQUESTS, Names
 from volstore.http.json.reader import InvalidBody, in_one_turn, read_json
 from volstore.http.json.shape import Integer, Kind, ListOf, Misshapen, Nullable, Object, Text, expected
@@ -64,7 +64,11 @@ VOLUME = _VolumeKind(
         "RequestedTopologies": ("requested_topologies", Nullable(TOPOLOGY_REQUEST)),
     },
     passed=(
-        *(field.encode_name for view in (VolumeItem, VolumeView) for field in structs.fields(view)),
+        *(
+            field.encode_name
+            for view in (VolumeItem, AttachedVolumeView, ClaimedVolumeView)
+            for field in structs.fields(view)
+        ),
         *_BESIDE,
     ),
 )

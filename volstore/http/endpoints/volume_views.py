@@ -14,7 +14,7 @@ from volstore.core.model import Allocation, Capability, Claim, Plugin, Topology,
 from volstore.core.state import State
 from volstore.http.endpoints.allocation_view import stub_of
 from volstore.http.endpoints.node_views import TopologyView, topology_view
-from volstore.http.endpoints.views import ZERO_TIME, View
+from volstore.http.endpoints.views import ZERO_TIME, View, encode
 
 
 class CapabilityView(View):
@@ -120,6 +120,23 @@ class ClaimedVolumeView(VolumeView):
     """A volume in the answer to a claim, with the secrets and options needed to mount it."""
 
     secrets: dict[str, str] | None  # type: ignore[assignment]  # a reader has none
+    publish_context: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
+    """Only after a `wait`."""
+
+
+class VolumeAttachmentView(View):
+    """A volume on a node with an agent. `OperationID`: the pending controller call, or empty."""
+
+    node_id: str
+    operation_id: str
+    staged: bool
+    state: str
+
+
+class AttachedVolumeView(VolumeView):
+    """A volume in a read. `Attachments` is absent if it has none."""
+
+    attachments: list[VolumeAttachmentView] | msgspec.UnsetType = msgspec.UNSET
 
 
 class RegisteredView(View):
@@ -224,6 +241,21 @@ def volume_view(state: State, volume: Volume, plugin: Plugin | None, sees: Sees)
         dict.fromkeys(writers) if writers else {},
         _claims(writers) if writers else {},
     )
+
+
+def with_attachments(state: State, volume: Volume, json: bytes) -> bytes:
+    """Turn the JSON of a VolumeView into that of an AttachedVolumeView. Attachments change without the volume's row, so
+    they aren't cached with it. Those for other volumes of the same disk aren't shown."""
+    rows = state.attachments.of_volume(volume.plugin_id, volume.external_id)
+    if not rows:
+        return json
+    key = volume.namespace, volume.id
+    views = [
+        VolumeAttachmentView(row.node_id, row.operation_id, row.staged, row.state)
+        for row in sorted(rows, key=lambda row: row.node_id)
+        if (row.namespace, row.volume_id) == key or any((one.namespace, one.volume_id) == key for one in row.claims)
+    ]
+    return b'%b,"Attachments":%b}' % (json[:-1], encode(views)) if views else json
 
 
 def _claimants(state: State, volume: Volume, sees: Sees) -> list[dict[str, Any]]:

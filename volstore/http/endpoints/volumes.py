@@ -27,7 +27,15 @@ from volstore.http.endpoints.views import encode
 from volstore.http.endpoints.volume_body import REGISTER, read_volumes
 from volstore.http.endpoints.volume_cache import VolumeRenderer
 from volstore.http.endpoints.volume_changes import ChangesView
-from volstore.http.endpoints.volume_views import RegisteredView, Sees, VolumeItem, VolumeView, nobody, volume_view
+from volstore.http.endpoints.volume_views import (
+    AttachedVolumeView,
+    RegisteredView,
+    Sees,
+    VolumeItem,
+    nobody,
+    volume_view,
+    with_attachments,
+)
 from volstore.http.endpoints.warnings import warnings
 from volstore.http.json.parameters import BLOCKING, LISTING, WRITING
 from volstore.http.json.reader import PIECE_BYTES
@@ -101,7 +109,8 @@ class ReadVolume:
         volume = state.volume(self.namespace, self.id)
         if volume is None:
             raise Absent(not_found(state, self.namespace, self.id))
-        return Reply(json=Json(self.renderer.view(state, volume, self.caller.rights(state))))
+        json = self.renderer.view(state, volume, self.caller.rights(state))
+        return Reply(json=Json(with_attachments(state, volume, json) if state.attachments.rows.rows else json))
 
 
 def _list(call: Call) -> Question | Reply:
@@ -263,7 +272,7 @@ READ = Read(
     name="readVolume",
     need=Need(READ_VOLUME, node_secret=True),
     summary="Read one volume",
-    answer=VolumeView,
+    answer=AttachedVolumeView,
     parameters=("namespace", "as_of", *BLOCKING),
     statuses=(404, 410),
     ask=_read,

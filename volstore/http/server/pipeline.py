@@ -52,6 +52,8 @@ class Pipeline:
 
     def run(self, endpoint: Endpoint, call: Call, idempotency: Idempotency | None) -> Awaitable[Reply]:
         if isinstance(endpoint, Write):
+            if endpoint.settled is not None and call.query.given("wait"):
+                return self._write_and_wait(endpoint, call, idempotency)
             return self._write(endpoint, call, idempotency)
         if isinstance(endpoint, Read):
             return self._read(endpoint, call)
@@ -139,6 +141,11 @@ class Pipeline:
             if endpoint.is_costly:
                 await call.turn()
         return contact
+
+    async def _write_and_wait(self, endpoint: Write, call: Call, idempotency: Idempotency | None) -> Reply:
+        """It counts as a blocking query. At the caller's limit nothing is written."""
+        with self._waiters.one(call.caller.name(call.service.registry.state)):
+            return await self._write(endpoint, call, idempotency)
 
     async def _write(self, endpoint: Write, call: Call, idempotency: Idempotency | None) -> Reply:
         registry, settings = call.service.registry, call.service.settings
