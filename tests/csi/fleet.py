@@ -79,7 +79,7 @@ class Host:
                 *servers,
                 *("--plugin", f"{PLUGIN}={self.driver_settings.socket}", "--name", self.name),
                 *("--state-dir", str(self.root / "state"), "--base-dir", self.paths.base),
-                *("--socket", str(self.socket), *more),
+                *("--socket", str(self.socket), "--device-dir", str(self.root / "dev"), *more),
             ]
             told = node_agent.handed_over(**node_agent.run.make_context("run", flags).params)
             self.agent = self.process(_AGENT, told, log.fileno())
@@ -138,6 +138,7 @@ class Host:
         found = self.target_mounts()
         found += [str(path) for part in ("s", "p") for path in (self.root / "csi" / part).glob("*")]
         found += [str(path) for path in (self.root / "state" / "volumes").glob("*")]
+        found += [str(path) for path in self.root.glob("dev")]
         return found + [str(path) for path in self.user.iterdir()]
 
     def holds(self, volume: str = "db1") -> bool:

@@ -22,6 +22,8 @@ _LONGEST_SLEEP = 60.0
 _OPTIONS: tuple[tuple[str, str, str, bool], ...] = (
     ("server", "servers", "A member's URL; repeat it for each. [servers; default: http://127.0.0.1:4646]", True),
     ("plugin", "plugins", "A plugin of this host, as ID=SOCKET; may be repeated. [plugins]", True),
+    ("plugin-dir", "plugin_dir", "Where further plugins are found, as ID/csi.sock, also later. [plugin_dir]", False),
+    ("device-dir", "device_dir", "Where block volumes get links. [device_dir; default: /dev/volstore]", False),
     ("state-dir", "state_dir", "Its memory. [state_dir; default: /var/lib/volstore/node]", False),
     ("base-dir", "base_dir", "Where plugins mount; containers must share it. [base_dir]", False),
     ("socket", "socket", "Where `volstore mount` asks. [socket; default: /run/volstore/node.sock]", False),

@@ -45,7 +45,7 @@ log = structlog.get_logger()
 
 
 class Agent:
-    """`clock` is monotonic, in seconds."""
+    """`clock` is monotonic, in seconds. `on_report` gets each report before anybody else does."""
 
     def __init__(
         self,
@@ -60,7 +60,9 @@ class Agent:
         clean_apart_seconds: float = CLEAN_APART_SECONDS,
         late_seconds: float = LATE_SECONDS,
         clock: Callable[[], float] = time.monotonic,
+        on_report: Callable[[HostReport, Mapping[VolumeKey, Record]], None] = lambda report, records: None,
     ) -> None:
+        self._on_report = on_report
         self._host = host
         self._journal = journal
         self.plugins = plugins(self._plugin_changed)
@@ -333,6 +335,7 @@ class Agent:
                 work_index=self.work.index,
                 is_device=self._host.shows_block_device,
             )
+            self._on_report(report, self.records)
             self.seen = report
             self._tell()
             try:

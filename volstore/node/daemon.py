@@ -18,6 +18,8 @@ import structlog
 from volstore.node import mountinfo, place
 from volstore.node.agent import Agent
 from volstore.node.control import Control
+from volstore.node.device_links import DeviceLinks
+from volstore.node.discovery import Discovery
 from volstore.node.facts import attributes
 from volstore.node.host import Host, Refused, read_boot_id
 from volstore.node.host_volume_plugins import HostVolumePlugins
@@ -87,7 +89,8 @@ async def run(settings: NodeSettings) -> None:
 
     facts = attributes()
     await host_volumes.fingerprint()
-    agent = Agent(host, journal, plugins, host_volumes, registry, boot_id=read_boot_id())
+    links = DeviceLinks(settings.device_dir, host.paths)
+    agent = Agent(host, journal, plugins, host_volumes, registry, boot_id=read_boot_id(), on_report=links.follow)
     registration = Registration(registry, agent.plugins.all, about)
     control = Control(
         settings.socket,
@@ -109,7 +112,11 @@ async def run(settings: NodeSettings) -> None:
         loop.add_signal_handler(number, stop.set)
     log.info("node_agent_starts", node=identity.id, servers=list(settings.servers), plugins=sorted(settings.plugins))
     async with registry:
-        running = (agent.run(), registration.run(), host_volumes.run(), control.serve(_tell_systemd))
+        running = [agent.run(), registration.run(), host_volumes.run(), control.serve(_tell_systemd)]
+        if settings.plugin_dir is not None:
+            discovery = Discovery(settings.plugin_dir, agent.plugins)
+            discovery.look()  # before the first report, in which the plugins would seem to be gone
+            running.append(discovery.run())
         tasks = [asyncio.create_task(work) for work in running]
         stopping = asyncio.create_task(stop.wait())
         await asyncio.wait((*tasks, stopping), return_when=asyncio.FIRST_COMPLETED)

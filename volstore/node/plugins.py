@@ -113,9 +113,18 @@ class Plugins:
 
     def __init__(self, settings: Mapping[str, PluginSettings], on_change: Callable[[str], None]) -> None:
         self._plugins = {plugin_id: Plugin(plugin_id, one, on_change) for plugin_id, one in settings.items()}
+        self._on_change = on_change
         self._watching: list[asyncio.Task[Any]] = []
+        self._started = False
+
+    def add(self, plugin_id: str, settings: PluginSettings) -> None:
+        """Add a plugin with a new ID, before or after the start."""
+        plugin = self._plugins[plugin_id] = Plugin(plugin_id, settings, self._on_change)
+        if self._started:
+            self._watching.append(asyncio.create_task(plugin.watch()))
 
     def start(self) -> None:
+        self._started = True
         self._watching = [asyncio.create_task(plugin.watch()) for plugin in self._plugins.values()]
 
     async def close(self) -> None:

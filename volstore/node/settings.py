@@ -12,6 +12,7 @@ from typing import Any
 
 from volstore.client import BadAddress
 from volstore.client.connection import servers_of
+from volstore.node.discovery import PluginDirectory
 from volstore.node.paths import BASE
 from volstore.node.plugins import PluginSettings
 
@@ -35,6 +36,8 @@ class NodeSettings:
 
     servers: tuple[str, ...] = (DEFAULT_SERVER,)
     plugins: Mapping[str, PluginSettings] = field(default_factory=dict)
+    plugin_dir: PluginDirectory | None = None
+    device_dir: Path = Path("/dev/volstore")
     state_dir: Path = DEFAULT_STATE
     base_dir: str = BASE
     socket: Path = DEFAULT_SOCKET
@@ -52,6 +55,7 @@ class NodeSettings:
 
 
 _PATHS = (
+    "device_dir",
     "state_dir",
     "socket",
     "host_volumes_dir",
@@ -109,7 +113,10 @@ def _checked(given: Mapping[str, Any]) -> NodeSettings:
         plugins[plugin_id] = PluginSettings(
             path, trust_read_only=plugin_id in trusted, verify_mounts=plugin_id not in unverified
         )
-    if unknown := (trusted | unverified) - plugins.keys():
+    directory = None
+    if given.get("plugin_dir"):
+        directory = PluginDirectory(Path(given["plugin_dir"]).absolute(), frozenset(trusted), frozenset(unverified))
+    elif unknown := (trusted | unverified) - plugins.keys():
         raise SettingsError(f"no plugin {', '.join(sorted(unknown))} is given: give it, as ID=/path/of/csi.sock")
     servers = tuple(str(server).rstrip("/") for server in given.get("servers", ())) or (DEFAULT_SERVER,)
     servers = tuple(server if "://" in server else f"http://{server}" for server in servers)
@@ -133,6 +140,7 @@ def _checked(given: Mapping[str, Any]) -> NodeSettings:
     return NodeSettings(
         servers=servers,
         plugins=plugins,
+        plugin_dir=directory,
         base_dir=str(given.get("base_dir") or BASE),
         name=str(given.get("name") or socket.gethostname()),
         datacenter=str(given.get("datacenter") or "dc1"),

@@ -1,0 +1,49 @@
+"""Plugins that the agent finds in a directory."""
+
+from __future__ import annotations
+
+import os
+import stat
+import tempfile
+from pathlib import Path
+
+from tests.csi.fleet import Fleet
+from tests.csi.world import needs_root, until
+from volstore.node.discovery import Discovery
+from volstore.node.plugins import Plugins, PluginSettings
+from volstore.node.settings import load
+
+
+async def test_only_sockets_that_nobody_else_could_put_there_are_taken() -> None:
+    with tempfile.TemporaryDirectory(prefix="vs-", dir="/tmp") as name:
+        directory = Path(name) / "plugins"
+        settings = load({"plugin_dir": str(directory), "plugins": ["given=/x.sock"], "unverified": ["nfs"]}, {}, None)
+        assert settings.plugin_dir is not None
+        plugins = Plugins(settings.plugins, lambda id: None)
+        discovery = Discovery(settings.plugin_dir, plugins)
+        discovery.look()  # the directory may come later
+        for id in ("nfs", "given", "open", "no id", "long" * 30):
+            (directory / id).mkdir(mode=0o755, parents=True)
+            os.mknod(directory / id / "csi.sock", stat.S_IFSOCK)
+        (directory / "file").touch()
+        (directory / "open").chmod(0o775)
+        directory.chmod(0o777)
+        discovery.look()
+        assert [one.id for one in plugins.all()] == ["given"]
+        directory.chmod(0o755)
+        discovery.look()
+        assert {one.id: one.settings for one in plugins.all()} == {
+            "given": PluginSettings("/x.sock"),
+            "nfs": PluginSettings(f"{directory}/nfs/csi.sock", verify_mounts=False),
+        }
+
+
+@needs_root
+def test_a_plugin_that_comes_later_is_reported(fleet: Fleet) -> None:
+    host = fleet.host("h1")
+    (folder := fleet.root / "late").mkdir(mode=0o755)
+    host.start_driver()
+    host.start_agent("--plugin-dir", str(fleet.root))
+    until(lambda: fleet.node(host.id), host.text)
+    (folder / "csi.sock").symlink_to(host.driver_settings.socket)
+    until(lambda: (fleet.node(host.id)["CSINodePlugins"] or {}).get("late", {}).get("Healthy"), host.text)
