@@ -229,6 +229,8 @@ async def test_a_full_disk_has_no_room_for_a_byte_and_has_it_again_when_healed()
         await disk.make()
         (disk.path / "before").write_bytes(b"x" * 4096)
         disk.fill()
+        (disk.path / "before").unlink()
+        disk.fill()
         with pytest.raises(OSError, match="No space left") as raised:
             (disk.path / "log").write_bytes(b"x" * 4096)
         assert raised.value.errno == errno.ENOSPC

@@ -17,11 +17,12 @@ import pytest
 
 from tests.drill.histories import ANY, KEPT, LINEARIZABLE, ORDER
 from tests.process.agents import Agent, agents, until
+from volstore.core.idempotency import CAPACITY, KEPT_FOR
 from volstore.drill.checks import judge
 from volstore.drill.exchange import Exchange
 from volstore.drill.final_state import read_finals
 from volstore.drill.health import wait_until_healthy
-from volstore.drill.load import WRITES_PER_SECOND, Load, LoadFailed
+from volstore.drill.load import FIRST_WRITES, WRITES_PER_SECOND, Load, LoadFailed
 from volstore.drill.outage import outages
 from volstore.drill.record import Event, Kind, Outcome
 from volstore.drill.recording import Recording
@@ -186,6 +187,9 @@ def test_a_load_never_writes_more_than_the_nodes_remember_keys_of() -> None:
     pause = Load(nodes, settings, 1, clock()).pause
     assert 7 * 20 / pause * 0.5 == pytest.approx(WRITES_PER_SECOND)
     assert Load(nodes[:1], LoadSettings(clients=1, pause=0.5), 1, clock()).pause == 0.5
+    lasting = Load(nodes, LoadSettings(clients=20), 1, clock())
+    lasting.writes = FIRST_WRITES
+    assert FIRST_WRITES + 7 * 20 / lasting.pause * 0.5 * KEPT_FOR / 1e9 < CAPACITY / 2, "the share of one caller"
 
 
 def test_nothing_is_expected_of_a_node_that_is_not_there() -> None:

@@ -149,7 +149,7 @@ class SmallDisk:
     def fill(self) -> None:
         descriptor = os.open(self._ballast, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
-            size, step = 0, DISK_BYTES
+            size, step = os.fstat(descriptor).st_size, DISK_BYTES
             while step >= 4096:
                 try:
                     os.posix_fallocate(descriptor, size, step)
@@ -190,18 +190,19 @@ class DiskFull:
 
     async def do(self, fault: Fault) -> None:
         for name in fault.nodes:
-            if name in self._disks:
-                await asyncio.to_thread(self._disks[name].fill)
-            else:
+            if name not in self._disks:
                 await self._tracer.attach(name, "pwrite64:error=ENOSPC", "fdatasync,fsync:error=ENOSPC")
             await self._noticed(name)
 
     async def _noticed(self, name: str) -> None:
-        """Wait until the node reports the fault: its reserved space lasts for a while. Raises TargetError."""
+        """Keep the disk full until the node reports it: its reserved space lasts for a while. Raises TargetError."""
         end = time.monotonic() + _NOTICED_WITHIN
         exchange = Exchange(self._access())
         try:
             while True:
+                if name in self._disks:
+                    # Again and again: the node makes room by removing old files and unfinished snapshots.
+                    await asyncio.to_thread(self._disks[name].fill)
                 answer = await exchange.ask("GET", self._nodes[name].node.url, "/v1/operator/node", within=_WITHIN)
                 if answer.status == 200 and answer.json()["fault"]:
                     return

@@ -17,7 +17,9 @@ from volstore.drill.target import Access, TargetNode
 from volstore.drill.volumes import NAMESPACE, VolumePool, prepare, value_of, volume_body
 
 WRITES_PER_SECOND = 140.0
-"""The most writes per second of all clients: the nodes store 100,000 Idempotency-Keys for ten minutes, and no more."""
+"""The most writes per second of all clients, at first."""
+FIRST_WRITES = 6000
+"""After so many writes the rate halves: the nodes store 50,000 Idempotency-Keys of one caller, each for ten minutes."""
 REPEATED = 0.05
 """The share of acknowledged writes that are sent again under their key, as by a client that lost the answer."""
 _ATTEMPTS = 3
@@ -46,6 +48,7 @@ class Load:
     ) -> None:
         """Raises LoadFailed for impossible settings."""
         self.settings = settings
+        self.writes = 0
         self.requests: list[Request] = []
         self.events: list[Event] = []
         self.absences: list[Absence] = []
@@ -79,7 +82,8 @@ class Load:
     def pause(self) -> float:
         """Seconds between two requests of a client: as configured, or longer to stay below WRITES_PER_SECOND."""
         share = sum(self.settings.mix[kind] for kind in self._kinds if kind.writes) / sum(self._weights)
-        return max(self.settings.pause, len(self._nodes) * self.settings.clients * share / WRITES_PER_SECOND)
+        rate = WRITES_PER_SECOND if self.writes < FIRST_WRITES else WRITES_PER_SECOND / 2
+        return max(self.settings.pause, len(self._nodes) * self.settings.clients * share / rate)
 
     # Life cycle.
 
@@ -244,6 +248,7 @@ class Load:
         value: str | None = None
         key, method, body = "", "GET", None
         if kind.writes:
+            self.writes += 1
             key, method = f"{self.prefix}-{first}", "DELETE"
         if kind is Kind.REGISTER:
             value, method = f"v{first}", "PUT"
