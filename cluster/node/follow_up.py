@@ -92,7 +92,8 @@ class FollowUp:
         # Apply nothing that isn't on this disk: after a failed sync the journal is read again, and must contain all
         # that the state contains.
         safe = min(commit, self._journal.durable_index)
-        if safe > self._applier.index and not self.put_off:
+        # A backlog gets one slice in each turn of the loop, not one for each of the messages that a turn reads.
+        if safe > self._applier.index and not self.put_off and not self._more_planned:
             self._apply(safe, leads)
         self._wake_waiting()
 
@@ -127,7 +128,7 @@ class FollowUp:
         host.step(lambda: host.engine.tell_commit(host.loop.time()))
 
     def _apply(self, safe: int, leads: bool) -> None:
-        if self._applier.advance(self._journal, safe) and not self._more_planned:
+        if self._applier.advance(self._journal, safe):
             self._more_planned = True
             self._host.loop.call_soon(self._go_on)
         self._snapshotting.consider()
