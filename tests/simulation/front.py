@@ -27,6 +27,7 @@ from volstore.http.server.declaration import Absent, Question, Read
 from volstore.http.server.limits import WaitersOfCallers
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.settings import HttpSettings
+from volstore.http.server.turns import Turns
 from volstore.http.server.watch import Topic
 
 if TYPE_CHECKING:
@@ -82,6 +83,7 @@ class Front:
         self._machine = machine
         self._by_task: dict[asyncio.Task[Any] | None, Waiting] = {}
         self._service = _service(self)
+        self._service.pace.work = _NoTurns(lambda waiting: 0)
         self._pipeline = Pipeline(random.random, WaitersOfCallers(0))
         self._looked: tuple[State | None, int] = (None, 0)
         self._next_look = 0.0
@@ -218,6 +220,13 @@ class Front:
                 waiting.asleep = False
 
         setattr(self.watch, "wait", watched)  # noqa: B010 (a method is replaced)
+
+
+class _NoTurns(Turns):
+    """Work takes no virtual time. Real turns go by the real clock, and a seed would no longer decide the run."""
+
+    async def wait(self, caller: str, later_seconds: float = 0.0) -> None:
+        return
 
 
 def _service(front: Front) -> Service:
