@@ -17,13 +17,10 @@ import structlog
 from volstore.http.server.admission import Admission, Ticket, TurnedAway
 from volstore.http.server.connection import FAREWELL, last_words
 from volstore.http.server.deadlines import wake
-from volstore.http.server.turns import Turns
+from volstore.http.server.pace import Pace
 
 _ACCEPT_PAUSE = 1.0
 """Seconds to wait after `accept` failed for lack of descriptors or memory."""
-_ACCEPTS_AT_ONCE = 16
-_WELCOME_SECONDS = 0.0002
-"""About what a new connection costs after its turn, with its first read."""
 _MOST_FAREWELLS = 64
 """The most refused connections that stay open at a time, until their clients have read the reason."""
 _OTHER_DESCRIPTORS = 256
@@ -71,7 +68,7 @@ class HttpListener:
         admission: Admission,
         make: Callable[[Ticket], asyncio.Protocol],
         tls: ssl.SSLContext | None,
-        turns: Turns,
+        pace: Pace,
         *,
         handshake_timeout: float,
     ) -> None:
@@ -81,7 +78,7 @@ class HttpListener:
         self._sock = sock
         self._admission = admission
         self._make = make
-        self._turns = turns
+        self._pace = pace
         self._handshake_timeout = handshake_timeout
         self._loop = asyncio.get_running_loop()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -113,7 +110,7 @@ class HttpListener:
             self._loop.add_reader(self._sock, self._accept)
 
     def _accept(self) -> None:
-        for _ in range(_ACCEPTS_AT_ONCE):
+        for _ in range(self._pace.accepts):
             try:
                 connection, address = self._sock.accept()
             except (BlockingIOError, InterruptedError):
@@ -142,7 +139,7 @@ class HttpListener:
         task.add_done_callback(lambda task: self._done(task, connection, ticket))
 
     async def _welcome(self, connection: socket.socket, ticket: Ticket) -> None:
-        await self._turns.wait(ticket.client, _WELCOME_SECONDS)
+        await self._pace.welcome(ticket.client)
         try:
             if self.tls is None:
                 await self._loop.connect_accepted_socket(lambda: self._make(ticket), connection)

@@ -9,6 +9,10 @@ LIGHT = 2 * 1024
 """A body up to this number of bytes needs no turn."""
 LIGHT_QUERY = 256
 """Nor does a query up to this length. A longer one may have a filter that is costly to compile."""
+_WELCOME_SECONDS = 0.0002
+"""About what a new connection costs after its turn, with its first read."""
+_BUSY = 8
+"""With so many writes in flight, the loop's turns are long anyway."""
 
 
 class Pace:
@@ -22,3 +26,13 @@ class Pace:
         self.bulk = Turns(lambda waiting: min(waiting + 1 if self.writes else waiting - 1, 8))
         """For receiving and parsing large bodies. The more there are, the less of the loop they get together."""
         self.slices = Slices(self.work)
+
+    @property
+    def accepts(self) -> int:
+        """The most connections to accept in one turn of the loop."""
+        return 16 if self.writes < _BUSY else 64
+
+    async def welcome(self, client: str) -> None:
+        """Wait for a new connection's turn. On a busy node it would wait for many writes, and spare them little."""
+        if self.writes < _BUSY:
+            await self.work.wait(client, _WELCOME_SECONDS)

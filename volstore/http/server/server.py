@@ -127,7 +127,7 @@ class HttpServer:
         self._runner = web.ServerRunner(server, shutdown_timeout=_SHUTDOWN_TIMEOUT)
         await self._runner.setup()
         self._listener = HttpListener(
-            listening, self.admission, connection, tls, self._pace.work, handshake_timeout=self._settings.head_deadline
+            listening, self.admission, connection, tls, self._pace, handshake_timeout=self._settings.head_deadline
         )
         bound = listening.getsockname()
         return f"[{bound[0]}]:{bound[1]}" if family == socket.AF_INET6 else f"{bound[0]}:{bound[1]}"
