@@ -1,6 +1,6 @@
 """Kill the leader of three real agents under load, or all of them, again and again, and print what writers felt.
 
-    python -m tests.bench.failover [--kills 20] [--signal KILL|STOP] [--all]
+    python -m tests.bench.failover [--kills 20] [--signal KILL|STOP] [--all] [--power-cut]
 
 Every node gets writers that wait up to 5 s, as the API's default is. Outage: the longest silence on the nodes that
 live, from the kill until 200 registers were answered there; a request that fails counts as failed. At the end
@@ -18,12 +18,14 @@ import statistics
 import sys
 import tempfile
 from collections import Counter
+from contextlib import nullcontext
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
 import aiohttp
 
+from tests.bench import power
 from tests.process.agents import Agent, add_plugin, agents, digests_agree, get, leader, until, volume
 
 ANSWERS = 200
@@ -89,10 +91,15 @@ async def go_on(session: aiohttp.ClientSession, victims: list[Agent], how: str) 
         await until(back, what=f"the return of {victim.name}")
 
 
-async def run(kills: int, how: str, writers: int, *, everybody: bool = False) -> dict[str, object]:
+async def run(kills: int, how: str, writers: int, *, everybody: bool = False, cut: bool = False) -> dict[str, object]:
     outages: list[float] = []
     loop = asyncio.get_running_loop()
-    with tempfile.TemporaryDirectory() as folder, agents(Path(folder), 3) as nodes:
+    flags = ("--snapshot-threshold", "1000") if cut else ()  # so that cuts also meet snapshots
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        power.mounted(Path(folder)) if cut else nullcontext(Path(folder)) as disk,
+        agents(disk, 3, *flags) as nodes,
+    ):
         connector = aiohttp.TCPConnector(limit=0)
         async with aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(total=15)) as session:
             for node in nodes:
@@ -110,6 +117,10 @@ async def run(kills: int, how: str, writers: int, *, everybody: bool = False) ->
                 at = loop.time()
                 for victim in victims:
                     victim.send(signal.SIGKILL if how == "KILL" else signal.SIGSTOP)
+                if cut:
+                    for victim in victims:
+                        victim.kill()
+                    power.cut(disk)
                 if everybody:
                     await go_on(session, victims, how)
                     load.dead -= names
@@ -151,8 +162,11 @@ def main() -> int:
     parser.add_argument("--signal", choices=("KILL", "STOP"), default="KILL")
     parser.add_argument("--writers", type=int, default=2, help="writers on each node")
     parser.add_argument("--all", action="store_true", help="all three at once, not the leader alone")
+    parser.add_argument("--power-cut", action="store_true", help="with --all, as root: lose what wasn't synced")
     given = parser.parse_args()
-    figures = asyncio.run(run(given.kills, given.signal, given.writers, everybody=given.all))
+    if given.power_cut and not (given.all and given.signal == "KILL"):
+        parser.error("--power-cut needs --all and the signal KILL: the nodes share one file system")
+    figures = asyncio.run(run(given.kills, given.signal, given.writers, everybody=given.all, cut=given.power_cut))
     print(json.dumps(figures, indent=2))
     return 1 if any(figures["lost"].values()) else 0  # type: ignore[attr-defined]  # a dict of counts
 
