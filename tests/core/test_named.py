@@ -8,6 +8,7 @@ import pytest
 
 from tests.core.machine import volume
 from volstore.core import named
+from volstore.core.acl.commands import PutClusterKeys
 from volstore.core.commands import (
     AdvanceTime,
     BoundHistory,
@@ -20,7 +21,7 @@ from volstore.core.commands import (
 from volstore.core.frozen import Frozen
 from volstore.core.named import named_in
 
-OF_THE_CLUSTER = {AdvanceTime, BoundHistory}
+OF_THE_CLUSTER = {AdvanceTime, BoundHistory, PutClusterKeys}
 
 
 @pytest.mark.parametrize("command", [kind for kind in get_args(Command) if kind not in OF_THE_CLUSTER])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -30,11 +31,11 @@ sys.stdin.read()
 """
 
 
-def mounted(world: World) -> Path:
+def mounted(world: World, disk: str = "db1") -> Path:
     world.start_driver()
     world.start_agent()
     path = world.user / "db"
-    world.want(attachment(claim(path=str(path))))
+    world.want(attachment(claim(path=str(path)), external_id=disk))
     world.published()
     return path
 
@@ -81,10 +82,11 @@ def test_a_volume_stays_while_a_container_can_write_to_it(world: World, script: 
 
 def test_a_fenced_host_has_not_given_up_what_a_container_can_write_to(world: World) -> None:
     """Otherwise its fence could end, and the host would get its way to the storage back."""
-    world.volume()
+    disk = f"fenced-{os.getpid()}"  # Other tests' agents on this kernel have "db1", and would pass for its next host.
+    world.volume(disk)
     (inside := world.root / "inside").mkdir()
-    with container(f"mount --bind {mounted(world)} {inside}") as pid:
-        world.want(revoked=[Revoked(plugin_id=PLUGIN, external_id="db1")])
+    with container(f"mount --bind {mounted(world, disk)} {inside}") as pid:
+        world.want(revoked=[Revoked(plugin_id=PLUGIN, external_id=disk)])
         until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
         assert f"[{pid}]: stop that container" in world.error()
     world.gone()

@@ -87,7 +87,7 @@ def _waits_between_the_look_and_the_place(patch: pytest.MonkeyPatch) -> None:
 
 
 def _wakes_for_nothing(patch: pytest.MonkeyPatch) -> None:
-    async def once(pipeline: Pipeline, question: Any, index: int, until: float, call: Any, contact: Any) -> Any:
+    async def once(pipeline: Pipeline, _: Any, question: Any, index: int, until: float, call: Any, contact: Any) -> Any:
         registry = call.service.registry
         if not question.moved_since(registry.state, index):
             await registry.watch.wait(question.topic(registry.state)[0], until)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec import UNSET
 from msgspec.structs import asdict
 
 from volstore.core.model import Capability, Claim, DatedVolume, MountOptions, Plugin, Topology, TopologyRequest
@@ -116,4 +117,4 @@ def test_only_the_answer_to_a_claim_that_is_held_shows_what_is_needed_to_mount()
         assert asdict(answer.pop("mount_options")) == {"fs_type": "ext4", "mount_flags": ["[REDACTED]"]}
         assert answer.pop("secrets") is None
     others: dict[str, Any] = {key: {} for key in ("read_allocs", "read_claims", "past_claims")}
-    assert shown == released == {**read, **others}
+    assert shown == released == {**read, **others, "publish_context": UNSET}
