@@ -31,7 +31,8 @@ def mounted(folder: Path) -> Iterator[Path]:
 
 
 def cut(path: Path) -> None:
-    """Lose all that wasn't synced, and mount again. No process may use the file system."""
+    """Lose all that wasn't synced, and mount again. No process may use the file system. Nor may another mount
+    namespace have a copy of it: beside containers or drills, run under `unshare -m`."""
     if not path.is_mount():
         raise RuntimeError(f"{path} isn't mounted: the cut would hit the machine's own disk")
     witness = path / "never-synced"
