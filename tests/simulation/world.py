@@ -124,9 +124,9 @@ class World:
         )
 
     def _settings(self, server: Server) -> tuple[Member, ...]:
-        """The members that its configuration file names: all, where they are now, once its log named any."""
+        """The members that its configuration file names, where they are now: the founders until its log names any."""
         if not server.was_member:
-            return server.members
+            return tuple(replace(founder, address=self.servers[founder.name].address) for founder in server.members)
         return tuple(Member(other.name, other.address) for other in self.members())
 
     def violated(self, invariant: str, text: str) -> None:
