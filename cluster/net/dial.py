@@ -23,15 +23,22 @@ class Backoff:
         self._shortest = shortest
         self._longest = longest
         self._failures = 0
+        self._was_absent = False
 
-    def after(self, lived: float) -> float:
-        """The delay after a connection that lived for so many seconds (0: dialling failed).
+    def absent(self) -> None:
+        """Nobody listens at the peer's address. So the next connection goes to a new process."""
+        self._was_absent = True
 
-        Only a connection that outlived the longest delay resets the backoff. Otherwise a peer that accepts and hangs up
-        at once would be dialled at the shortest delay for ever.
+    def after(self, lived: float | None) -> float:
+        """The delay after a connection that lived for so many seconds (None: dialling failed).
+
+        It is 0, and the backoff begins anew, if the connection outlived the longest delay or was the first to a new
+        process: the next attempt shows whether that process has ended. Other connections don't count. Otherwise a peer
+        that accepts and hangs up at once would be dialled without a pause for ever.
         """
-        if lived >= self._longest:
-            self._failures = 0
+        if lived is not None and (lived >= self._longest or self._was_absent):
+            self._failures, self._was_absent = 0, False
+            return 0.0
         delay = min(self._longest, self._shortest * 2.0 ** min(self._failures, 32))
         self._failures += 1
         return delay * (0.75 + 0.5 * self._random.random())
@@ -63,7 +70,7 @@ class Dialler:
         self._addresses: tuple[str, ...] = (address,)
         self._turn = 0
         self._network = network
-        self._random = random
+        self._backoff = Backoff(random, limits.reconnect_min, limits.reconnect_max)
         self._me = me
         self._limits = limits
         self._log = log
@@ -88,7 +95,6 @@ class Dialler:
     async def keep_dialling(self) -> None:
         """Runs until it is cancelled."""
         loop = asyncio.get_running_loop()
-        backoff = Backoff(self._random, self._limits.reconnect_min, self._limits.reconnect_max)
         hurried = -math.inf
         while True:
             link = await self._dial()
@@ -99,10 +105,9 @@ class Dialler:
             else:
                 self._turn += 1
             now = loop.time()
-            if now - began >= self._limits.reconnect_max:
-                # Dial at once: if nobody listens any more, the peer's process has ended.
+            delay = self._backoff.after(None if link is None else now - began)
+            if not delay:
                 continue
-            delay = backoff.after(now - began)
             if now - hurried < self._limits.reconnect_max:
                 # Otherwise two members whose connections break at once would hurry each other without end.
                 await asyncio.sleep(delay)
@@ -135,6 +140,7 @@ class Dialler:
             reason = str(error) or f"no answer within {self._limits.handshake_timeout} s"
             self._warn("peer_unreachable", type(error).__name__, reason)
             if isinstance(error, ConnectionRefusedError):
+                self._backoff.absent()
                 self._absent(self._name)
         finally:
             if link is None and stream is not None:
