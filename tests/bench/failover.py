@@ -27,6 +27,7 @@ import aiohttp
 
 from tests.bench import power
 from tests.process.agents import Agent, add_plugin, agents, digests_agree, get, leader, until, volume
+from tests.process.test_operations import ready
 
 ANSWERS = 200
 
@@ -73,7 +74,7 @@ class Load:
 
 
 async def go_on(session: aiohttp.ClientSession, victims: list[Agent], how: str) -> None:
-    """Let who was killed or stopped run again; return once they answer."""
+    """Let the victims run again. Returns when they are ready: the next kill must not meet one that still starts."""
     for victim in victims:
         if how == "KILL":
             victim.kill()  # which waits for its end
@@ -81,14 +82,7 @@ async def go_on(session: aiohttp.ClientSession, victims: list[Agent], how: str) 
         else:
             victim.send(signal.SIGCONT)
     for victim in victims:
-
-        async def back(url: str = victim.url) -> bool:
-            try:
-                return (await get(session, f"{url}/v1/status/leader"))[0] == 200
-            except aiohttp.ClientError:
-                return False
-
-        await until(back, what=f"the return of {victim.name}")
+        await until(partial(ready, session, victim), what=f"the return of {victim.name}")
 
 
 async def run(kills: int, how: str, writers: int, *, everybody: bool = False, cut: bool = False) -> dict[str, object]:

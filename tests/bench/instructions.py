@@ -18,6 +18,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -38,7 +39,9 @@ from volstore.http.server.settings import HttpSettings
 _FEW, _MANY = 1_500, 4_500
 _FILLER = "x" * 280
 """In an ExternalID, before the volume's ID: it makes commands of about 400 bytes, as in the other benches."""
-_PATIENCE = 30.0
+_BODY = as_go_sends_it("@", _FILLER + "@")
+"""Encoded once: the count is the node's, not the client's."""
+_PATIENCE = 600.0
 
 
 class _Registers:
@@ -53,7 +56,7 @@ class _Registers:
             return None
         self.unsent -= 1
         id = f"volume-{self.unsent:06}"
-        body = as_go_sends_it(id, _FILLER + id)
+        body = _BODY.replace(b"@", id.encode())
         head = f"PUT /v1/volume/csi/{id} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
         return f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
 
@@ -118,6 +121,7 @@ async def _serve(clients: int, requests: int) -> None:
         config, _ = load(given, {}, hostname="localhost")
         agent = Agent(config, "instructions", None)
         await agent.start()
+        agent.http.use(replace(agent.http._settings, deadline=_PATIENCE))
         deadline = loop.time() + _PATIENCE
         await agent.barrier(stale=False, deadline=deadline)
         for command in sample_nodes():
@@ -143,7 +147,7 @@ def _count(run: subprocess.Popen[str]) -> int:
     _, told = run.communicate()
     found = re.search(r"Collected : (\d+)", told)
     if run.returncode != 0 or found is None:
-        raise SystemExit(f"a run under valgrind failed:\n{told}")
+        raise SystemExit(f"a run under valgrind failed:\n{told[-2000:]}")
     return int(found[1])
 
 
