@@ -22,7 +22,7 @@ from aiohttp.http import HttpRequestParser
 from aiohttp.http_exceptions import HttpProcessingError
 
 from tests.bench.bodies import as_go_sends_it
-from volstore.http.server.plain_requests import PlainReader, PlainRequest
+from volstore.http.server.plain_reader import PlainReader, PlainRequest
 
 _BODY = as_go_sends_it("db")
 SENT = (
@@ -31,6 +31,7 @@ SENT = (
     b"PUT /v1/volume/csi/db?region=global HTTP/1.1\r\nHost: s1:4646\r\nUser-Agent: Go-http-client/1.1\r\n"
     b"Content-Length: %d\r\nAccept-Encoding: gzip\r\n\r\n%b" % (len(_BODY), _BODY),
     b"DELETE /v1/volume/csi/db?force=true HTTP/1.1\r\nHost: [::1]:4646\r\nUser-Agent: curl/7.88.1\r\n\r\n",
+    b"PUT /v1/node/n HTTP/1.1\r\nHost: s1\r\nConnection: keep-alive\r\nContent-Length: 2\r\n\r\n{}",
     b"POST /v1/search HTTP/1.1\r\nHost: s1\r\nAccept: */*\r\nContent-Type: text/plain\r\nContent-Length: 16\r\n\r\n"
     b'{"Prefix": "db"}',
 )

@@ -91,13 +91,11 @@ class Leading:
         """Follow the applied changes of nodes: a report is a heartbeat, whichever member received it."""
         if not self._ready:
             return
-        state = self._registry.state
         for event in events:
-            match event:
-                case NodeChanged(heard=True):
-                    self._heartbeats.follow(event.old, event.new, state.node_count())
-                case Restored():
-                    self._begin()
+            if type(event) is NodeChanged and event.heard:
+                self._heartbeats.follow(event.old, event.new, self._registry.state.node_count())
+            elif type(event) is Restored:
+                self._begin()
 
     def answer(self, question: bytes) -> bytes | None:
         """Answer a member that received a heartbeat; `question` is the node's ID. None means: retry soon."""

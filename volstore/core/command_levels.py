@@ -162,10 +162,15 @@ CAME_AT: dict[type, int] = {
 """The level that introduced each kind. A command is proposed only if every member knows its level."""
 
 
+_BY_CONTENT = frozenset((RestorePiece, PutAclPolicy, PutJobPolicy))
+
+
 def level_of(command: Command) -> int:
     """The level that a member needs to apply `command`. For a backup's first piece, that includes reading the backup;
     for a policy, understanding its rules."""
     level = CAME_AT[type(command)]
+    if type(command) not in _BY_CONTENT:
+        return level
     if type(command) is RestorePiece and command.number == 1:
         return max(level, level_of_state(command.data))
     if isinstance(command, PutAclPolicy | PutJobPolicy):

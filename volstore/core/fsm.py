@@ -101,8 +101,8 @@ class Fsm:
 def apply(state: State, stamped: Stamped) -> Outcome:
     """Apply one command to `state`."""
     state.advance(stamped.time if type(stamped.command) is not AdvanceTime else 0)
-    if state.level < LEVEL:
-        state.level = max(state.level, command_levels.level_of(stamped.command))
+    if state.level < LEVEL and (level := command_levels.level_of(stamped.command)) > state.level:
+        state.level = level
     state.recorder.begin(stamped.caller, CAUSES.get(type(stamped.command), REQUEST))
     state.outcomes.forget_expired(state.log_time)
     state.staging.forget_expired(state.log_time)

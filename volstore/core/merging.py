@@ -12,6 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from volstore.core.alike import first_seen
 from volstore.core.commands import MergeVolumes, UpdateVolumes
 from volstore.core.holders import holders
 from volstore.core.model import (
@@ -36,6 +37,7 @@ REDACTED = "[REDACTED]"
 """Shown by reads instead of the mount flags."""
 _NO_IDS = (".", "..")
 _UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
+_kinds = first_seen()
 
 
 def merge_form_refusal(volume: Volume) -> str | None:
@@ -208,7 +210,7 @@ def _flags(options: MountOptions | None) -> tuple[str, ...]:
 
 
 def _is_redacted(options: MountOptions | None) -> bool:
-    return _flags(options) == (REDACTED,)
+    return options is not None and options.mount_flags == (REDACTED,)
 
 
 def _some(options: MountOptions | None) -> MountOptions | None:
@@ -229,7 +231,7 @@ def _merge_volumes(state: State, command: MergeVolumes) -> Refusal | None:
     if refusal is not None:
         return refusal
     for given in command.volumes:
-        volume, plugin = _plain(given), state.plugin(given.plugin_id)
+        volume, plugin = _plain(given), state.plugin_row(given.plugin_id)
         if plugin is None:
             raise ValueError("a volume is registered only with a plugin that is there")
         existing = state.volume(volume.namespace, volume.id)
@@ -265,19 +267,26 @@ def moves_kept_secrets(state: State, given: Volume) -> bool:
 
 
 def _new(state: State, given: Volume, plugin: Plugin) -> DatedVolume:
-    capabilities = modes_and_capabilities(given)[2]
+    namespace, capabilities, request, parameters = _kinds(
+        (
+            given.namespace,
+            given.requested_capabilities or modes_and_capabilities(given)[2],
+            given.requested_topologies,
+            given.parameters or NOTHING,
+        )
+    )
     return DatedVolume(
         id=given.id,
-        namespace=given.namespace,
-        name=given.name,
+        namespace=namespace,
+        name=given.id if given.name == given.id else given.name,  # one object for both
         external_id=given.external_id,
-        plugin_id=given.plugin_id,
+        plugin_id=plugin.id,
         access_mode=capabilities[0].access_mode,
         attachment_mode=capabilities[0].attachment_mode,
-        topologies=given.topologies or _required(given),
+        topologies=given.topologies or (request.required if request is not None else ()),
         mount_options=_some(given.mount_options),
         secrets=given.secrets or NOTHING,
-        parameters=given.parameters or NOTHING,
+        parameters=parameters,
         context=given.context or NOTHING,
         requested_capabilities=capabilities,
         requested_capacity_min=given.requested_capacity_min,
@@ -285,7 +294,7 @@ def _new(state: State, given: Volume, plugin: Plugin) -> DatedVolume:
         capacity=given.capacity,
         clone_id=given.clone_id,
         snapshot_id=given.snapshot_id,
-        requested_topologies=given.requested_topologies,
+        requested_topologies=request,
         provider=plugin.provider,
         provider_version=plugin.version,
         read_claims=NOTHING,

@@ -94,7 +94,7 @@ def shape_refusal(volume: Volume, access_modes: tuple[str, ...]) -> str | None:
         return _missing(volume)
     return (
         id_refusal("volume", volume.id)
-        or _modes_refusal("", access, attachment, access_modes)
+        or (_modes_refusal("", access, attachment, access_modes) if access or attachment else None)
         or (_capabilities_refusal(capabilities, access_modes) if capabilities else None)
     )
 

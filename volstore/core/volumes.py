@@ -6,12 +6,15 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 
 from volstore.core import departures
+from volstore.core.alike import shared
 from volstore.core.claim_counts import MANY, ClaimCounts, size
 from volstore.core.departures import Departure, Departures
 from volstore.core.model import DatedVolume, Key, Plugin, Volume
 from volstore.core.nodes.tables import Draining
 from volstore.core.queries import VolumeIndex, VolumeQuery
 from volstore.core.tables import Table, grown
+
+_decode = grown(Volume, DatedVolume)
 
 
 class ChangedRows:
@@ -34,7 +37,7 @@ class Volumes:
 
     def __init__(self, plugins: Table[str, Plugin], left: Departures) -> None:
         self.table: Table[Key, Volume] = Table(
-            "volumes", Volume, lambda row: (row.namespace, row.id), grown(Volume, DatedVolume)
+            "volumes", Volume, lambda row: (row.namespace, row.id), lambda encoded: shared(_decode(encoded))
         )
         self._index = VolumeIndex()
         self._touched: dict[str, int] = {}

@@ -15,8 +15,9 @@ from tests.http.conftest import SETTINGS, Api, serve, volume
 from tests.http.mutations import Aiohttp, differences
 from tests.http.server.test_connections import all_of, answer, connect
 from tests.process.agents import until
+from volstore.http.server import plain_requests
 from volstore.http.server.answers import Answer, encode_head
-from volstore.http.server.plain_requests import PlainReader
+from volstore.http.server.plain_reader import PlainReader
 
 HOST = b"Host: x\r\n"
 BODY = json.dumps({"Volumes": [volume("v")]}).encode()
@@ -73,6 +74,7 @@ def test_a_plain_request_is_read_whole() -> None:
         request("GET", "/v1/volumes", headers=b"X: a\x00\r\n"),
         request("GET", "/v1/volumes", headers=b"X: a\rb\r\n"),
         request("GET", "/v1/volumes", headers=b"Connection: close\r\n"),
+        request("GET", "/v1/volumes", headers=b"Connection: keep-alive, close\r\n"),
         request("GET", "/v1/volumes", headers=b"Content-Length: -0\r\n"),
         request("GET", "/v1/volumes", headers=b"Content-Length: +0\r\n"),
         request("GET", "/v1/volumes", headers=b"Content-Length: 0, 0\r\n"),
@@ -275,3 +277,40 @@ async def test_a_fault_in_the_answer_itself_ends_the_connection(api: Api, monkey
 def test_too_many_headers_are_left_to_aiohttp_which_refuses_them() -> None:
     lines = b"".join(b"h%d: x\r\n" % number for number in range(100))
     assert PlainReader(4096).read(b"GET / HTTP/1.1\r\nHost: x\r\n%b\r\n" % lines) is None
+
+
+def _waits_for_a_body(api: Api) -> bool:
+    assert api.server._plain is not None
+    return any(connection._body_timer is not None for connection in api.server._plain.open)
+
+
+async def test_a_client_that_sends_head_and_body_apart_stays_on_the_fast_path(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As Python's `requests` does."""
+    monkeypatch.setattr(plain_requests, "_BODY_FOLLOWS", 600.0)
+    await api.report_node()
+    connected = await connect(api)
+    for _ in range(2):
+        connected[1].write(request("PUT", "/v1/volume/csi/v", BODY, b"Connection: Keep-Alive\r\n")[: -len(BODY)])
+        await until(lambda: _waits_for_a_body(api))
+        assert (await answer(connected, BODY)).startswith(b"HTTP/1.1 200 ")
+    connected[1].close()
+
+
+async def test_a_body_that_trickles_in_is_left_to_aiohttp(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plain_requests, "_BODY_FOLLOWS", 600.0)
+    await api.report_node()
+    connected = await connect(api)
+    connected[1].write(REGISTER[:-2])
+    await until(lambda: _waits_for_a_body(api))
+    connected[1].write(REGISTER[-2:-1])
+    await until(lambda: not _waits_for_a_body(api))
+    assert (await answer(connected, REGISTER[-1:])).startswith(b"HTTP/1.1 200 ")
+    connected[1].close()
+
+
+async def test_a_head_is_refused_though_its_body_never_comes(api: Api) -> None:
+    connected = await connect(api)
+    assert (await answer(connected, request("PUT", "/nowhere", BODY)[: -len(BODY)])).startswith(b"HTTP/1.1 404 ")
+    connected[1].close()

@@ -82,7 +82,8 @@ _SENT = (
 )
 """The fields that Nomad's Go client sends for each volume, in its order. The registry computes some of them itself."""
 _AROUND = ("PolicyOverride", "Region", "Namespace", "SecretID")
-_typed = Typed("Volumes", VOLUME, _VOLUMES.most, _SENT, _AROUND, ("Namespace",))
+_ALIKE = ("RequestedTopologies", "Topologies", "RequestedCapabilities")
+_typed = Typed("Volumes", VOLUME, _VOLUMES.most, _SENT, _AROUND, ("Namespace",), _ALIKE)
 
 _MISSING = "missing volume definition"
 

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from volstore.core.alike import remembering
 from volstore.core.merging import REDACTED
 from volstore.core.model import Allocation, Capability, Claim, Plugin, Topology, TopologyRequest, Volume, dates
 from volstore.core.state import State
@@ -300,10 +301,12 @@ def claimed_volume_view(
     return ClaimedVolumeView(**shown)
 
 
+@remembering
 def topology_request_view(request: TopologyRequest) -> TopologyRequestView:
     return TopologyRequestView(_topologies(request.preferred) or None, _topologies(request.required) or None)
 
 
+@remembering
 def _topologies(topologies: tuple[Topology, ...]) -> list[TopologyView]:
     return [topology_view(topology) for topology in topologies]
 

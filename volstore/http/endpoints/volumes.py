@@ -194,7 +194,7 @@ def _has_modes(volume: Volume) -> bool:
 
 def _registered(call: Call, command: Command, outcome: Outcome) -> Json:
     """The volumes as in reads, without those removed meanwhile."""
-    if not isinstance(command, MergeVolumes | UpdateVolumes):
+    if not isinstance(command, (MergeVolumes, UpdateVolumes)):
         raise TypeError(f"{type(command).__name__} registers no volumes")
     state = call.service.registry.state
     rights = _rights(call)

@@ -26,7 +26,8 @@ def warnings(state: State, given: tuple[Volume, ...], visible: Visible) -> str:
     for volume in given:
         row = state.volume(volume.namespace, volume.id)
         if row is not None:
-            texts += [f'volume "{printable(volume.id)}": {text}' for text in _of(state, volume, row, visible)]
+            for text in _of(state, volume, row, visible):
+                texts.append(f'volume "{printable(volume.id)}": {text}')
     if not texts:
         return ""
     more = [f"and {len(texts) - SHOWN} more"] if len(texts) > SHOWN else []
@@ -45,19 +46,23 @@ def _of(state: State, given: Volume, row: Volume, visible: Visible) -> Iterator[
         yield "its secrets are removed, as none were given; keep_secrets=true would have kept them"
     if reads_as_init_writes(given):
         yield f'access mode "{READER_AS_INIT_WRITES}" is none of CSI\'s, and is read as "{READER_ONLY}"'
-    capabilities = given.requested_capabilities
-    for mode, known in (
-        (given.access_mode, given.access_mode and [one.access_mode for one in capabilities]),
-        (given.attachment_mode, given.attachment_mode and [one.attachment_mode for one in capabilities]),
-    ):
-        if known and mode not in known:
-            yield f'mode "{mode}" is ignored: its capabilities say how it can be used'
+    if given.requested_capabilities and (given.access_mode or given.attachment_mode):
+        yield from _ignored_modes(given)
     if given.requested_topologies is not None and given.requested_topologies != row.requested_topologies:
         yield "its topology request is ignored: a volume that exists stays where it is"
     if given.topologies and given.topologies != row.topologies:
         yield "its Topologies are ignored: a volume that exists stays where it is"
     if given.requested_capacity_min > row.capacity > 0:
         yield "the requested capacity is noted, but volstore doesn't expand volumes"
+
+
+def _ignored_modes(given: Volume) -> Iterator[str]:
+    for mode, known in (
+        (given.access_mode, [one.access_mode for one in given.requested_capabilities]),
+        (given.attachment_mode, [one.attachment_mode for one in given.requested_capabilities]),
+    ):
+        if mode and mode not in known:
+            yield f'mode "{mode}" is ignored: its capabilities say how it can be used'
 
 
 def _lost_secrets(state: State, row: Volume) -> bool:

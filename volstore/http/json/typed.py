@@ -14,6 +14,7 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import astuple
 
+from volstore.core.alike import remembering
 from volstore.http.json.shape import Boolean, Integer, Kind, ListOf, MapOf, Misshapen, Nullable, Object, Text
 
 T = TypeVar("T")
@@ -40,7 +41,8 @@ def has_repeated_keys(body: bytes, encoded: bytes) -> bool:
 class Typed(Generic[T]):
     """Reads `{name: [member, ...]}` with the result of `kind` for the members. `sent` and `around`: the fields that
     clients send in a member and beside the list, in their order. Those unknown to `kind` are ignored and may have any
-    scalar value; those in `empty` must be empty. Bodies with other names are left to the table.
+    scalar value; those in `empty` must be empty. Bodies with other names are left to the table. `alike`: the
+    fields whose values repeat from body to body; each value is converted once.
     """
 
     def __init__(
@@ -51,8 +53,9 @@ class Typed(Generic[T]):
         sent: tuple[str, ...] = (),
         around: tuple[str, ...] = (),
         empty: tuple[str, ...] = (),
+        alike: tuple[str, ...] = (),
     ) -> None:
-        member, take = _object(kind, sent)
+        member, take = _object(kind, sent, alike)
         list_of = Annotated[list[member], Meta(min_length=1, max_length=most)]  # type: ignore[valid-type]
         fields: list[tuple[str, Any] | tuple[str, Any, Any]] = [(name, list_of)]
         fields.extend((other, (_EMPTY if other in empty else _SCALAR) | UnsetType, UNSET) for other in around)
@@ -115,7 +118,7 @@ def _typed(kind: Kind[Any]) -> tuple[Any, _Take]:
             raise Untypable(kind)
 
 
-def _object(kind: Object[T], sent: tuple[str, ...] = ()) -> tuple[Any, Callable[[Any], T]]:
+def _object(kind: Object[T], sent: tuple[str, ...] = (), alike: tuple[str, ...] = ()) -> tuple[Any, Callable[[Any], T]]:
     """A struct with the members' names, those in `sent` first, and the function that converts it to the kind's
     value."""
     fields: list[tuple[str, Any, Any]] = []
@@ -131,7 +134,7 @@ def _object(kind: Object[T], sent: tuple[str, ...] = ()) -> tuple[Any, Callable[
         fields.append((name, typed | UnsetType | None, UNSET))
         names.append(argument)
         if take is not None:
-            takes.append((argument, take))
+            takes.append((argument, remembering(take) if name in alike else take))
     build = kind.build
 
     def made(found: Any) -> T:

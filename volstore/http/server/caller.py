@@ -79,7 +79,7 @@ class HttpCaller:
 
     def rights(self, state: State) -> Rights:
         """Raises Denied if the token is unknown, removed or expired."""
-        rights = rights_of(state, self.identity(state), self.now(state))
+        rights = rights_of(state, self.identity(state), self.now(state) if self.restricted else 0)
         if rights is None:
             raise Denied(*TOKEN_NOT_FOUND)
         return rights

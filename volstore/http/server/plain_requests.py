@@ -1,7 +1,7 @@
 """The fast path for HTTP connections: handles plain requests, and leaves all others to aiohttp.
 
-Parsing and answering a request with aiohttp costs as much as a register itself. Most requests are small and arrive in
-one piece; they don't need it. Nothing is refused here: aiohttp takes over the connection from the first unusual request
+Parsing and answering a request with aiohttp costs as much as a register itself. Most requests are small and arrive at
+once; they don't need it. Nothing is refused here: aiohttp takes over the connection from the first unusual request
 on. Both paths share everything after the parsing (`HttpServer.answer`).
 """
 
@@ -9,110 +9,27 @@ from __future__ import annotations
 
 import asyncio
 import math
-import re
 import select
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, cast
-
-from multidict import CIMultiDict, CIMultiDictProxy
+from typing import cast
 
 from volstore.http.json.replies import Stream
 from volstore.http.server.admission import Ticket
 from volstore.http.server.answers import Answer, encode_head
 from volstore.http.server.bodies import MUCH
-from volstore.http.server.connection import MOST_HEADERS
 from volstore.http.server.outgoing import LARGE, Outgoing
+from volstore.http.server.plain_reader import PlainReader, PlainRequest
 from volstore.http.server.settings import HttpSettings
 from volstore.http.server.turns import Turns
 
 _LONGEST_HEAD = 4096
-_FIRST_LINE = re.compile(rb"(GET|PUT|POST|DELETE) (/[!\"$-~]*) HTTP/1\.1")
-"""The request line of a plain request. Its target has no fragment."""
-_LINES = re.compile(rb"(?:\r\n[A-Za-z0-9-]+:[ -~]*)+")
-"""Header lines that HTTP parsers can't interpret in different ways."""
-_UNUSUAL = (
-    "Connection",
-    "Content-Encoding",
-    "Expect",
-    "Keep-Alive",
-    "Proxy-Connection",
-    "TE",
-    "Trailer",
-    "Transfer-Encoding",
-    "Upgrade",
-)
-"""Headers about the framing of the request or its connection: requests with these go to aiohttp."""
 _MOST_HELD = 64 * 1024
 """Bytes (and one read more) accepted after a request while it is being answered: a hang-up is only noticed while
 reading."""
+_BODY_FOLLOWS = 0.05
+"""Seconds for a small body to follow its head, in one piece: Python's clients send them apart."""
 _LOOK = 1.0
 """Seconds between two checks for a hang-up while reading is paused."""
-
-
-class PlainRequest:
-    """A complete request, with the attributes of aiohttp's. Each header is there once; `raw_path` includes the
-    query."""
-
-    __slots__ = ("body", "headers", "method", "raw_path", "remote")
-
-    def __init__(self, method: str, raw_path: str, headers: CIMultiDictProxy[str], body: bytes) -> None:
-        self.method = method
-        self.raw_path = raw_path
-        self.headers = headers
-        self.body = body
-        self.remote: str | None = None
-
-
-class _Head(NamedTuple):
-    """Parsed header lines; `length` is that of the body."""
-
-    lines: bytes
-    headers: CIMultiDictProxy[str]
-    length: int
-
-
-class PlainReader:
-    """Parses the requests of one connection. Clients repeat the same header lines, so their result is cached."""
-
-    __slots__ = ("_head", "_longest_head")
-
-    def __init__(self, longest_head: int) -> None:
-        self._longest_head = longest_head
-        self._head: _Head | None = None
-
-    def read(self, data: bytes) -> PlainRequest | None:
-        """The request if `data` is exactly one plain request; otherwise None."""
-        end = data.find(b"\r\n\r\n", 0, self._longest_head)
-        found = _FIRST_LINE.match(data, 0, end)
-        if end < 0 or found is None:
-            return None
-        head, lines = self._head, data[found.end() : end]
-        if head is None or head.lines != lines:
-            self._head = head = _head(lines)
-            if head is None:
-                return None
-        start = end + 4
-        if len(data) - start != head.length:
-            return None
-        method, target = found.groups()
-        return PlainRequest(method.decode(), target.decode(), head.headers, data[start:])
-
-
-def _head(lines: bytes) -> _Head | None:
-    if _LINES.fullmatch(lines) is None or lines.count(b"\n") >= MOST_HEADERS:
-        return None
-    headers: CIMultiDict[str] = CIMultiDict()
-    for line in lines.decode().split("\r\n")[1:]:
-        name, _, value = line.partition(":")
-        if name in headers:
-            return None
-        headers[name] = value.strip(" ")
-    if "Host" not in headers or any(name in headers for name in _UNUSUAL):
-        return None
-    length = headers.get("Content-Length", "0")
-    if not length.isdigit() or len(length) > 9:
-        return None
-    return _Head(lines, CIMultiDictProxy(headers), int(length))
 
 
 Serve = Callable[[PlainRequest], Awaitable[Answer]]
@@ -188,6 +105,7 @@ class PlainConnection(asyncio.Protocol):
         self._answering: asyncio.Task[None] | None = None
         self._held = b""
         self._look_timer: asyncio.TimerHandle | None = None
+        self._body_timer: asyncio.TimerHandle | None = None
         self._finishing = False
         self._idle_since = -math.inf
         self._idle_timer: asyncio.TimerHandle | None = None
@@ -221,10 +139,17 @@ class PlainConnection(asyncio.Protocol):
                 transport.pause_reading()
                 self._look_timer = self._loop.call_later(_LOOK, self._look)
             return
+        waited = self._body_timer
+        if waited is not None:
+            waited.cancel()
+            data, self._held, self._body_timer = self._held + data, b"", None
         request = self._reader.read(data)
         if request is not None:
             request.remote = self._remote
             self._answering = self._loop.create_task(self._answer(request))
+        elif self._reader.body_follows and waited is None:
+            self._held = data
+            self._body_timer = self._loop.call_later(_BODY_FOLLOWS, self.data_received, b"")
         else:
             self._leave()
             self._connections.hand_over(transport, data, self._ticket)
@@ -316,6 +241,8 @@ class PlainConnection(asyncio.Protocol):
 
     def finish(self) -> asyncio.Task[None] | None:
         """Accept no more requests. Closes at once, or after the present answer, whose task is returned."""
+        if self._body_timer is not None:
+            self.data_received(b"")  # aiohttp waits for the body of a request that has begun
         self._finishing = True
         if self._answering is None and self._transport is not None:
             self._transport.close()
@@ -328,16 +255,17 @@ class PlainConnection(asyncio.Protocol):
     def _check_idle(self) -> None:
         """One timer for the connection, not one for each request."""
         now, wait = self._loop.time(), self._limits.idle_timeout
-        if self._answering is None and now >= self._idle_since + wait:
+        busy = self._answering is not None or self._body_timer is not None
+        if not busy and now >= self._idle_since + wait:
             self.abort()
             return
-        due = now + wait if self._answering is not None else self._idle_since + wait
+        due = now + wait if busy else self._idle_since + wait
         self._idle_timer = self._loop.call_at(due, self._check_idle)
 
     def _leave(self) -> None:
         """Drop the connection: it is closed, or aiohttp has it."""
         self._transport = None
         self._connections.open.discard(self)
-        for timer in (self._idle_timer, self._send_timer, self._look_timer):
+        for timer in (self._idle_timer, self._send_timer, self._look_timer, self._body_timer):
             if timer is not None:
                 timer.cancel()

@@ -56,7 +56,8 @@ from volstore.http.server.outgoing import Outgoing
 from volstore.http.server.over_aiohttp import ConnectionLog, respond
 from volstore.http.server.pace import LIGHT, LIGHT_QUERY
 from volstore.http.server.pipeline import Pipeline
-from volstore.http.server.plain_requests import PlainConnection, PlainConnections, PlainRequest
+from volstore.http.server.plain_reader import PlainRequest
+from volstore.http.server.plain_requests import PlainConnection, PlainConnections
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.http.server.rights import nothing
 from volstore.http.server.router import API, ENDLESS, Route, Router
@@ -207,7 +208,7 @@ class HttpServer:
             method=request.method,
             path=path,
             status=reply.status,
-            ms=round(seconds * 1000, 3),
+            ms=int(seconds * 1e6) / 1000,
             request_id=request_id,
         )
         return answer
@@ -257,7 +258,7 @@ class HttpServer:
         if caller.restricted and not path.startswith(_HEALTH):
             self._rate.take(caller.name(self._registry.state))
         audited.begins(endpoint.name, caller, ids, query, always=is_noted(endpoint, method))
-        origin = origin_of(request, path, raw_query) if isinstance(endpoint, Operation | Streaming) else NO_ORIGIN
+        origin = origin_of(request, path, raw_query) if isinstance(endpoint, (Operation, Streaming)) else NO_ORIGIN
         if caller.restricted and (endpoint.body is not None or not isinstance(endpoint, Read)):
             await self._pipeline.admit(endpoint, Call(self._service, query, ids, b"", origin, caller))
         limit = endpoint.body_limit(self._settings.max_body_bytes)

@@ -1,0 +1,87 @@
+"""Lets volumes share the values that they have in common, and the work on those values.
+
+A fleet has many volumes, but few kinds of them: capabilities, topologies and parameters repeat. A copy of these
+for each volume takes more memory than the rest of its row. Values are never changed in place, so sharing changes no
+result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from volstore.core.model import NOTHING, Volume
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+MOST = 512
+"""Results that one function remembers. Then it forgets them all."""
+LONGEST = 512
+"""Bytes of the largest argument, as msgpack, whose result is remembered."""
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+def remembering(make: Callable[[T], R]) -> Callable[[T], R]:
+    """Decorator: arguments with the same encoding get the same object. Unlike `functools.lru_cache`, it takes
+    dictionaries, and tells them apart by their order, as digests do. `make` must be pure, and its arguments of one
+    type. Not for secrets: they would outlive their volume.
+    """
+    known: dict[bytes, R] = {}
+
+    def remembered(value: T) -> R:
+        key = _encode(value)
+        result = known.get(key)
+        if result is None:
+            result = make(value)
+            if len(key) <= LONGEST:
+                if len(known) >= MOST:
+                    known.clear()
+                known[key] = result
+        return result
+
+    return remembered
+
+
+def first_seen() -> Callable[[T], T]:
+    """A function that returns an earlier equal argument instead of its own. Use one for each type."""
+    return remembering(_itself)
+
+
+def _itself(value: Any) -> Any:
+    return value
+
+
+_names, _kinds = first_seen(), first_seen()
+
+
+def shared(row: Volume) -> Volume:
+    """An equal row that shares its values with earlier ones: for rows that were just decoded."""
+    namespace, plugin_id, provider, version, access, attachment = _names(
+        (row.namespace, row.plugin_id, row.provider, row.provider_version, row.access_mode, row.attachment_mode)
+    )
+    capabilities, request, topologies, parameters = _kinds(
+        (row.requested_capabilities, row.requested_topologies, row.topologies, row.parameters or NOTHING)
+    )
+    return replace(
+        row,
+        namespace=namespace,
+        plugin_id=plugin_id,
+        access_mode=access,
+        attachment_mode=attachment,
+        topologies=topologies,
+        secrets=row.secrets or NOTHING,
+        parameters=parameters,
+        context=row.context or NOTHING,
+        requested_capabilities=capabilities,
+        requested_topologies=request,
+        provider=provider,
+        provider_version=version,
+        read_claims=row.read_claims or NOTHING,
+        write_claims=row.write_claims or NOTHING,
+        past_claims=row.past_claims or NOTHING,
+    )
