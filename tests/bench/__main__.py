@@ -2,7 +2,7 @@
 
     python -m tests.bench [--rounds 3] [--seconds 5] [--kills 10] [--largest 1000000] [--json FILE] [--write]
 
-As root on Debian it installs `wrk` and `etcd-server` where they are missing (no service is started); otherwise it says
+As root on Debian it installs wrk, h2load and etcd where they are missing (no service is started); otherwise it says
 how to, and ends with exit code 2. A million volumes take some 3 GiB; --largest asks for fewer. A budget that is missed
 shows in the table and is no failure: what the machine does besides counts too.
 """
@@ -51,10 +51,9 @@ def machine() -> dict[str, Any]:
 
 
 def against_etcd(found: dict[str, Any]) -> Iterator[Row]:
-    peer_of = {case.name: case.peer for case in peers.VOLSTORE}
     for case, figures in found["volstore"].items():
-        peer = peer_of[case]
-        yield Row(case, figures, found["etcd"][peer] if peer is not None else {})
+        peer = found["fastest"].get(case, "")
+        yield Row(case, figures, found["etcd"].get(peer, {}), peer.partition(": ")[2])
 
 
 def with_many_volumes(three: dict[str, Any], one: dict[str, Any]) -> Iterator[Row]:
@@ -108,7 +107,7 @@ def main() -> int:
         return 2
     found: dict[str, Any] = {"machine": machine()}
     peer = peers.run(given.rounds, given.seconds)
-    found["machine"]["etcd"] = peer["etcd_version"]
+    found["etcd"] = peer["etcd"]
     rows = [*against_etcd(peer)]
     rows += with_many_volumes(asyncio.run(bulk.run(VOLUMES, 3)), asyncio.run(bulk.run(VOLUMES, 1)))
     rows += waiting(waiters.run(WAITERS, given.rounds), "waiters on one volume, the last one woken", "waiters")

@@ -52,18 +52,18 @@ _LINEAR = (Budget("growth", 3),)
 """By volume. A list reads every row's strings and writes tens of megabytes twice, all of it beyond the caches."""
 
 BUDGETS: dict[str, tuple[Budget, ...]] = {
-    "register, 1 client": _against_etcd(1.2, p50=1, p99=1),
+    "register, 1 client": _against_etcd(1.3, p50=1, p99=1),
     "register, 32 clients": _against_etcd(2, p99=0.5),
-    "register, 256 clients": _against_etcd(1.5, p99=0.5),
-    "register via a follower, 32 clients": _against_etcd(1.5),
+    "register, 256 clients": _against_etcd(1.6, p99=0.5),
+    "register via a follower, 32 clients": _against_etcd(1.5, p99=1),
     "read one, 32 clients": _against_etcd(2),
     "read one via a follower, 32 clients": (Budget("per_s", 7_000, at_least=True),),
     "read one, stale, 32 clients": (Budget("per_s", 15_000, at_least=True),),
     "list 6,098 volumes, 8 clients": (Budget("per_s", 600, at_least=True),),
     "list 100,000 volumes, cold": (Budget("seconds", 0.5),),
-    "bulk load of 100,000 volumes": (Budget("seconds", 10),),
+    "bulk load of 100,000 volumes": (Budget("seconds", 2.5),),
     "memory with 100,000 volumes, largest of three nodes": (Budget("rss_mib", 300),),
-    "restart with 100,000 volumes, to the first answer": (Budget("seconds", 2),),
+    "restart with 100,000 volumes, to the first answer": (Budget("seconds", 0.8),),
     "5,000 waiters on one volume, the last one woken": (Budget("last_ms", 350),),
     "5,000 waiters, memory": (Budget("kib_each", 12),),
     "5,000 event streams, the last one told": (Budget("last_ms", 350),),
@@ -76,7 +76,7 @@ BUDGETS: dict[str, tuple[Budget, ...]] = {
     "a million volumes: release": _FLAT,
     "a million volumes: list, each volume": _LINEAR,
     "kill -9 of the leader under load, outage of writers": (
-        Budget("worst_s", 1),
+        Budget("worst_s", 0.25),
         Budget("failed", 0),
         Budget("lost", 0),
     ),

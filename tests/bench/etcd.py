@@ -15,7 +15,7 @@ from tests.process.agents import free_ports, until
 
 
 @contextmanager
-def etcd(folder: Path) -> Iterator[tuple[list[str], list[int]]]:
+def etcd(program: str, folder: Path) -> Iterator[tuple[list[str], list[int]]]:
     """The members' client URLs, and their process IDs."""
     ports = free_ports(6)
     certificates = Certificates(folder)
@@ -27,7 +27,7 @@ def etcd(folder: Path) -> Iterator[tuple[list[str], list[int]]]:
     try:
         for n in range(3):
             own = certificates.server(f"e{n}")
-            command = ["etcd", "--name", f"e{n}", "--data-dir", str(folder / f"e{n}")]
+            command = [program, "--name", f"e{n}", "--data-dir", str(folder / f"e{n}")]
             command += ["--listen-peer-urls", peers[n], "--initial-advertise-peer-urls", peers[n]]
             command += ["--listen-client-urls", clients[n], "--advertise-client-urls", clients[n]]
             command += ["--initial-cluster", cluster, "--initial-cluster-state", "new", "--log-level", "error"]
@@ -60,6 +60,6 @@ async def etcd_leader(session: aiohttp.ClientSession, clients: list[str]) -> str
     return str(result)
 
 
-def etcd_version() -> str:
-    done = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True)
+def etcd_version(program: str) -> str:
+    done = subprocess.run([program, "--version"], capture_output=True, text=True, check=True)
     return done.stdout.splitlines()[0].removeprefix("etcd Version: ")

@@ -26,8 +26,7 @@ from pathlib import Path
 import aiohttp
 
 from tests.bench import power
-from tests.process.agents import Agent, add_plugin, agents, digests_agree, get, leader, until, volume
-from tests.process.test_operations import ready
+from tests.process.agents import Agent, add_plugin, agents, digests_agree, get, leader, ready, until, volume
 
 ANSWERS = 200
 

@@ -33,8 +33,7 @@ from tests.bench.certificates import secured_agents
 from tests.bench.connections import request, send_all
 from tests.bench.open_loop import LOST, Client, Refused, percentiles
 from tests.bench.processes import processor_seconds, resident_mib
-from tests.process.agents import PLUGIN, Agent, digests_agree, leader, until
-from tests.process.test_operations import ready
+from tests.process.agents import PLUGIN, Agent, digests_agree, leader, ready, until
 
 
 def _host(number: int) -> str:

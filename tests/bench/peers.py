@@ -2,7 +2,10 @@
 
     python -m tests.bench.peers [--rounds 3] [--seconds 5]
 
-Needs `wrk` and `etcd` (`make bench` installs them). Both keep three members on loopback with mutual TLS between them
+It installs its programs where it can. etcd runs in two versions, and gets its puts as JSON and over gRPC. Each case is
+held against the fastest of these.
+
+Both keep three members on loopback with mutual TLS between them
 and fdatasync on every one; commands carry about 400 bytes; wrk asks over plain HTTP with JSON. Figures are medians over
 the rounds; each round runs both peers, so that the ratio holds when the machine's speed drifts.
 """
@@ -13,38 +16,34 @@ import argparse
 import asyncio
 import base64
 import json
+import re
 import statistics
-import subprocess
 import sys
 import tempfile
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 
+from tests.bench.bodies import as_go_sends_it
+from tests.bench.budgets import Figures
 from tests.bench.bulk import fill
 from tests.bench.certificates import secured_agents
+from tests.bench.connections import request
 from tests.bench.etcd import etcd, etcd_leader, etcd_version
+from tests.bench.loads import apart, grpc_puts, wrk
 from tests.bench.processes import processor_seconds, resident_mib
-from tests.bench.programs import ensure
+from tests.bench.programs import ensure, etcds
 from tests.process.agents import add_plugin, leader, volume
 
-HERE = Path(__file__).parent
 CLIENTS = {1: "1 client", 32: "32 clients", 256: "256 clients"}
 FILLER = "x" * 280
 LISTED = 6098
-
-
-def wrk(script: str, url: str, clients: int, seconds: int, *arguments: str) -> dict[str, float]:
-    command = ["wrk", "-t1", f"-c{clients}", f"-d{seconds}s", "--timeout", "10s", "-s", str(HERE / script), url, "--"]
-    done = subprocess.run([*command, *arguments], capture_output=True, text=True, check=True)
-    figures: dict[str, float] = json.loads(done.stdout.strip().splitlines()[-1])
-    if figures["bad"]:
-        raise RuntimeError(f"{figures['bad']:.0f} requests failed: {done.stdout}")
-    return {"per_s": figures["requests"] / figures["seconds"], "p50_ms": figures["p50_ms"], "p99_ms": figures["p99_ms"]}
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +53,7 @@ class Case:
     name: str
     clients: int
     script: str
+    """For wrk; empty for `loads.apart`."""
     target: str = "leader"
     path: str = ""
     peer: str | None = None
@@ -68,13 +68,12 @@ VOLSTORE = (
     Case("read one, 32 clients", 32, "once.lua", path=f"/v1/volume/csi/{_ID}", peer="range, 32 clients"),
     Case("read one via a follower, 32 clients", 32, "once.lua", "follower", f"/v1/volume/csi/{_ID}"),
     Case("read one, stale, 32 clients", 32, "once.lua", "follower", f"/v1/volume/csi/{_ID}?stale"),
+    Case("register, head and body apart, 32 clients", 32, "", peer="put, 32 clients"),
 )
 ETCD = (
     *(Case(f"put, {clients}", n, "put.lua") for n, clients in CLIENTS.items()),
     Case("range, 32 clients", 32, "once.lua", path="/v3/kv/range"),
 )
-
-Figures = dict[str, float]
 
 
 def measured(pids: list[int], run: Callable[[], Figures], seconds: int) -> Figures:
@@ -102,13 +101,34 @@ async def volstore_round(number: int, seconds: int) -> dict[str, Figures]:
         for index, case in enumerate(VOLSTORE):
             url = (lead if case.target == "leader" else follower).url
             given = ("GET", case.path) if case.path else (f"r{number}c{index}", FILLER)
-            found[case.name] = measured(pids, partial(wrk, case.script, url, case.clients, seconds, *given), seconds)
+            load = partial(wrk, case.script, url, case.clients, seconds, *given)
+            if not case.script:
+                load = partial(_register_apart, url, case.clients, seconds)
+            before = await _delays(url)
+            found[case.name] = await asyncio.to_thread(measured, pids, load, seconds)
+            delays = await _delays(url) - before
+            found[case.name]["delay_ms"] = min(le for le in delays if delays[le] == max(delays.values())) * 1000
     return found
 
 
-async def etcd_round(seconds: int) -> dict[str, Figures]:
+def _register_apart(url: str, clients: int, seconds: int) -> Figures:
+    body = as_go_sends_it("@", FILLER + "@").decode()
+    requests = (request("PUT", f"/v1/volume/csi/apart-{n}", body.replace("@", f"apart-{n}")) for n in count())
+    return asyncio.run(apart(url, clients, seconds, requests))
+
+
+async def _delays(url: str) -> Counter[float]:
+    """How many samples found the node's event loop at most so many seconds late."""
+    async with aiohttp.request("GET", f"{url}/v1/metrics?format=prometheus") as response:
+        buckets = re.findall(r'event_loop_delay_seconds_bucket\{le="(.*)"\} (.*)', await response.text())
+    return Counter({float(bound): int(float(samples)) for bound, samples in buckets})
+
+
+async def etcd_round(program: str, seconds: int) -> dict[str, Figures]:
+    """By the name of the case, with version and protocol after a colon."""
+    version = etcd_version(program)
     found: dict[str, Figures] = {}
-    with tempfile.TemporaryDirectory() as folder, etcd(Path(folder)) as (urls, pids):
+    with tempfile.TemporaryDirectory() as folder, etcd(program, Path(folder)) as (urls, pids):
         async with aiohttp.ClientSession() as session:
             url = await etcd_leader(session, urls)
             pair = {"key": _KEY, "value": base64.b64encode(b"x" * 400).decode()}
@@ -116,7 +136,11 @@ async def etcd_round(seconds: int) -> dict[str, Figures]:
                 response.raise_for_status()
         for index, case in enumerate(ETCD):
             given = ("POST", case.path, json.dumps({"key": _KEY})) if case.path else ("ABCD"[index] * 4,)
-            found[case.name] = measured(pids, partial(wrk, case.script, url, case.clients, seconds, *given), seconds)
+            loads = {"JSON": partial(wrk, case.script, url, case.clients, seconds, *given)}
+            if not case.path:
+                loads["gRPC"] = partial(grpc_puts, url, case.clients, seconds)
+            for protocol, load in loads.items():
+                found[f"{case.name}: {version}, {protocol}"] = measured(pids, load, seconds)
     return found
 
 
@@ -130,19 +154,27 @@ def median(rounds: list[dict[str, Figures]]) -> dict[str, Figures]:
 def report(ours: list[dict[str, Figures]], theirs: list[dict[str, Figures]]) -> dict[str, Any]:
     """Medians, and the medians of the ratios in each round."""
     found = {"volstore": median(ours), "etcd": median(theirs)}
+    fastest = {}
     for case in VOLSTORE:
         rates = [one[case.name]["per_s"] for one in ours]
         found["volstore"][case.name] |= {"least_per_s": min(rates), "most_per_s": max(rates)}
+        found["volstore"][case.name]["delay_ms"] = max(one[case.name]["delay_ms"] for one in ours)
         if case.peer is not None:
+            runs = [name for name in found["etcd"] if name.startswith(f"{case.peer}:")]
+            peer = fastest[case.name] = max(runs, key=lambda name: found["etcd"][name]["per_s"])
             for what in ("per_s", "p50_ms", "p99_ms"):
-                ratios = [one[case.name][what] / two[case.peer][what] for one, two in zip(ours, theirs, strict=True)]
+                ratios = [one[case.name][what] / two[peer][what] for one, two in zip(ours, theirs, strict=True)]
                 found["volstore"][case.name][f"ratio_{what}"] = round(statistics.median(ratios), 2)
-    return {"rounds": len(ours), "etcd_version": etcd_version(), **found}
+    return {"rounds": len(ours), "fastest": fastest, **found}
 
 
 def run(rounds: int, seconds: int) -> dict[str, Any]:
-    both = [(asyncio.run(volstore_round(n, seconds)), asyncio.run(etcd_round(seconds))) for n in range(rounds)]
-    return report([ours for ours, _ in both], [theirs for _, theirs in both])
+    ours, theirs, programs = [], [], etcds()
+    for number in range(rounds):
+        ours.append(asyncio.run(volstore_round(number, seconds)))
+        runs = [asyncio.run(etcd_round(program, seconds)) for program in programs]
+        theirs.append({name: figures for one in runs for name, figures in one.items()})
+    return report(ours, theirs)
 
 
 def main() -> int:

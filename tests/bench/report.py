@@ -13,7 +13,7 @@ _HEAD = (
     "p50 / p99 ms",
     "CPU s per 1,000",
     "RSS MiB",
-    "etcd",
+    "the fastest etcd",
     "p50 / p99 ms",
     "CPU s per 1,000",
     "ratio: rate, p50, p99",
@@ -31,6 +31,7 @@ class Row:
     case: str
     figures: Figures
     peer: Figures = field(default_factory=dict)
+    peer_name: str = ""
 
     @property
     def met(self) -> bool | None:
@@ -50,6 +51,8 @@ class Row:
         results = [UNITS[name].format(mine[name]) for name in _RESULTS if name in mine]
         if "least_per_s" in mine:
             results.append(f"rounds from {mine['least_per_s']:,.0f} to {mine['most_per_s']:,.0f}")
+        if "delay_ms" in mine:
+            results.append(f"loop ≤ {mine['delay_ms']:g} ms late")
         if costs := [f"{cost:.3g}" for name, cost in mine.items() if name.startswith("cpu_us_with_")]:
             results.append(f"µs by size: {', '.join(costs)}")
         memory = _number(mine, "rss_mib")
@@ -59,7 +62,7 @@ class Row:
             _latency(mine),
             _number(mine, "cpu_s_per_1000"),
             memory,
-            UNITS["per_s"].format(peer["per_s"]) if peer else "",
+            f"{UNITS['per_s'].format(peer['per_s'])} ({self.peer_name})" if peer else "",
             _latency(peer),
             _number(peer, "cpu_s_per_1000"),
             ", ".join(f"{mine[name]:.2f}" for name in _RATIOS if name in mine),

@@ -20,8 +20,7 @@ import aiohttp
 
 from tests.bench.bulk import fill
 from tests.bench.failover import Load
-from tests.process.agents import add_plugin, agents, digests_agree, leader, until
-from tests.process.test_operations import ready
+from tests.process.agents import add_plugin, agents, digests_agree, leader, ready, until
 
 
 async def run(volumes: int) -> dict[str, object]:

@@ -22,7 +22,8 @@ import aiohttp
 
 from cluster.node import intake
 from cluster.storage.disk import RealDisk
-from tests.bench.peers import FILLER, wrk
+from tests.bench.loads import wrk
+from tests.bench.peers import FILLER
 from tests.bench.processes import processor_seconds
 from tests.process.agents import Agent, add_plugin, agents, leader
 from volstore.cli import main as volstore

@@ -219,3 +219,10 @@ async def digests_agree(session: aiohttp.ClientSession, nodes: list[Agent]) -> N
         return len({(one["fsm_index"], one["digest"]) for one in found}) == 1
 
     await until(agree, what="equal states on all nodes")
+
+
+async def ready(session: aiohttp.ClientSession, node: Agent) -> bool:
+    try:
+        return (await get(session, f"{node.url}/v1/agent/health/ready"))[0] == 200
+    except aiohttp.ClientError:
+        return False

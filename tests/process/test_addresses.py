@@ -11,8 +11,8 @@ import aiohttp
 from click.testing import CliRunner
 
 from tests.bench.certificates import secured_agents
-from tests.process.agents import Agent, add_plugin, agents, free_ports, until
-from tests.process.test_operations import members, ready
+from tests.process.agents import Agent, add_plugin, agents, free_ports, ready, until
+from tests.process.test_operations import members
 from volstore.cli.operator import recover
 
 

@@ -13,9 +13,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.process.agents import PLUGIN, Agent, agents, leader, until, volume
+from tests.process.agents import PLUGIN, Agent, agents, leader, ready, until, volume
 from tests.process.builds import build_before
-from tests.process.test_operations import ready
 from tests.process.test_removed_token import Client, bootstrapped
 from volstore.drill import faults_clock
 

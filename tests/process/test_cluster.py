@@ -17,8 +17,8 @@ import aiohttp
 import pytest
 
 from tests.bench.failover import Load
-from tests.process.agents import Agent, add_plugin, agents, digests_agree, get, leader, until, volume
-from tests.process.test_operations import cluster, loaded, more, ready, registered
+from tests.process.agents import Agent, add_plugin, agents, digests_agree, get, leader, ready, until, volume
+from tests.process.test_operations import cluster, loaded, more, registered
 
 LEADER_KILLS = 4
 TOTAL_KILLS = 5

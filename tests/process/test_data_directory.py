@@ -10,8 +10,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.process.agents import Agent, add_plugin, agents, free_ports, get, leader, until, volume
-from tests.process.test_operations import members, ready
+from tests.process.agents import Agent, add_plugin, agents, free_ports, get, leader, ready, until, volume
+from tests.process.test_operations import members
 
 
 async def _write(session: aiohttp.ClientSession, node: Agent, count: int) -> None:

@@ -17,7 +17,7 @@ import pytest
 
 from cluster.storage.disk import RealDisk
 from tests.bench.failover import Load
-from tests.process.agents import Agent, add_plugin, agents, free_ports, get, leader, until, volume
+from tests.process.agents import Agent, add_plugin, agents, free_ports, get, leader, ready, until, volume
 from volstore.agent import offline
 from volstore.backup.archive import unpack
 from volstore.core.snapshot import Reader
@@ -60,13 +60,6 @@ async def quiet(load: Load, node: Agent) -> None:
     """No client writes to `node` any more, and all its requests are answered."""
     load.dead.add(node.name)
     await until(lambda: load.under_way[node.name] == 0, what=f"the last writes on {node.name}")
-
-
-async def ready(session: aiohttp.ClientSession, node: Agent) -> bool:
-    try:
-        return (await get(session, f"{node.url}/v1/agent/health/ready"))[0] == 200
-    except aiohttp.ClientError:
-        return False
 
 
 async def registered(session: aiohttp.ClientSession, node: Agent) -> set[str]:

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import aiohttp
 
-from tests.process.agents import agents, leader, until
-from tests.process.test_operations import ready
+from tests.process.agents import agents, leader, ready, until
 from tests.replay import Replay, Step
 
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import aiohttp
 
-from tests.process.agents import Agent, add_plugin, agents, until, volume
-from tests.process.test_operations import members, ready
+from tests.process.agents import Agent, add_plugin, agents, ready, until, volume
+from tests.process.test_operations import members
 
 _ENTRIES, _WRITERS = 2500, 4
 _PADDING = "x" * 4000

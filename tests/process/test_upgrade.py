@@ -11,9 +11,9 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.process.agents import Agent, add_plugin, agents, get, leader, until, volume
+from tests.process.agents import Agent, add_plugin, agents, get, leader, ready, until, volume
 from tests.process.builds import build_before, next_build, this_build
-from tests.process.test_operations import joining, loaded, members, more, quiet, ready, registered
+from tests.process.test_operations import joining, loaded, members, more, quiet, registered
 from volstore.backup.archive import unpack
 from volstore.core.levels import LEVEL
 from volstore.core.snapshot import level_of

@@ -59,7 +59,7 @@ from volstore.http.registry import ClusterView, Contact, Heard
 from volstore.http.server.audit import AuditLog
 from volstore.http.server.members import MembersClient
 from volstore.http.server.metrics import Figures, Metric, families
-from volstore.http.server.request_metrics import Histogram
+from volstore.http.server.request_metrics import Histogram, sample_delays
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 from volstore.http.server.watch import Watch
@@ -307,7 +307,11 @@ class Agent:
                 raise
             raise cannot_listen(f"{self.config.http_addr} (http_addr)", error) from None
         self._check_certificate_daily()
-        always = [watch_directory(self._disk, self.log.fail), self._retention.run()]
+        always = [
+            watch_directory(self._disk, self.log.fail),
+            self._retention.run(),
+            sample_delays(self._figures.delays),
+        ]
         if self.admin.scheduled is not None:
             always.append(self.admin.scheduled.run())
         if self._keys.current:

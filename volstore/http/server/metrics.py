@@ -31,6 +31,7 @@ class Figures:
     syncs: Histogram = field(default_factory=Histogram)
     applies: Histogram = field(default_factory=Histogram)
     events: Mapping[str, int] = field(default_factory=dict)
+    delays: Histogram = field(default_factory=Histogram)
     certificate_expires: float | None = None
     """Seconds since 1970; None without TLS."""
     admission: Admission | None = None
@@ -69,6 +70,9 @@ def families(node: NodeView, state: State, waiters: int, figures: Figures) -> It
     yield from _peers(node)
     yield _Durations("raft_sync_seconds", "Syncs of the log to disk").add(figures.syncs)
     yield _Durations("fsm_apply_seconds", "Commands applied to the state").add(figures.applies)
+    yield _Durations("event_loop_delay_seconds", "How late a timer ran; all requests waited as long").add(
+        figures.delays
+    )
     yield counts(
         "cluster_events",
         "Events of the replicated log, by their names in the node's log",

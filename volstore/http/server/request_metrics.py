@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from bisect import bisect_left
 from typing import Protocol
 
 BOUNDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """Upper bounds of a histogram's buckets, in seconds. One more bucket has the longer ones."""
+_SAMPLED_EVERY = 0.02
+"""Seconds. A single turn of the loop may be so much longer than the delay that it causes."""
 
 
 class Routed(Protocol):
@@ -41,6 +44,15 @@ class Histogram:
             self.shortest = seconds
         if seconds > self.longest:
             self.longest = seconds
+
+
+async def sample_delays(delays: Histogram) -> None:
+    """Observe how late the event loop wakes this task, until it is cancelled."""
+    loop = asyncio.get_running_loop()
+    while True:
+        due = loop.time() + _SAMPLED_EVERY
+        await asyncio.sleep(_SAMPLED_EVERY)
+        delays.observe(max(loop.time() - due, 0.0))
 
 
 class RequestFigures:
