@@ -56,7 +56,7 @@ class Follower:
                     line = json.loads(read)
                     if line.get("Index", 0) < self._next:
                         continue
-                    if "Missed" in line and self._able()[0][0] <= self._next:
+                    if "Missed" in line and any(first <= self._next for first, _ in self._able()):
                         return
                     self._next = line["Index"] + 1
                     yield line

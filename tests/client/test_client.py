@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import pickle
 from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
 
 from tests.http.conftest import Api, serve, volume
+from tests.http.guarded import served
 from tests.process.agents import free_ports
 from volstore.client import (
     Allocation,
@@ -26,6 +28,8 @@ from volstore.client import (
 )
 from volstore.client.exchange import Answer, Request
 from volstore.client.over_aiohttp import OverAiohttp
+from volstore.core.acl.commands import PutAclPolicy
+from volstore.core.acl.policy import parse_policy
 
 
 @pytest.fixture
@@ -205,3 +209,44 @@ def _everything(client: SyncClient) -> None:
 
 async def test_the_blocking_client_does_the_same(api: Api) -> None:
     await asyncio.to_thread(_everything, SyncClient(Connection(api.url), patience=30.0))
+
+
+async def test_every_method_works_in_the_namespace_of_the_connection(api: Api, client: Client) -> None:
+    await client.request("PUT", "/v1/namespace/prod", body={})
+    await api.allocate("p1", Namespace="prod")
+    await client.register(volume("v"))
+    async with Client(Connection(api.url, namespace="prod")) as prod:
+        assert await anext(prod.watch(Volume, "v")) is None
+        await prod.register(volume("v", ExternalID="other"))
+        async with prod.claim("v", "p1") as claimed:
+            assert claimed.namespace == (await prod.read(Volume, "v")).namespace == "prod"
+        await prod.deregister("v")
+        assert await prod.find(Volume) == []
+        assert (await prod.read(Volume, "v", namespace="default")).namespace == "default"
+
+
+async def test_all_pages_are_found(client: Client) -> None:
+    await client.register(*map(volume, "abc"))
+    assert [one.id for one in await client.find(Volume, per_page="2")] == ["a", "b", "c"]
+
+
+async def test_both_clients_are_made_without_an_event_loop(api: Api) -> None:
+    async with await asyncio.to_thread(Client, Connection(api.url)) as client:
+        assert await client.request("GET", "/v1/regions") == ["global"]
+    with SyncClient(Connection(api.url)) as plain:
+        assert await asyncio.to_thread(plain.request, "GET", "/v1/regions") == ["global"]
+
+
+def test_errors_reach_another_process() -> None:
+    for error in (HttpError(404, "volume not found"), Unreachable("away", sent=False)):
+        copy = pickle.loads(pickle.dumps(error))
+        assert (str(copy), vars(copy)) == (str(error), vars(error))
+
+
+async def test_a_caller_without_a_token_writes_what_the_anonymous_policy_allows() -> None:
+    async for api in served():
+        rules = 'namespace "default" { policy = "write" }\nplugin { policy = "read" }'
+        api.registry.apply(PutAclPolicy("anonymous", "", rules, parse_policy(rules)))
+        async with Client(Connection(api.url)) as client:
+            await client.deregister("of-default")
+            assert await client.find(Volume) == []

@@ -32,6 +32,7 @@ from volstore.client import (
     from_environment,
     segment,
 )
+from volstore.client.connection import servers_of
 from volstore.revocation import revoke
 
 
@@ -264,3 +265,23 @@ async def test_certificate_files_that_are_not_there_are_told(ask: Ask) -> None:
 
 def test_an_id_is_one_segment_of_a_path() -> None:
     assert segment("a/b c?é") == "a%2Fb%20c%3F%C3%A9"
+
+
+def test_a_url_without_a_port_has_that_of_its_scheme() -> None:
+    assert servers_of("https://a,http://b,c") == ("https://a:443", "http://b:80", "http://c:4646")
+
+
+async def test_volstore_is_known_behind_a_proxy_that_names_itself_too() -> None:
+    async def caddy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nServer: Caddy\r\nServer: volstore\r\nContent-Length: 0\r\n\r\n")
+        writer.close()
+
+    async def both(connection: Connection, method: str, path: str, seconds: float) -> None:
+        plain = SyncClient(connection)
+        await asyncio.to_thread(plain.get, path)
+        async with Client(connection, patience=0.0) as client:
+            await client.request(method, path)
+        assert (plain.of_volstore, client.of_volstore) == (True, True)
+
+    await against(caddy, both, 60.0, "GET")

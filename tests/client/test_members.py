@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from tests.http.conftest import Api, serve, volume
-from volstore.client import Client, Connection, HttpError, Unreachable, Volume
+from volstore.client import BadAddress, Client, Connection, HttpError, Unreachable, Volume
 from volstore.client.errors import broken
 from volstore.client.exchange import Answer, Request
 from volstore.client.over_aiohttp import OverAiohttp
@@ -51,15 +51,16 @@ async def test_a_write_whose_answer_is_lost_is_repeated_but_not_done_again(api: 
 
 
 class DelaysAClaim(OverAiohttp):
-    """The first claim stays where it is, as at a member that is cut off, until `deliver`."""
+    """The first claim of a mode stays where it is, as at a member that is cut off, until `deliver`."""
 
-    def __init__(self) -> None:
+    def __init__(self, mode: bytes) -> None:
         super().__init__(None)
+        self._mode = mode
         self.kept: tuple[str, Request] | None = None
         self.keeps = asyncio.Event()
 
     async def send(self, server: str, request: Request) -> Answer:
-        if self.kept is None and "/claim" in request.target:
+        if self.kept is None and "/claim" in request.target and self._mode in (request.body or b""):
             self.kept = server, request
             self.keeps.set()
             await asyncio.Event().wait()
@@ -72,7 +73,7 @@ class DelaysAClaim(OverAiohttp):
 
 async def test_a_cancelled_claim_that_arrives_after_its_release_claims_nothing(api: Api) -> None:
     await api.allocate("a1")
-    transport = DelaysAClaim()
+    transport = DelaysAClaim(b"write")
     async with Client(Connection(api.url), transport=transport) as client:
         await client.register(volume("v"))
 
@@ -89,6 +90,27 @@ async def test_a_cancelled_claim_that_arrives_after_its_release_claims_nothing(a
         assert (await client.read(Volume, "v")).write_claims == {}
 
 
+async def test_a_claim_is_released_once_if_its_release_is_cancelled(api: Api) -> None:
+    await api.allocate("a1")
+    transport = DelaysAClaim(b"release")
+    async with Client(Connection(api.url), transport=transport) as client:
+        await client.register(volume("v"))
+
+        async def hold() -> None:
+            async with client.claim("v", "a1"):
+                pass
+
+        holding = asyncio.create_task(hold())
+        await transport.keeps.wait()
+        holding.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await holding
+        assert (await client.read(Volume, "v")).current_writers == 0
+        async with client.claim("v", "a1"):
+            await transport.deliver()
+            assert (await client.read(Volume, "v")).current_writers == 1
+
+
 A, B, C = (f"http://{name}:4646" for name in "abc")
 
 
@@ -99,11 +121,14 @@ class Scripted:
     statuses: list[int | None]
     product: str = "volstore"
     retry_after: str = ""
+    untrusted: tuple[str, ...] = ()
     asked: list[str] = field(default_factory=list)
     keys: set[str] = field(default_factory=set)
     paused: list[float] = field(default_factory=list)
 
     async def send(self, server: str, request: Request) -> Answer:
+        if server in self.untrusted:
+            raise BadAddress(f"can't trust {server}")
         headers = {"Server": self.product, "Retry-After": self.retry_after}
         if request.target == "/v1/agent/members":
             return Answer(server, 403, headers, b"")
@@ -180,3 +205,24 @@ async def test_tasks_that_fail_together_go_on_to_the_same_member() -> None:
     client = client_of(script)
     await asyncio.gather(client.request("GET", "/v1/x"), client.request("GET", "/v1/y"))
     assert script.asked == [A, A, B, B]
+
+
+async def test_a_member_with_a_bad_certificate_is_passed_over() -> None:
+    script = Scripted([None, 200], untrusted=(B,))
+    await client_of(script).deregister("v")
+    assert script.asked == [A, C]
+    script = Scripted([], untrusted=(A, B, C))
+    with pytest.raises(BadAddress, match=A):
+        await client_of(script).deregister("v")
+    assert not any(script.paused)
+
+
+async def test_a_write_was_not_sent_if_no_member_told_the_others() -> None:
+    class Broken(Scripted):
+        async def send(self, server: str, request: Request) -> Answer:
+            assert request.seconds == 2.0
+            raise broken(server, request)
+
+    with pytest.raises(Unreachable) as caught:
+        await Client(Connection("a"), 2.0, 0.001, transport=Broken([])).deregister("v")
+    assert not caught.value.sent

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Coroutine, Iterator, Mapping, Sequen
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import replace
 from http.client import HTTPResponse
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from volstore.client.client import TIMEOUT, Client, Kind, Mode
 from volstore.client.connection import Connection, from_environment, servers_of
@@ -34,6 +34,12 @@ class SyncClient:
         self._timeout = timeout
         self._transport = OverHttpClient(self.connection)
         self._client = Client(self.connection, timeout, patience, transport=self._transport)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        _run(self._client.close())
 
     @property
     def of_volstore(self) -> bool:
@@ -73,8 +79,8 @@ class SyncClient:
     def release(self, volume_id: str, allocation_id: str, *, namespace: str = "") -> None:
         _run(self._client.release(volume_id, allocation_id, namespace=namespace))
 
-    def request(self, method: str, path: str, parameters: Mapping[str, str], body: Any = None) -> Any:
-        return self.ask(method, path, parameters, body)[0]
+    def request(self, method: str, path: str, parameters: Mapping[str, str] | None = None, body: Any = None) -> Any:
+        return self.ask(method, path, parameters or {}, body)[0]
 
     def ask(self, method: str, path: str, parameters: Mapping[str, str], body: Any = None) -> tuple[Any, Headers]:
         """As `request`, with the answer's headers."""

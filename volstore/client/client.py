@@ -53,7 +53,7 @@ class Client:
         `patience`: seconds, from its first failure on, for which a request is repeated, at all members of the cluster.
         With 0 it is tried once at each address that the connection has.
 
-        `transport`: by default aiohttp's, which belongs to the running event loop. Raises BadAddress.
+        `transport`: by default aiohttp's, which belongs to the event loop of the first request. Raises BadAddress.
         """
         self.connection = from_environment() if connection is None else connection
         self._timeout = timeout
@@ -84,23 +84,33 @@ class Client:
 
     async def read(self, kind: type[Kind], id: str, *, namespace: str = "") -> Kind:
         """One row: `read(Volume, "db1")`. Raises HttpError 404 if there is none."""
-        return kind.read(await self.request("GET", kind.PATH + segment(id), {"namespace": namespace}))
+        return kind.read(await self.request("GET", kind.PATH + segment(id), _within(namespace)))
 
     async def find(self, kind: type[Kind], **filters: str) -> list[Kind]:
-        """All rows that the API's parameters choose: `find(Volume, plugin_id="ebs", prefix="db")`."""
-        return kind.read_all(await self.request("GET", kind.LIST, kind.LISTED | filters))
+        """All rows that the API's parameters choose: `find(Volume, plugin_id="ebs", prefix="db")`.
+
+        With `per_page` it fetches them page by page.
+        """
+        rows: list[Kind] = []
+        while True:
+            answer = await self.ask("GET", kind.LIST, kind.LISTED | filters)
+            rows += kind.read_all(answer.json)
+            filters["next_token"] = answer.headers.get("X-Nomad-NextToken", "")
+            if not filters["next_token"]:
+                return rows
 
     async def watch(self, kind: type[Kind], id: str, *, namespace: str = "") -> AsyncGenerator[Kind | None]:
         """The present row, and the row after each change; None while there is none. Short-lived states may be left
         out."""
         last: Any = object()
-        async for found in self._answers(kind.PATH + segment(id), {"namespace": namespace}):
+        async for found in self._answers(kind.PATH + segment(id), _within(namespace)):
             if found != last:
                 last = found
                 yield None if found is None else kind.read(found)
 
     async def watch_all(self, kind: type[Kind], **filters: str) -> AsyncGenerator[list[Kind]]:
-        """As `watch`, for the result of `find`. If the server can, it sends only the changes of the list."""
+        """As `watch`, for the result of `find`; with `per_page`, for one page. If the server can, it sends only the
+        changes of the list."""
         later = _NONE if _WITHOUT_CHANGES & filters.keys() else kind.CHANGES
         last: dict[tuple[str, str], Kind] | None = None
         async for found in self._answers(kind.LIST, kind.LISTED | filters, later):
@@ -118,11 +128,11 @@ class Client:
         """Register volumes or change them, all or none. Their fields are the API's: `{"ID": "db1", …}`."""
         if volumes:
             path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"  # it names one, the body all
-            await self.request("PUT", path, {"namespace": namespace}, {"Volumes": volumes})
+            await self.request("PUT", path, _within(namespace), {"Volumes": volumes})
 
     async def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "") -> None:
         """`force`: even if it is claimed, by allocations that have ended or are gone."""
-        parameters = {"namespace": namespace, "force": "true" if force else ""}
+        parameters = {**_within(namespace), "force": "true" if force else ""}
         await self.request("DELETE", f"/v1/volume/csi/{segment(volume_id)}", parameters)
 
     @asynccontextmanager
@@ -145,7 +155,7 @@ class Client:
 
         wanted = {"AllocationID": allocation_id, "NodeID": node_id, "Mode": mode}
         wanted |= {"AccessMode": access_mode, "AttachmentMode": attachment_mode}
-        key, made, held = new_key(), None, True
+        key, release_key, made, held = new_key(), new_key(), None, True
         try:
             try:
                 made = await self._claim(volume_id, wanted, namespace, key)
@@ -156,15 +166,20 @@ class Client:
                 held = error.sent
                 raise
             yield Volume.read(made)
+            try:
+                await self._let_go(volume_id, allocation_id, namespace, release_key)  # again below, if it is cancelled
+            except ClientError as error:
+                held = False
+                error.add_note(f"{volume_id} may still be claimed by {allocation_id}")
+                raise
         except BaseException as error:
             if held:
                 try:
                     if made is not None or await self._was_made(volume_id, wanted, namespace, key):
-                        await self._let_go(volume_id, allocation_id, namespace)
+                        await self._let_go(volume_id, allocation_id, namespace, release_key)
                 except ClientError as failure:
                     error.add_note(f"{volume_id} may still be claimed by {allocation_id}: {failure}")
             raise
-        await self._let_go(volume_id, allocation_id, namespace)
 
     async def release(self, volume_id: str, allocation_id: str, *, namespace: str = "") -> None:
         """Release a claim. Raises HttpError 404 if there is none."""
@@ -184,7 +199,7 @@ class Client:
 
     async def _claim(self, volume_id: str, body: Mapping[str, str], namespace: str, key: str = "") -> Any:
         path = f"/v1/volume/csi/{segment(volume_id)}/claim"
-        asked = request_of(self.connection, "PUT", path, {"namespace": namespace}.items(), body, self._timeout)
+        asked = request_of(self.connection, "PUT", path, _within(namespace).items(), body, self._timeout)
         return accepted(await self._members.ask(asked, key), self.connection).json
 
     async def _was_made(self, volume_id: str, body: Mapping[str, str], namespace: str, key: str) -> bool:
@@ -200,10 +215,10 @@ class Client:
                 raise
         return True
 
-    async def _let_go(self, volume_id: str, allocation_id: str, namespace: str) -> None:
+    async def _let_go(self, volume_id: str, allocation_id: str, namespace: str, key: str) -> None:
         """Release a claim that may be gone, for example because its allocation has ended."""
         try:
-            await self.release(volume_id, allocation_id, namespace=namespace)
+            await self._claim(volume_id, {"AllocationID": allocation_id, "Mode": "release"}, namespace, key)
         except HttpError as error:
             if error.status != 404:
                 raise
@@ -231,6 +246,11 @@ class Client:
                 raise BadAnswer(f"{answer.server} can't be watched: it answered {path} without X-Nomad-Index")
             index = max(new, 1)  # index 0 wouldn't wait
             yield None if answer.status == 404 else answer.json
+
+
+def _within(namespace: str) -> Mapping[str, str]:
+    """The parameter of a namespace. Without it, a request is in the connection's."""
+    return {"namespace": namespace} if namespace else _NONE
 
 
 def _by_key(rows: list[Kind]) -> dict[tuple[str, str], Kind]:

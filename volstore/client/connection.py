@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 DEFAULT_ADDRESS = "http://127.0.0.1:4646"
 DEFAULT_PORT = 4646
+SCHEME_PORTS = {"http": 80, "https": 443}
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +25,7 @@ class Connection:
     """The servers and our identity; empty strings mean the server's defaults. `cacert`, … name PEM files. That of
     `cacert` may have lists of revoked certificates, too.
 
-    `address`: the URL of a member, or of several, with commas between them.
+    `address`: the URL of a member, or of several, with commas between them. A bare host means http://HOST:4646.
     """
 
     address: str = DEFAULT_ADDRESS
@@ -76,9 +77,10 @@ def _server(address: str) -> str:
         host, port = parts.hostname, parts.port
     except ValueError as error:
         raise BadAddress(f"bad address {address!r}: {error}") from None
-    if parts.scheme not in ("http", "https") or not host or parts.path.strip("/") or parts.query or parts.username:
+    if parts.scheme not in SCHEME_PORTS or not host or parts.path.strip("/") or parts.query or parts.username:
         raise BadAddress(f"bad address {address!r}: write one like {DEFAULT_ADDRESS}")
-    return f"{parts.scheme}://{join_address(host, port or DEFAULT_PORT)}"
+    usual = SCHEME_PORTS[parts.scheme] if "://" in address else DEFAULT_PORT
+    return f"{parts.scheme}://{join_address(host, port or usual)}"
 
 
 def tls_context(connection: Connection) -> ssl.SSLContext:

@@ -35,6 +35,10 @@ class HttpError(ClientError):
         self.status = status
         self.text = text
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Pools of processes pickle errors."""
+        return type(self), (self.status, self.text), self.__dict__
+
 
 class BadAnswer(ClientError):
     """The answer is invalid: the server is neither volstore nor Nomad."""

@@ -35,6 +35,8 @@ class Headers(Protocol):
 
     def __getitem__(self, name: str, /) -> str: ...
 
+    def items(self) -> Iterable[tuple[str, str]]: ...
+
 
 class Answer(NamedTuple):
     """`server`: the URL of the member that gave it."""
@@ -51,12 +53,17 @@ class Answer(NamedTuple):
     @property
     def json(self) -> Any:
         """None if there is no body. Raises BadAnswer."""
-        if not self.text:
+        if not self.body or self.body.isspace():
             return None
         try:
             return json.loads(self.body)
         except ValueError:
             raise BadAnswer(f"{self.server} answered something that is not JSON; is it volstore?") from None
+
+    @property
+    def of_volstore(self) -> bool:
+        """A proxy may add a Server header of its own, as Caddy does."""
+        return any(name.lower() == "server" and "volstore" in value for name, value in self.headers.items())
 
     def number(self, header: str) -> int | None:
         """The header's value, if it is a natural number."""

@@ -14,7 +14,7 @@ from itertools import count
 from typing import Any
 
 from volstore.client.connection import Connection, servers_of
-from volstore.client.errors import Unreachable
+from volstore.client.errors import BadAddress, Unreachable
 from volstore.client.exchange import Answer, Request, Transport
 from volstore.text import join_address
 
@@ -44,11 +44,13 @@ class Members:
         self._patience = patience
         self._learns = self._stale = patience > 0
         """Whether to ask the cluster for its members: at all, and before the next request."""
+        self._may_send_keys = True
+        """With access control, volstore takes no key from a caller without a token."""
 
     @property
     def does_once(self) -> bool:
         """Whether a write gets an Idempotency-Key: the server is volstore, and `patience` allows repeating it."""
-        return self._learns and self.of_volstore
+        return self._learns and self.of_volstore and self._may_send_keys
 
     async def ask(self, request: Request, key: str = "") -> Answer:
         """Send the request and return the answer. A "not now" is returned only if no member gave another answer. Raises
@@ -56,30 +58,36 @@ class Members:
 
         `key`: a write's Idempotency-Key; by default a new one.
         """
-        if self._stale:
-            await self._learn()
-        harmless = request.method == "GET"
-        if not harmless and self.does_once:
-            request = request._replace(headers={**request.headers, "Idempotency-Key": key or new_key()})
-            harmless = True
-        return await self._repeat(request, harmless=harmless)
+        if self._stale and _is_busy(answer := await self._learn(request.seconds)):
+            return answer  # the patience is used up
+        if request.method != "GET" and self.does_once:
+            keyed = request._replace(headers={**request.headers, "Idempotency-Key": key or new_key()})
+            answer = await self._repeat(keyed, harmless=True)
+            if self._connection.token or answer.status != 400 or b"Idempotency-Key is kept for" not in answer.body:
+                return answer
+            self._may_send_keys = False
+        return await self._repeat(request, harmless=request.method == "GET")
 
     async def _repeat(self, request: Request, *, harmless: bool) -> Answer:
         """`harmless`: it may be repeated even if it was executed."""
         end = last = None
+        unusable: set[str] = set()
         for attempt in count(1):
             server = self._at
-            tried: Answer | Unreachable
+            tried: Answer | Unreachable | BadAddress
             try:
                 tried = await self._transport.send(server, request)
             except Unreachable as error:
                 tried, asked, had_no_effect = error, 0, not error.sent
+            except BadAddress as error:  # one member's certificate says nothing about the others
+                unusable.add(server)
+                tried, asked, had_no_effect = error, 0, True
             else:
-                self.of_volstore = tried.headers.get("Server", "") == "volstore"
                 if not _is_busy(tried):
+                    self.of_volstore = tried.of_volstore
                     return tried
                 asked, had_no_effect = tried.number("Retry-After") or 0, tried.status == 429
-            if last is None or request.method == "GET" or not had_no_effect:
+            if last is None or not had_no_effect or (request.method == "GET" and server not in unusable):
                 # For a write, an error without effect must not hide an earlier one that may have had an effect.
                 last = tried
             self._leave(server)
@@ -89,8 +97,8 @@ class Members:
             now = time.monotonic()
             if end is None:
                 end = now + max(self._patience, AT_A_LIMIT if had_no_effect and asked else 0.0)
-            if not (harmless or had_no_effect) or (pause and now + pause > end):
-                if isinstance(last, Unreachable):
+            if not (harmless or had_no_effect) or (pause and now + pause > end) or unusable.issuperset(self._known):
+                if isinstance(last, Exception):
                     raise last
                 return last
             await self._transport.pause(pause)
@@ -103,13 +111,20 @@ class Members:
             self._at = self._known[(place + 1) % len(self._known)]
         self._stale = self._learns
 
-    async def _learn(self) -> None:
+    async def _learn(self, seconds: float) -> Answer:
         """Learn the other members, if the token has the right. Nomad's members don't give their API's address."""
         headers = {"X-Nomad-Token": self._connection.token} if self._connection.token else {}
-        answer = await self._repeat(Request("GET", MEMBERS, headers, seconds=ANSWERING), harmless=True)
-        self._stale = False
+        try:
+            answer = await self._repeat(
+                Request("GET", MEMBERS, headers, seconds=min(seconds, ANSWERING)), harmless=True
+            )
+        except Unreachable as error:
+            error.sent = False  # the caller's own request wasn't
+            raise
+        self._stale = _is_busy(answer)
         if answer.status == 200 and self.of_volstore:
             self._known = tuple(dict.fromkeys((*self._given, *addresses(answer.json, self._at).values())))
+        return answer
 
 
 def new_key() -> str:

@@ -14,23 +14,22 @@ from volstore.client.exchange import CONNECTING, Answer, Request
 
 
 class OverAiohttp:
-    """A Transport for one event loop: create it there, and close it. It follows no redirects.
+    """A Transport for the event loop of its first request: close it there. It follows no redirects.
 
     If a reused connection turns out closed, aiohttp sends the same request once more, as Nomad's Go clients do.
     """
 
     def __init__(self, tls: ssl.SSLContext | None, tls_server_name: str = "") -> None:
         """`tls`: None trusts the system's authorities. `tls_server_name`: the certificates', if not the address."""
-        trace = aiohttp.TraceConfig()
-        trace.on_request_headers_sent.append(_note_sent)
-        connector = aiohttp.TCPConnector(limit=0, ssl=tls if tls is not None else True)
-        self._session = aiohttp.ClientSession(connector=connector, trace_configs=[trace])
+        self._tls = tls
+        self._session: aiohttp.ClientSession | None = None
+        self._closed = False
         self._name = tls_server_name or None
 
     async def send(self, server: str, request: Request) -> Answer:
         trace = SimpleNamespace(sent=False)
         try:
-            async with self._session.request(
+            async with self._opened().request(
                 request.method,
                 URL(server + request.target, encoded=True),
                 data=request.body,
@@ -48,7 +47,19 @@ class OverAiohttp:
         await asyncio.sleep(seconds)
 
     async def close(self) -> None:
-        await self._session.close()
+        self._closed = True
+        if self._session is not None:
+            await self._session.close()
+
+    def _opened(self) -> aiohttp.ClientSession:
+        if self._closed:
+            raise RuntimeError("the client is closed")
+        if self._session is None:
+            trace = aiohttp.TraceConfig()
+            trace.on_request_headers_sent.append(_note_sent)
+            connector = aiohttp.TCPConnector(limit=0, ssl=self._tls or True)
+            self._session = aiohttp.ClientSession(connector=connector, trace_configs=[trace])
+        return self._session
 
 
 async def _note_sent(_session: object, context: SimpleNamespace, _parameters: object) -> None:

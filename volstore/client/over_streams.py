@@ -8,12 +8,12 @@ from urllib.parse import urlsplit
 
 import h11
 
+from volstore.client.connection import SCHEME_PORTS
 from volstore.client.errors import broken, closed, refused, silent, unsendable
 from volstore.client.exchange import CONNECTING, Answer, Request
 
 IDLE = 15.0
 """Seconds for which an unused connection is kept: a firewall between may drop it silently."""
-_PORTS = {"http": 80, "https": 443}
 _PIECE_BYTES = 64 << 10
 
 
@@ -147,7 +147,9 @@ class OverStreams:
     async def _connect(self, server: str) -> _Connection:
         parts = urlsplit(server)
         tls = (self._tls or True) if parts.scheme == "https" else None
-        return _Connection(*await asyncio.open_connection(parts.hostname, parts.port or _PORTS[parts.scheme], ssl=tls))
+        return _Connection(
+            *await asyncio.open_connection(parts.hostname, parts.port or SCHEME_PORTS[parts.scheme], ssl=tls)
+        )
 
     async def _ask(self, connection: _Connection, server: str, request: Request) -> Answer:
         """Keep the connection if it can be reused."""
