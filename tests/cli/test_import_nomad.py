@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 from collections.abc import AsyncIterator
 from typing import Any
@@ -15,8 +16,12 @@ from tests.core.machine import allocation
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
 from volstore.agent.sample import node_id
+from volstore.cli.nomad_copy import Copy
+from volstore.cli.nomad_source import Nomad
+from volstore.client import Connection, SyncClient
 from volstore.core.commands import DeleteNode, DeregisterVolume, PutAllocations, SetNodeStatus, UseVolume
 from volstore.core.model import WRITE, Allocation
+from volstore.core.nodes.commands import SetEligibility
 
 VOLUME = """
 volume "{id}" {{
@@ -101,6 +106,19 @@ async def test_a_follower_keeps_volstore_in_step(both: tuple[InProcessRegistry, 
     try:
         await until(lambda: claimants(target) == {"a1"}, what="all is copied")
 
+        source.apply(PutAllocations((running("a1", "unknown"),)))
+        await until(lambda: getattr(target.state.allocation("a1"), "client_status", "") == "unknown", what="a status")
+
+        nomad = f"-address={os.environ['NOMAD_ADDR']}"
+        write("new.hcl", VOLUME.format(id="new", namespace="later"))
+        await cli("namespace", "apply", nomad, "-description=Later", "later")
+        await cli("volume", "apply", nomad, "new.hcl")
+        await until(lambda: target.state.volume("later", "new") is not None, what="a volume of a new namespace")
+        assert getattr(target.state.namespace("later"), "description", "") == "Later"
+
+        source.apply(SetEligibility(node_id(4), False))
+        await until(lambda: getattr(target.state.node(node_id(4)), "ineligible", False), what="a node is ineligible")
+
         source.apply(PutAllocations((running("a1", "complete"), running("a2"))))
         source.apply(UseVolume("default", "used", "a2", WRITE))
         await until(lambda: claimants(target) == {"a2"}, what="another allocation has the volume")
@@ -120,6 +138,48 @@ async def test_a_follower_keeps_volstore_in_step(both: tuple[InProcessRegistry, 
     finally:
         follower.terminate()
         await follower.wait()
+
+
+Both = tuple[InProcessRegistry, InProcessRegistry]
+
+
+async def test_an_allocation_with_two_volumes_is_copied(both: Both, cli: Cli) -> None:
+    write("second.hcl", VOLUME.format(id="second", namespace="default"))
+    await cli("volume", "apply", f"-address={os.environ['NOMAD_ADDR']}", "second.hcl")
+    both[0].apply(UseVolume("default", "second", "a1", WRITE))
+    assert (await cli("import", "nomad")).stdout == "Copied 18 node(s), 3 volume(s) and 2 claim(s)\n"
+
+
+async def test_a_namespace_that_nomad_lacks_is_not_made(both: Both, cli: Cli) -> None:
+    refused = await cli("import", "nomad", "-namespace=prdo")
+    assert (refused.code, both[1].state.namespace("prdo")) == (1, None)
+    assert 'no namespace "prdo"' in refused.stderr
+
+
+async def test_a_volume_that_left_nomad_between_two_imports_is_named(both: Both, cli: Cli) -> None:
+    await cli("import", "nomad")
+    both[0].apply(DeregisterVolume("prod", "free"))
+    assert "aren't in Nomad, and stay with their claims: prod/free" in (await cli("import", "nomad")).stderr
+
+
+async def test_a_volume_may_come_before_its_plugin_and_be_replaced_between_two_lists(both: Both) -> None:
+    theirs, ours = (SyncClient(Connection(os.environ[name])) for name in ("NOMAD_ADDR", "VOLSTORE_ADDR"))
+    copy = Copy(Nomad(theirs, "*"), ours, {}, {})
+
+    def walk() -> None:
+        path = "/v1/volume/csi/free"
+        copy.namespaces([{"Name": "prod"}])
+        copy.volumes("prod", theirs.get("/v1/volumes", type="csi", namespace="prod"))
+        copy.nodes(theirs.get("/v1/nodes"))
+        copy.copy(sorted(copy.unfinished))
+        first = ours.get(path, namespace="prod")
+        theirs.deregister("free", namespace="prod")
+        kept = {name: first[name] for name in ("ID", "PluginID", "RequestedCapabilities")}
+        theirs.register(kept | {"ExternalID": "other"}, namespace="prod")
+        copy.volumes("prod", theirs.get("/v1/volumes", type="csi", namespace="prod"))
+        assert (ours.get(path, namespace="prod")["ExternalID"], copy.unfinished) == ("other", set())
+
+    await asyncio.to_thread(walk)
 
 
 def claimants(registry: InProcessRegistry) -> set[str]:
@@ -145,7 +205,7 @@ def recorded(file: str, path: str) -> list[dict[str, Any]]:
 def serve_recorded(server: RecordedServer, file: str, volume: dict[str, Any], **namespaces: Any) -> None:
     """Serve one volume, and the nodes of its plugin. Single nodes weren't recorded, so they are derived from the
     plugin."""
-    server.will_answer("GET", "/v1/namespaces", **namespaces)
+    server.will_answer("GET", "/v1/namespaces?index=0&wait=20s", headers={"X-Nomad-Index": "1"}, **namespaces)
     nodes = recorded(file, "/v1/nodes")[0]
     plugin = recorded("cli-1.1.0.jsonl", "/v1/plugin/csi/plugin-id1")[0]["json"]
     server.will_answer("GET", "/v1/nodes?index=0&wait=20s", json=nodes["json"], headers={"X-Nomad-Index": "10"})

@@ -18,6 +18,8 @@ class Heartbeats:
     """`report` reports a node that the registry has forgotten, and returns its new TTL in seconds."""
 
     def __init__(self, client: SyncClient, report: Callable[[str], float]) -> None:
+        self.paused = False
+        """Whether nobody knows that the nodes are alive, so that no heartbeat may be sent."""
         self._client = client
         self._report = report
         self._due: dict[str, float] = {}
@@ -39,7 +41,7 @@ class Heartbeats:
     def beat(self) -> None:
         """Send all due heartbeats. Failures are printed and repeated."""
         now = time.monotonic()
-        for id in [id for id, due in self._due.items() if due <= now]:
+        for id in [id for id, due in self._due.items() if due <= now and not self.paused]:
             try:
                 self.expect(id, self._heard(id))
             except ClientError as error:

@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
-from queue import Empty, SimpleQueue
-from threading import Thread
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,11 +14,11 @@ from volstore.cli.contexts import in_use
 from volstore.cli.output import Failed, complain, echo
 from volstore.cli.progress import progress
 from volstore.client import ClientError, SyncClient, from_environment
+from volstore.client.connection import servers_of
 
 if TYPE_CHECKING:
     from volstore.cli.definitions import Key
     from volstore.cli.nomad_copy import Copy
-    from volstore.cli.nomad_source import Nomad
 
 _OPTIONS = (
     ("address", "URL", "Nomad. [NOMAD_ADDR; default: http://127.0.0.1:4646]"),
@@ -33,10 +29,10 @@ _OPTIONS = (
     ("client-key", "FILE", "PEM file of its key. [NOMAD_CLIENT_KEY]"),
     ("tls-server-name", "NAME", "The name in Nomad's certificate. [NOMAD_TLS_SERVER_NAME]"),
 )
-_AGAIN = 2.0
-"""Seconds until a failed request is repeated."""
-_SILENCE = 60.0
-"""Seconds without an answer from Nomad after which its nodes' heartbeats stop."""
+_PATIENCE = 5.0
+"""Seconds for which a request to volstore is repeated, at all its members."""
+_SHOWN = 10
+"""The most volumes named in a warning."""
 
 
 @click.group("import", cls=Group)
@@ -83,29 +79,35 @@ def nomad(
     it may be used. Volume files tell all that: name them with --secrets.
     """
     from volstore.cli.nomad_copy import Copy
+    from volstore.cli.nomad_follow import Follower
     from volstore.cli.nomad_source import Nomad
 
     source = from_environment(_named("NOMAD_"), connection)
     ours, given = _named("VOLSTORE_"), {"address": into}
-    client = SyncClient(from_environment(ours, given, in_use(ours, given)))
-    if source.address == client.connection.address:
+    client = SyncClient(from_environment(ours, given, in_use(ours, given)), patience=_PATIENCE)
+    if set(servers_of(source.address)) & set(servers_of(client.connection.address)):
         raise click.UsageError(f"{source.address} can't be both: -address names Nomad, -into or VOLSTORE_ADDR volstore")
     assumed = {"AccessMode": access_mode, "AttachmentMode": attachment_mode}
     definitions = _definitions(files) if files else {}
     origin = Nomad(SyncClient(replace(source, namespace="")), namespace)
     copy = Copy(origin, client, definitions, assumed)
+    follower = Follower(origin, copy)
     try:
         with progress(f"Copying from {source.address}"):
-            reached = _copy_once(origin, copy)
+            follower.copy_once()
+            surplus = [name for one in follower.namespaces for name in copy.surplus(one)]
     except ClientError as error:
         raise Failed(
             f"Error copying from {source.address} to {client.connection.address}: {error}; run it again to go on"
         ) from None
     _say(copy, access_mode, alive=follow)
-    for key in definitions:
+    if surplus:
+        shown = ", ".join(surplus[:_SHOWN]) + ("…" if len(surplus) > _SHOWN else "")
+        complain(f"Warning: {len(surplus)} volume(s) of volstore aren't in Nomad, and stay with their claims: {shown}")
+    for key in sorted(definitions.keys() - copy.unfinished):
         complain(f"Warning: {files} has a volume that isn't in Nomad: {'/'.join(key)}")
     if follow:
-        _follow(origin, copy, reached)
+        follower.follow()
     if copy.refused:
         raise Failed(f"{copy.refused} thing(s) couldn't be copied")
 
@@ -120,74 +122,6 @@ def _definitions(path: str) -> dict[Key, dict[str, Any]]:
     from volstore.hcl.api_json import definition
 
     return {key: definition(volume) for key, volume in read_volumes([path], "default").items()}
-
-
-class _List(NamedTuple):
-    """A followed list of Nomad: a namespace's volumes, or (without one) the nodes."""
-
-    namespace: str = ""
-
-    def fetch(self, origin: Nomad, index: int) -> tuple[list[dict[str, Any]], int]:
-        """As Nomad.changed."""
-        if not self.namespace:
-            return origin.changed("/v1/nodes", {}, index)
-        return origin.changed("/v1/volumes", {"type": "csi", "namespace": self.namespace}, index)
-
-    def copy(self, copy: Copy, rows: list[dict[str, Any]]) -> None:
-        if self.namespace:
-            copy.volumes(self.namespace, rows)
-        else:
-            copy.nodes(rows)
-
-
-def _copy_once(origin: Nomad, copy: Copy) -> dict[_List, int]:
-    """Copy everything once. Returns the index of each list. Nodes come first: volumes need their plugins."""
-    namespaces = origin.namespaces()
-    copy.namespaces(namespaces)
-    reached = {}
-    for one in (_List(), *map(_List, namespaces)):
-        rows, reached[one] = one.fetch(origin, 0)
-        one.copy(copy, rows)
-    return reached
-
-
-def _follow(origin: Nomad, copy: Copy, reached: dict[_List, int]) -> NoReturn:
-    """Each list has a thread that waits for changes; this thread writes all of them."""
-    news: SimpleQueue[tuple[_List, list[dict[str, Any]]]] = SimpleQueue()
-    for one, index in reached.items():
-        Thread(target=_watch, args=(origin, one, index, news), daemon=True).start()
-    waiting: dict[_List, list[dict[str, Any]]] = {}
-    heard = time.monotonic()
-    while True:
-        silent = time.monotonic() - heard > _SILENCE
-        with suppress(Empty):
-            one, rows = news.get(timeout=_AGAIN if waiting or silent else copy.beats.seconds_left(_SILENCE))
-            waiting[one] = rows
-            heard = time.monotonic()
-        try:
-            for one in sorted(waiting):  # nodes first
-                one.copy(copy, waiting[one])
-                del waiting[one]
-        except ClientError as error:
-            complain(f"Error: {error}; trying again")
-        if not silent:
-            copy.beats.beat()
-
-
-def _watch(origin: Nomad, one: _List, index: int, news: SimpleQueue[tuple[_List, list[dict[str, Any]]]]) -> None:
-    """Yield Nomad's answers for ever, at least one every WAIT."""
-    said = ""
-    while True:
-        try:
-            rows, index = one.fetch(origin, index)
-        except ClientError as error:
-            if said != str(error):
-                said = str(error)
-                complain(f"Error: Nomad isn't followed now: {said}")
-            time.sleep(_AGAIN)
-            continue
-        said = ""
-        news.put((one, rows))
 
 
 def _say(copy: Copy, access_mode: str, *, alive: bool) -> None:

@@ -6,14 +6,14 @@ Only differences are written, so it can be interrupted and repeated.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from http import HTTPStatus
 from typing import Any
 
 from volstore.cli.bulk import Outcome, deregister, register
-from volstore.cli.definitions import Key, each, read_volume
+from volstore.cli.definitions import Key, each, listed, read_volume
 from volstore.cli.heartbeats import Heartbeats
-from volstore.cli.nomad_source import NOT_USED, Nomad, Used
+from volstore.cli.nomad_source import ENDED, NOT_USED, Nomad, Used
 from volstore.cli.output import complain
 from volstore.cli.volume_changes import SAME, Change, change
 from volstore.client import HttpError, SyncClient, segment
@@ -22,6 +22,10 @@ from volstore.hcl.api_json import definition
 
 _MOST_ALLOCATIONS = 500
 """The most allocations of one request. A server accepts 1,000."""
+_AT_ONCE = 200
+"""The most volumes between two looks at the heartbeats."""
+_MOST_SAID = 100_000
+"""The most refusals that are remembered, so that each is printed once."""
 _MOVES = ("CreateIndex", "ModifyIndex", "CurrentReaders", "CurrentWriters")
 """Fields of a volume in a list whose change means that it must be read again. Not its plugin's health, which comes from
 the nodes."""
@@ -46,14 +50,25 @@ class Copy:
         self._assumed = assumed
         self._nodes: dict[str, dict[str, Any]] = {}
         self._volumes: dict[Key, tuple[Any, ...]] = {}
+        self.unfinished: set[Key] = set()
+        """Volumes that were refused, or one of whose claims was. Their node or their plugin may come later."""
+        self._claimants: dict[Key, set[str]] = {}
+        """The allocations that claim a volume in Nomad."""
+        self._followed: dict[str, str] = {}
+        """The namespaces of copied allocations, by ID, until volstore knows their end."""
+        self._stored: dict[str, dict[str, Any]] = {}
+        self._said: dict[str, str] = {}
 
-    def namespaces(self, wanted: Sequence[str]) -> None:
+    def namespaces(self, rows: Sequence[dict[str, Any]]) -> None:
         """Create the missing namespaces."""
         there = {one["Name"] for one in self._client.get("/v1/namespaces")}
-        for name in wanted:
-            if name not in there:
-                self._client.put(f"/v1/namespace/{segment(name)}", {"Name": name})
-                self.done["namespaces"] += 1
+        for row in rows:
+            if row["Name"] not in there:
+                body = {name: row[name] for name in ("Name", "Description", "Meta") if row.get(name)}
+                try:
+                    self._client.put(f"/v1/namespace/{segment(row['Name'])}", body)
+                except HttpError as error:
+                    self._refuse_or_raise(f"namespace {row['Name']}", error)
 
     def nodes(self, rows: Sequence[dict[str, Any]]) -> None:
         """Report the nodes that changed since the last list, and remove those that are gone."""
@@ -61,10 +76,12 @@ class Copy:
             if self._nodes.get(row["ID"]) != row:
                 try:
                     self._report(row["ID"])
+                    self._eligibility(row)
                     self.done["nodes"] += 1
                 except HttpError as error:
                     self._refuse_or_raise(f"node {row['ID']}", error)
                 self._nodes[row["ID"]] = row
+                self.beats.beat()
         for id in self._nodes.keys() - {row["ID"] for row in rows}:
             try:
                 self._client.delete(f"/v1/node/{segment(id)}")
@@ -72,6 +89,12 @@ class Copy:
                 self._refuse_or_raise(f"node {id}", error)
             self.beats.forget(id)
             del self._nodes[id]
+
+    def _eligibility(self, row: dict[str, Any]) -> None:
+        """A drain isn't copied, as volstore would take volumes from the node itself. Such a node is ineligible."""
+        path, wanted = f"/v1/node/{segment(row['ID'])}", row["SchedulingEligibility"]
+        if self._client.get(path)["SchedulingEligibility"] != wanted:
+            self._client.put(f"{path}/eligibility", {"Eligibility": wanted})
 
     def _report(self, id: str) -> float:
         report = self._nomad.node(id)
@@ -84,30 +107,83 @@ class Copy:
 
     def volumes(self, namespace: str, rows: Sequence[dict[str, Any]]) -> None:
         """Copy changed volumes and their claims."""
-        moved = {
-            (namespace, row["ID"]): moves
-            for row in rows
-            if self._volumes.get((namespace, row["ID"])) != (moves := tuple(row.get(name) for name in _MOVES))
-        }
-        used = {key: one for key, one in each(moved, lambda key: self._nomad.volume(*key)).items() if one is not None}
+        now = {(namespace, row["ID"]): tuple(row.get(name) for name in _MOVES) for row in rows}
+        known = [key for key in self._volumes if key[0] == namespace]
+        # With another CreateIndex it is another volume. Removals come first: a new one may have an old one's disk.
+        self._remove([key for key in known if key not in now or now[key][0] != self._volumes[key][0]])
+        moved = [key for key, moves in now.items() if self._volumes.get(key) != moves]
+        self.copy(moved)
+        self._volumes |= now
+
+    def copy(self, keys: Sequence[Key]) -> None:
+        """Copy volumes and their claims, as Nomad has them now."""
+        for start in range(0, len(keys), _AT_ONCE):
+            self._copy(keys[start : start + _AT_ONCE])
+            self.beats.beat()
+
+    def _copy(self, keys: Sequence[Key]) -> None:
+        used = {key: one for key, one in each(keys, lambda key: self._nomad.volume(*key)).items() if one is not None}
         there = each(used, lambda key: read_volume(self._client, key))
         planned = [self._plan(key, used[key], there[key]) for key in used]
         refused = self._count(register(self._client, [one for one, _ in planned if one.kind != SAME]))
-        self._store([stub for one in used.values() for stub in one.running.values()])
+        self._store(list({id: stub for one in used.values() for id, stub in one.running.items()}.values()))
+        for key, volume in used.items():
+            self._followed |= dict.fromkeys(volume.running, key[0])
+            self._claimants.pop(key, None)
+            if volume.claims:
+                self._claimants[key] = set(volume.claims)
         for one, missing in planned:
+            self.unfinished.add(one.key)
             if there[one.key] is not None or one.name not in refused:
                 self.done.update(missing)
+                before = self.refused
                 self._claims(one.key, used[one.key], there[one.key] or {})
-        self._volumes |= moved
-        for key in moved:
-            self._definitions.pop(key, None)
-        listed = {row["ID"] for row in rows}
-        gone = [key for key in self._volumes if key[0] == namespace and key[1] not in listed]
-        for key in gone:
-            self._claims(key, NOT_USED, read_volume(self._client, key) or {})
-        self._count(deregister(self._client, gone))
-        for key in gone:
+                if self.refused == before and one.name not in refused:
+                    self.unfinished.remove(one.key)
+                    self._definitions.pop(one.key, None)
+
+    def _remove(self, keys: Sequence[Key]) -> None:
+        for key in keys:
+            self._claimants.pop(key, None)
+            if (there := read_volume(self._client, key)) is not None:
+                self._claims(key, NOT_USED, there)
+                self._count(deregister(self._client, [key]))
+            self.unfinished.discard(key)
             del self._volumes[key]
+            self.beats.beat()
+
+    def has_volumes(self, namespace: str) -> bool:
+        return any(key[0] == namespace for key in self._volumes)
+
+    def surplus(self, namespace: str) -> list[str]:
+        """The names of volstore's volumes that Nomad doesn't have."""
+        rows = listed(self._client, "/v1/volumes", type="csi", namespace=namespace)
+        return [f"{namespace}/{row['ID']}" for row in rows if (namespace, row["ID"]) not in self._volumes]
+
+    def allocations(self, ids: Collection[str] | None) -> None:
+        """Bring copied allocations up to date: these, or all. An allocation's end releases its claims in volstore, so
+        it is reported only after Nomad has released them.
+        """
+        for id in [id for id in (self._followed if ids is None else ids) if id in self._followed]:
+            namespace = self._followed[id]
+            stub = self._nomad.allocation(namespace, id)
+            if stub is not None and stub["ClientStatus"] not in ENDED:
+                self._store([] if stub == self._stored.get(id) else [stub])
+            elif not any(id in claimants for claimants in self._claimants.values()):
+                if stub is None:
+                    self._forget(namespace, id)
+                else:
+                    self._store([stub])
+                del self._followed[id]
+                self._stored.pop(id, None)
+            self.beats.beat()
+
+    def _forget(self, namespace: str, allocation_id: str) -> None:
+        try:
+            self._client.delete(f"/v1/allocation/{segment(allocation_id)}", namespace=namespace)
+        except HttpError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                self._refuse_or_raise(f"allocation {allocation_id}", error)
 
     def _plan(self, key: Key, used: Used, there: dict[str, Any] | None) -> tuple[Change, list[str]]:
         """The volume to register, and the missing fields of a new one, as `done` counts them."""
@@ -139,7 +215,13 @@ class Copy:
         """Report allocations."""
         for start in range(0, len(stubs), _MOST_ALLOCATIONS):
             body = {"Allocations": stubs[start : start + _MOST_ALLOCATIONS]}
-            for one in self._client.put("/v1/allocations", body)["Refused"]:
+            try:
+                answer = self._client.put("/v1/allocations", body)
+            except HttpError as error:
+                self._refuse_or_raise("allocations", error)
+                continue
+            self._stored |= {stub["ID"]: stub for stub in body["Allocations"] if stub["ID"] in answer["Stored"]}
+            for one in answer["Refused"]:
                 self._refuse(f"allocation {one['ID']}", one["Error"])
 
     def _claims(self, key: Key, used: Used, there: dict[str, Any]) -> None:
@@ -153,8 +235,8 @@ class Copy:
         }
         for id, (_, node_id) in held.items():
             if id not in used.claims and node_id in self._nodes:
-                last = self._nomad.allocation(key[0], id)
-                self._store([last] if last else [])  # reporting an ended allocation releases its claims
+                self._followed[id] = key[0]
+                self.allocations([id])
                 self._claim(key, {"AllocationID": id, "Mode": "release"})
         for id in used.unseen - held.keys():
             self._refuse(f"{'/'.join(key)} for allocation {id}", "Nomad doesn't show it: may its token read jobs?")
@@ -180,5 +262,9 @@ class Copy:
         self._refuse(name, str(error))
 
     def _refuse(self, name: str, why: str) -> None:
-        complain(f"Error: {name}: {why}")
+        if self._said.get(name) != why:
+            complain(f"Error: {name}: {why}")
+        if len(self._said) >= _MOST_SAID:
+            self._said.clear()
+        self._said[name] = why
         self.refused += 1

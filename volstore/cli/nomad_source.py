@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from dataclasses import dataclass
 from http import HTTPStatus
+from http.client import HTTPException
 from typing import Any
 from urllib.parse import urlencode
 
-from volstore.client import BadAnswer, HttpError, SyncClient, segment
+from volstore.client import BadAnswer, HttpError, SyncClient, Unreachable, segment
 from volstore.hcl.api_json import definition
 
 _NODE = (
@@ -21,7 +23,9 @@ _STATUSES = {"ready": "ready", "initializing": "initializing"}
 """All others count as "down", also "disconnected": the state of such a node is unknown."""
 _NO_NAMESPACES = (HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED)
 """Before 1.0 only Nomad Enterprise had namespaces."""
-_ENDED = ("complete", "failed", "lost")
+ENDED = ("complete", "failed", "lost")
+NEVER_CHANGES = -1
+"""The index of a list that needn't be followed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,18 +61,30 @@ class Nomad:
     def __init__(self, client: SyncClient, namespace: str) -> None:
         """`namespace`: the one to copy; "*" for all."""
         self._client = client
-        self._namespace = namespace
+        self.namespace = namespace
 
-    def namespaces(self) -> list[str]:
-        """The namespaces to copy, one by one: Nomad 1.1 can't list the volumes of all together."""
-        if self._namespace != "*":
-            return [self._namespace]
+    def namespaces(self, index: int) -> tuple[list[dict[str, Any]], int]:
+        """The namespaces to copy, as `changed`. Nomad 1.1 can't list the volumes of all together."""
         try:
-            return [one["Name"] for one in self._client.get("/v1/namespaces")]
+            rows, index = self.changed("/v1/namespaces", {}, index)
         except HttpError as error:
             if error.status not in _NO_NAMESPACES:
                 raise
-            return ["default"]
+            rows, index = [{"Name": "default"}], NEVER_CHANGES
+        return [row for row in rows if self.namespace in ("*", row["Name"])], index
+
+    def changed_allocations(self) -> Iterator[set[str] | None]:
+        """The IDs of allocations as they change, from the event stream. None: any may have changed, as before the
+        stream began. Raises ClientError.
+        """
+        wanted = [("topic", "Allocation"), ("namespace", self.namespace)]
+        try:
+            with self._client.endless("/v1/event/stream", wanted) as stream:
+                yield None
+                for line in map(json.loads, stream):
+                    yield None if "Missed" in line else {event["Key"] for event in line.get("Events") or ()}
+        except (OSError, HTTPException, ValueError) as error:
+            raise Unreachable(f"the event stream broke off: {error}") from None
 
     def node(self, id: str) -> dict[str, Any] | None:
         """A node's report; None if it is gone."""
@@ -85,7 +101,7 @@ class Nomad:
         )
         known = {stub["ID"]: stub for stub in view.get("Allocations") or []}
         stubs = {id: stub for id in claims if (stub := known.get(id) or self.allocation(namespace, id))}
-        running = {id: stub for id, stub in stubs.items() if stub["ClientStatus"] not in _ENDED}
+        running = {id: stub for id, stub in stubs.items() if stub["ClientStatus"] not in ENDED}
         modes = {name: view.pop(name) for name in ("AccessMode", "AttachmentMode") if view.get(name)}
         return Used(definition({**view, "Namespace": namespace}), claims, running, claims.keys() - stubs.keys(), modes)
 
@@ -104,7 +120,7 @@ class Nomad:
             reached = max(1, int(headers["X-Nomad-Index"]))  # with index 0 it would answer at once
         except (ValueError, TypeError):
             raise BadAnswer(f"{self._client.connection.address} is no Nomad: its list has no index") from None
-        return rows, reached if reached >= index else 0  # a restored server may begin at a lower index
+        return rows or [], reached if reached >= index else 0  # a restored server may begin at a lower index
 
     def _read(self, path: str, namespace: str = "") -> dict[str, Any] | None:
         try:
