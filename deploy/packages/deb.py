@@ -31,7 +31,7 @@ _DOCUMENTS = ("CHANGELOG.md", "LICENSE", "deploy/README.md", "deploy/access.md",
 def main(folder: Path) -> None:
     """Pack the wheel that `make dist` left in `folder`, and write the package beside it."""
     (wheel,) = folder.glob("volstore-*.whl")
-    version = wheel.name.split("-")[1]
+    version = wheel.name.split("-")[1].replace(".dev", "~dev")  # for dpkg, only ~ comes before the release
     architecture = _output("dpkg", "--print-architecture")
     with tempfile.TemporaryDirectory() as temporary:
         root = Path(temporary, "root")
@@ -41,6 +41,8 @@ def main(folder: Path) -> None:
         _describe(root, version, architecture)
         epoch = git("log", "-1", "--format=%ct").strip()
         subprocess.run(["find", str(root), "-exec", "touch", "-hd", f"@{epoch}", "{}", "+"], check=True)
+        for older in folder.glob("volstore_*.deb"):
+            older.unlink()
         package = folder / f"volstore_{version}_{architecture}.deb"
         command = ["dpkg-deb", "--root-owner-group", "-Zxz", "--build", str(root), str(package)]
         subprocess.run(command, env={**os.environ, "SOURCE_DATE_EPOCH": epoch}, stdout=subprocess.DEVNULL, check=True)

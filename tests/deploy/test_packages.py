@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import re
+import runpy
 import subprocess
 import sys
 import tomllib
 import zipfile
 from pathlib import Path
 
+import pytest
 from packaging.requirements import Requirement
 
 from tests.deploy.machines import ROOT
+
+RELEASE = runpy.run_path(str(ROOT / "deploy/packages/release.py"))
 
 
 def pinned(lock: str) -> dict[str, str]:
@@ -26,7 +30,8 @@ def test_two_builds_have_the_same_bytes_and_all_that_the_program_needs(tmp_path:
     ]
     assert [build.wait() for build in builds] == [0, 0]
     first, second = ({path.name: path.read_bytes() for path in (tmp_path / name).iterdir()} for name in "ab")
-    assert sorted(re.sub(r"-[\d.]+\d", "", name) for name in first) == ["volstore-py3-none-any.whl", "volstore.tar.gz"]
+    version = RELEASE["version"](tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"])
+    assert sorted(first) == [f"volstore-{version}-py3-none-any.whl", f"volstore-{version}.tar.gz"]
     assert first == second
     (wheel,) = (tmp_path / "a").glob("*.whl")
     packed = set(zipfile.ZipFile(wheel).namelist())
@@ -44,3 +49,15 @@ def test_the_runtime_lock_has_what_runs_and_no_tools_of_tests() -> None:
     needed = [*project["dependencies"], *project["optional-dependencies"]["s3"]]
     assert {Requirement(line).name for line in needed} <= runtime.keys()
     assert not {Requirement(line).name for line in project["optional-dependencies"]["test"]} & runtime.keys()
+
+
+def test_versions_come_from_tags_and_grow_with_each_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    git = ["git", "-C", str(tmp_path), "-c", "user.name=a", "-c", "user.email=a@example.com"]
+    subprocess.run([*git, "init", "-q"], check=True)
+    monkeypatch.setenv("GIT_DIR", str(tmp_path / ".git"))
+    found = []
+    for tag in ("other", "v0.9.0", "v-next", "v0.10.0"):
+        subprocess.run([*git, "commit", "-qm", tag, "--allow-empty"], check=True)
+        subprocess.run([*git, "tag", tag], check=True)
+        found.append(RELEASE["version"]("0.1.0"))
+    assert found == ["0.1.0.dev1", "0.9.0", "0.9.0.post1", "0.10.0"]
