@@ -32,7 +32,7 @@ MOST_DAYS = 36_500
 
 # Clocks differ: a new certificate must be valid at once on a machine whose clock is a little behind.
 _BACKDATED = datetime.timedelta(hours=1)
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", re.ASCII)
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", re.ASCII)
 _HOST = re.compile(r"(\*\.)?[A-Za-z0-9_]([A-Za-z0-9._-]{0,251}[A-Za-z0-9_])?", re.ASCII)
 
 
@@ -112,7 +112,7 @@ def create_certificate(
     certificate expires with the authority at the latest. Raises CertificateError.
     """
     for what, value in (("name", name), ("region", region)):
-        if not _NAME.fullmatch(value):
+        if not NAME.fullmatch(value):
             raise CertificateError(f"the {what} {value!r} must be 1 to 64 letters, digits, dots, dashes, underscores")
     authority, authority_key = read_authority(ca, ca_key, now)
     key = ec.generate_private_key(ec.SECP256R1())

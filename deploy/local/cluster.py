@@ -1,23 +1,32 @@
 """`make cluster`: three nodes on this machine, each with its log in a file, until Ctrl-C stops them.
 
-    python deploy/local/cluster.py [--dir DIR] [--fresh]
+    python deploy/local/cluster.py [--dir DIR] [--fresh] [--port PORT]
 
 HTTP on 127.0.0.1:4646, :4656 and :4666, Raft on the next port of each. Data, configuration and logs are kept in --dir
-(.volstore-cluster) for the next time; --fresh begins again.
+(.volstore-cluster) for the next time; --fresh begins again. The nodes get the sample plugin of `make run`.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
+import shlex
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import time
+import tomllib
 from pathlib import Path
 
+from volstore.agent.sample import sample_report
+from volstore.cli.heartbeats import Heartbeats
+from volstore.client import ClientError, Connection, SyncClient
+from volstore.text import host_and_port
+
 NODES = ("s1", "s2", "s3")
-STOP_WITHIN = 20.0
+START_WITHIN, STOP_WITHIN = 60.0, 20.0
 _MARKER = "made-by-make-cluster"
 
 
@@ -25,6 +34,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--dir", type=Path, default=Path(".volstore-cluster"))
     parser.add_argument("--fresh", action="store_true", help="remove what is in --dir first")
+    parser.add_argument("--port", type=int, help="the first HTTP port of a new cluster, instead of 4646")
     given = parser.parse_args()
     folder: Path = given.dir
     if folder.exists() and any(folder.iterdir()) and not (folder / _MARKER).is_file():
@@ -36,7 +46,19 @@ def main() -> int:
     (folder / _MARKER).touch()
     volstore = [sys.executable, "-m", "volstore"]
     if not (folder / "s1.toml").exists():
-        subprocess.run([*volstore, "init", "cluster", "--servers", str(len(NODES)), "--dir", str(folder)], check=True)
+        port = [] if given.port is None else ["--port", str(given.port)]
+        if code := subprocess.call([*volstore, "init", "cluster", f"--servers={len(NODES)}", f"--dir={folder}", *port]):
+            return code
+    settings = [tomllib.loads((folder / f"{name}.toml").read_text()) for name in NODES]
+    urls = [f"http://{one['http_addr']}" for one in settings]
+    if given.port not in (None, host_and_port(settings[0]["http_addr"])[1]):
+        print(f"The cluster in {folder} is at {urls[0]}: another --port needs --fresh", file=sys.stderr)
+        return 2
+    if why := _why_not_listen([one[name] for one in settings for name in ("http_addr", "raft_addr")]):
+        print(
+            f'{why}. Stop `make run` or Nomad, or begin again: make cluster ARGS="--fresh --port 5646"', file=sys.stderr
+        )
+        return 1
     # An exception, so that the nodes are stopped even if a signal comes before all of them run.
     signal.signal(signal.SIGTERM, _interrupt)
     nodes: dict[str, subprocess.Popen[bytes]] = {}
@@ -47,28 +69,61 @@ def main() -> int:
                 # Its own session: Ctrl-C at the terminal is for this process, which stops the nodes in order.
                 nodes[name] = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
             print(f"{name} runs as process {nodes[name].pid}, its log is {folder / f'{name}.log'}")
+        beats = _sample(",".join(urls))
         print(
-            "Try: volstore server members, or http://127.0.0.1:4646/ui/ in a browser; Ctrl-C stops all three",
+            f"The nodes serve {', '.join(urls)}; Ctrl-C stops all three.\nTry in a second terminal:\n"
+            f"  export PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH VOLSTORE_ADDR={','.join(urls)}\n"
+            "  volstore volume init - | volstore volume register -\n"
+            "  volstore server members\n"
+            f"In a browser: {urls[0]}/ui/",
             flush=True,
         )
-        return _watch(nodes, folder)
+        return _watch(nodes, folder, beats)
+    except ClientError as error:
+        print(f"The cluster doesn't answer: {error}. The logs in {folder} say why", file=sys.stderr)
+        return 1
     except KeyboardInterrupt:
         return 0
     finally:
         _stop(nodes)
 
 
+def _why_not_listen(addresses: list[str]) -> str:
+    for address in addresses:
+        try:
+            socket.create_server(host_and_port(address)).close()
+        except OSError as error:
+            return f"Can't listen on {address}: {os.strerror(error.errno or 0)}"
+    return ""
+
+
+def _sample(addresses: str) -> Heartbeats:
+    """Report the sample nodes, as soon as there is a leader. Raises ClientError."""
+    patient = SyncClient(Connection(addresses), patience=START_WITHIN)
+    nodes = sample_report()
+
+    def report(id: str) -> float:
+        return float(patient.put(f"/v1/node/{id}", nodes[id])["HeartbeatTTL"]) / 1e9
+
+    beats = Heartbeats(SyncClient(Connection(addresses), timeout=2.0), report)
+    for id in nodes:
+        beats.expect(id, report(id))
+    return beats
+
+
 def _interrupt(_number: int, _frame: object) -> None:
     raise KeyboardInterrupt
 
 
-def _watch(nodes: dict[str, subprocess.Popen[bytes]], folder: Path) -> int:
+def _watch(nodes: dict[str, subprocess.Popen[bytes]], folder: Path, beats: Heartbeats) -> int:
     """Wait until all nodes have ended. A node that ends is reported, but not restarted, so that one can look at it."""
     while nodes:
         for name, process in list(nodes.items()):
             if (code := process.poll()) is not None:
                 del nodes[name]
                 print(f"{name} ended with code {code}; the last lines of {folder / f'{name}.log'} say why", flush=True)
+        if len(nodes) > len(NODES) // 2:
+            beats.beat()
         time.sleep(0.2)
     return 1
 

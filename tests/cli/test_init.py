@@ -44,7 +44,7 @@ async def test_nodes_of_their_own_machines_differ_by_name_alone_and_are_secured(
     texts = {
         read(f"s{n}/volstore.toml").replace(f'"s{n}"', '"?"').replace(f"server-s{n}", "server-?") for n in (1, 2, 3)
     }
-    assert len(texts) == 1
+    assert len({text.replace("[::]", "0.0.0.0") for text in texts}) == 1
     configs = [loaded(f"s{n}/volstore.toml") for n in (1, 2, 3)]
     for config, host in zip(configs, ("10.0.0.1", "[2001:db8::2]", "c.example.com"), strict=True):
         assert (config.raft_advertise, config.http_advertise) == (f"{host}:4647", f"{host}:4646")
@@ -109,3 +109,19 @@ async def test_what_makes_no_cluster_is_refused(cli: Cli, arguments: tuple[str, 
     assert result.code == 2
     assert text in result.stderr
     assert files() == set()
+
+
+async def test_nodes_with_ipv6_listen_there_and_a_member_may_have_its_port(cli: Cli) -> None:
+    await cli("init", "node", "-name=s4", "-host=fd00::4", "-join=10.0.0.1:5656", "-join=fd00::1", "-insecure")
+    config = loaded("s4/volstore.toml")
+    assert (config.http_addr, config.raft_addr) == ("[::]:4646", "[::]:4647")
+    assert config.join == ("10.0.0.1:5656", "[fd00::1]:4646")
+
+
+@pytest.mark.parametrize(
+    ("wrong", "said"), [("-name=a/b", "--name"), ("-host=10.0.0.4:4646", "--host"), ("-dir=other", "--dir must be")]
+)
+async def test_a_refused_node_leaves_no_file(cli: Cli, monkeypatch: pytest.MonkeyPatch, wrong: str, said: str) -> None:
+    monkeypatch.setenv("VOLSTORE_TOKEN", "secret")
+    refused = await cli("init", "node", "-name=s4", "-host=10.0.0.4", "-join=10.0.0.1", wrong)
+    assert (said in refused.stderr, files()) == (True, set())

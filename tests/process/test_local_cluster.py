@@ -2,25 +2,23 @@
 
 from __future__ import annotations
 
-import asyncio
 import signal
 import socket
 import subprocess
 import sys
+from itertools import takewhile
 from pathlib import Path
 
-import aiohttp
 import pytest
 
-from tests.process.agents import get, until
+from tests.process.agents import free_ports
 
 SCRIPT = Path(__file__).parents[2] / "deploy" / "local" / "cluster.py"
-PORTS = (4646, 4647, 4656, 4657, 4666, 4667)
 
 
-def taken() -> list[int]:
+def taken(first: int) -> list[int]:
     found = []
-    for port in PORTS:
+    for port in (first + step for step in (0, 1, 10, 11, 20, 21)):
         try:
             socket.create_server(("127.0.0.1", port)).close()
         except OSError:
@@ -28,36 +26,25 @@ def taken() -> list[int]:
     return found
 
 
-def started(folder: Path) -> subprocess.Popen[bytes]:
-    command = [sys.executable, str(SCRIPT), "--dir", str(folder)]
-    return subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-
-
-async def test_three_nodes_run_until_an_interrupt(tmp_path: Path) -> None:
-    if busy := taken():
-        pytest.skip(f"its ports are fixed, and somebody listens on {busy}")
+@pytest.mark.usefixtures("clean_surroundings")
+def test_three_nodes_take_the_printed_commands_until_an_interrupt(tmp_path: Path) -> None:
+    port = next(one for one in free_ports(10) if not taken(one))
     folder = tmp_path / "c"
-    running = started(folder)
-    try:
-        async with aiohttp.ClientSession() as session:
-            for port in (4646, 4656, 4666):
-
-                async def ready(port: int = port) -> bool:
-                    try:
-                        return (await get(session, f"http://127.0.0.1:{port}/v1/agent/health/ready"))[0] == 200
-                    except aiohttp.ClientError:
-                        return False
-
-                await until(ready, what=f"the node on {port}")
-            status, members = await get(session, "http://127.0.0.1:4656/v1/agent/members")
-            assert (status, len(members["Members"])) == (200, 3)
-        running.send_signal(signal.SIGINT)
-        assert await asyncio.to_thread(running.wait, 60) == 0
-    finally:
-        if running.poll() is None:
+    command = [sys.executable, str(SCRIPT), f"--dir={folder}", f"--port={port}"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as running:
+        try:
+            assert running.stdout is not None
+            said = takewhile(lambda line: not line.startswith("In a browser"), running.stdout)
+            pasted = "".join(line for line in said if line.startswith("  "))
+            shown = subprocess.run(["sh", "-ec", pasted], capture_output=True, text=True, check=True).stdout
+            assert ("registered" in shown, shown.count(" alive ")) == (True, 3), shown
+            second = subprocess.run(command, capture_output=True, text=True, check=False)
+            assert (second.returncode, "--port" in second.stderr) == (1, True)
+            running.send_signal(signal.SIGINT)
+            assert running.wait(60) == 0
+        finally:
             running.terminate()  # it stops the nodes first
-            await asyncio.to_thread(running.wait, 90)
-    assert taken() == []
+    assert taken(port) == []
     for name in ("s1", "s2", "s3"):
         assert "agent_stopping" in (folder / f"{name}.log").read_text()
 

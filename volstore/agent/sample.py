@@ -22,6 +22,32 @@ def sample_nodes() -> list[PutNode]:
     return [PutNode(_node(number)) for number in range(1, NODES + 1)]
 
 
+def sample_report() -> dict[str, dict[str, object]]:
+    """The same nodes as bodies of `PUT /v1/node/ID`, by ID."""
+    return {
+        node.id: {
+            "Name": node.name,
+            "Datacenter": node.datacenter,
+            "Status": "ready",
+            "CSIControllerPlugins": {id: _reported(one) for id, one in node.controller_plugins.items()},
+            "CSINodePlugins": {id: _reported(one) for id, one in node.node_plugins.items()},
+        }
+        for node in map(_node, range(1, NODES + 1))
+    }
+
+
+def _reported(one: Fingerprint) -> dict[str, object]:
+    return {
+        "Healthy": one.healthy,
+        "HealthDescription": one.health_description,
+        "Provider": one.provider,
+        "ProviderVersion": one.provider_version,
+        "RequiresControllerPlugin": one.requires_controller_plugin,
+        "ControllerInfo": one.controller_info and {"SupportsAttachDetach": one.controller_info.supports_attach_detach},
+        "NodeInfo": one.node_info and {"ID": one.node_info.id, "MaxVolumes": one.node_info.max_volumes},
+    }
+
+
 def node_id(number: int) -> str:
     """A UUID that is unique in its first eight digits, because people see only those."""
     return f"{0xD5000000 + number:08x}-0000-4000-8000-{number:012x}"

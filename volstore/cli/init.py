@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import ipaddress
 import json
 import os
 import shlex
@@ -47,12 +48,19 @@ def init() -> None:
 @init.command()
 @click.option("--servers", type=click.IntRange(1, 7), help="How many nodes, all on this machine. [3]")
 @click.option("--host", "hosts", metavar="HOST", multiple=True, help="A node's host or IP address; one for each node.")
+@click.option("--port", type=click.IntRange(1, 65000), help=f"With --servers: the first node's port. [{HTTP_PORT}]")
 @_directory
 @click.option("--data-dir", metavar="DIR", help=f"The nodes' data directory. [with --host: {_DATA}]")
 @_region
 @click.option("--insecure", is_flag=True, help="With --host: without TLS and access control.")
 def cluster(
-    servers: int | None, hosts: tuple[str, ...], directory: Path, data_dir: str | None, region: str, insecure: bool
+    servers: int | None,
+    port: int | None,
+    hosts: tuple[str, ...],
+    directory: Path,
+    data_dir: str | None,
+    region: str,
+    insecure: bool,
 ) -> None:
     """Write the files of each node, in --dir.
 
@@ -63,10 +71,12 @@ def cluster(
     """
     if hosts and servers is not None:
         raise click.UsageError("give --host for each node, or --servers for nodes on this machine")
+    if hosts and port is not None:
+        raise click.UsageError("--port is for nodes on this machine, not for --host")
     if len(set(hosts)) < len(hosts):
         raise click.UsageError("--host: the same host twice; nodes of one machine are for --servers")
     nodes = [_Node(f"s{n + 1}", host) for n, host in enumerate(hosts)] or [
-        _Node(f"s{n + 1}", "127.0.0.1", _STEP * n) for n in range(servers or 3)
+        _Node(f"s{n + 1}", "127.0.0.1", (port or HTTP_PORT) - HTTP_PORT + _STEP * n) for n in range(servers or 3)
     ]
     listed = {"servers": [f"{node.name}={_raft_address(node)}" for node in nodes]}
     if not hosts:
@@ -104,12 +114,19 @@ def one_more(
     token = os.environ.get("VOLSTORE_TOKEN", "")
     if not token and not insecure:
         raise Failed("VOLSTORE_TOKEN is not set: a node needs a management token to join")
+    from volstore.certificates import NAME
+
+    if not NAME.fullmatch(name):
+        raise click.UsageError(f"--name: {name!r} is not up to 64 letters, digits, dots, dashes and underscores")
     node = _Node(name, host)
     joined = {
         "data_dir": data_dir,
         "raft_advertise": _raft_address(node),
-        "join": [_address(member, HTTP_PORT, "--join") for member in members],
+        "join": [_member(member) for member in members],
     }
+    for needed in () if insecure else (directory / "tls" / "ca.pem", directory / "tls" / "ca-key.pem"):
+        if not needed.is_file():
+            raise Failed(f"there is no {needed}: --dir must be the folder that `volstore init cluster` wrote")
     _write({_file_of(directory, node): _toml(_apart(node, insecure) | joined, region)})
     if not insecure:
         _write_certificates(directory, [node], region)
@@ -127,9 +144,19 @@ def _raft_address(node: _Node) -> str:
     return _address(node.host, RAFT_PORT + node.step, "--host")
 
 
+def _member(given: str) -> str:
+    """The HTTP address of a member, which was given with or without its port."""
+    try:
+        return join_address(*host_and_port(given))
+    except ValueError:
+        return _address(given, HTTP_PORT, "--join")
+
+
 def _address(host: str, port: int, option: str) -> str:
     address = join_address(host, port)
     try:
+        if ":" in host:
+            ipaddress.IPv6Address(host)
         host_and_port(address)
     except ValueError:
         raise click.UsageError(f"{option}: {host!r} is neither a host name nor an IP address") from None
@@ -148,7 +175,8 @@ def _beside(node: _Node, data: Path) -> dict[str, object]:
 
 def _apart(node: _Node, insecure: bool) -> dict[str, object]:
     """The settings of a node with a machine of its own."""
-    listening = {"name": node.name, "http_addr": f"0.0.0.0:{HTTP_PORT}", "raft_addr": f"0.0.0.0:{RAFT_PORT}"}
+    every = "[::]" if ":" in node.host else "0.0.0.0"
+    listening = {"name": node.name, "http_addr": f"{every}:{HTTP_PORT}", "raft_addr": f"{every}:{RAFT_PORT}"}
     if insecure:
         return listening | {"insecure_bind": True}
     return listening | {
