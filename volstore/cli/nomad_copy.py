@@ -26,7 +26,7 @@ _AT_ONCE = 200
 """The most volumes between two looks at the heartbeats."""
 _MOST_SAID = 100_000
 """The most refusals that are remembered, so that each is printed once."""
-_MOVES = ("CreateIndex", "ModifyIndex", "CurrentReaders", "CurrentWriters")
+_MOVES = ("ExternalID", "PluginID", "CreateIndex", "ModifyIndex", "CurrentReaders", "CurrentWriters")
 """Fields of a volume in a list whose change means that it must be read again. Not its plugin's health, which comes from
 the nodes."""
 _CLAIMS = {"ReadClaims": "read", "WriteClaims": "write"}
@@ -109,8 +109,8 @@ class Copy:
         """Copy changed volumes and their claims."""
         now = {(namespace, row["ID"]): tuple(row.get(name) for name in _MOVES) for row in rows}
         known = [key for key in self._volumes if key[0] == namespace]
-        # With another CreateIndex it is another volume. Removals come first: a new one may have an old one's disk.
-        self._remove([key for key in known if key not in now or now[key][0] != self._volumes[key][0]])
+        # With another disk or plugin it is another volume. Removals come first: a new one may have an old one's disk.
+        self._remove([key for key in known if key not in now or now[key][:2] != self._volumes[key][:2]])
         moved = [key for key, moves in now.items() if self._volumes.get(key) != moves]
         self.copy(moved)
         self._volumes |= now

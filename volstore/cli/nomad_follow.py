@@ -55,7 +55,8 @@ class Follower:
         """Copy everything. Raises ClientError, Failed."""
         self._copy_now(_NAMESPACES)
         if not self.namespaces:
-            raise Failed(f'Error: Nomad shows no namespace "{self._nomad.namespace}": is there one, for its -token?')
+            which = "at all" if self._nomad.namespace == "*" else f'"{self._nomad.namespace}"'
+            raise Failed(f"Error: Nomad shows no namespace {which}; with access control, -token must allow reading it")
         for one in self._wanted()[1:]:
             self._copy_now(one)
 
