@@ -66,7 +66,7 @@ async def test_lists_of_commands_cut_no_sentence(cli: Cli) -> None:
 async def test_help_ends_with_an_example_and_a_wrong_command_is_told_the_right_ones(cli: Cli) -> None:
     shown = (await cli("volume", "deregister", "-h")).stdout
     assert shown.endswith("Examples:\n  volstore volume deregister db1\n")
-    refused = await cli("volume", "list")
+    refused = await cli("volume", "show")
     assert refused.code == 2
     there = (
         "apply, claim, claim delete, claim list, create, delete, deregister, detach, export, history, init, register, "

@@ -10,6 +10,7 @@ import tarfile
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -291,18 +292,20 @@ async def test_the_only_voter_has_no_plan(node: InProcessRegistry, cli: Cli) -> 
 async def test_the_leader_hands_over_and_is_restarted_last(server: RecordedServer, cli: Cli) -> None:
     host, port = server.url.removeprefix("http://").split(":")
     tags = {"http_addr": host, "http_port": port, "region": "global"}
-    known = [{"Name": f"{name}.global", "Tags": tags} for name in ("s1", "s2", "s3")]
+    known = [{"Name": f"{name}.global", "Tags": tags} for name in ("s1", "s3")]  # of s2, only the log has an address
     server.will_answer("GET", "/v1/agent/members", json={"Members": known})
-    peers = [{"server": {"name": name, "voter": True}} for name in ("s1", "s2", "s3")]
+    peers = [{"server": {"name": name, "voter": True, "raft_address": f"{host}:1"}} for name in ("s1", "s2", "s3")]
     well = {"fault": "", "caught_up": True, "peers": peers}
-    nodes = [{"Name": f"s{n}", "Node": {**well, "role": "leader" if n == 1 else "follower"}} for n in (1, 2, 3)]
-    for _ in range(5):  # the plan, before each node, and at the end
+    # The plan; before s2; s2 hasn't stopped yet; before s3; before s1; at the end.
+    for new in ((), (), (), (2,), (2, 3), (1, 2, 3)):
+        views = {n: {**well, "role": "leader" if n == 1 else "follower", "started": int(n in new)} for n in (1, 2, 3)}
+        nodes = [{"Name": f"s{n}", "Node": view} for n, view in views.items()]
         server.will_answer("GET", "/v1/operator/health", json={"Nodes": nodes})
     server.will_answer("PUT", "/v1/operator/raft/transfer-leadership", json={"Leader": "s2"})
     result = await cli("operator", "restart-plan", "--run", "echo $NODE $HOST >> restarted")
     assert (result.code, result.stderr) == (0, "")
     assert read("restarted") == "".join(f"{name} {host}\n" for name in ("s2", "s3", "s1"))
-    assert [method for method, _ in server.requests] == ["GET", "GET", "GET", "GET", "GET", "PUT", "GET"]
+    assert [method for method, _ in server.requests] == [*["GET"] * 6, "PUT", "GET"]
 
 
 async def test_a_backup_goes_to_a_bucket_and_back(
@@ -339,3 +342,32 @@ async def test_the_leaders_own_backups_are_shown_and_a_failure_is_a_problem(
     )
     health = (await cli("operator", "health")).stdout
     assert "* server1 can't save or remove backups as its settings say: there is no such bucket" in health
+
+
+async def test_a_backup_that_nobody_keeps_is_not_the_last_backup(node: InProcessRegistry, cli: Cli) -> None:
+    assert (await cli("volume", "export", "-secrets")).code == 0
+    assert "= none since the nodes started" in (await cli("operator", "health")).stdout
+
+
+@pytest.mark.parametrize(("words", "field"), [("server members", "Name"), ("operator raft list-peers", "Node")])
+async def test_lists_that_servers_do_not_filter_are_filtered_here(
+    node: InProcessRegistry, cli: Cli, words: str, field: str
+) -> None:
+    whole = (await cli(*words.split())).stdout
+    assert (await cli(*words.split(), f'-filter={field} matches "global"', f"-sort={field}")).stdout == whole
+    assert len((await cli(*words.split(), f'-filter={field} == "other"')).stdout.splitlines()) == 1
+    for wrong in ("-filter=Nmae == x", "-filter===", "-sort=Nmae"):
+        assert (await cli(*words.split(), wrong)).code == 2
+
+
+async def test_a_folder_of_backups_is_watched(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+    names = ["a.snap", "a.snap", "b.snap"]
+
+    def meanwhile(seconds: float) -> None:
+        if not names:
+            raise KeyboardInterrupt
+        write(names.pop(0), "")
+
+    monkeypatch.setattr("volstore.cli.watching.time", SimpleNamespace(sleep=meanwhile))
+    shown = await cli("operator", "backup", "list", ".", "-watch", "-sort=name", "-t", "{{range .}}{{.Name}} {{end}}")
+    assert (shown.code, shown.stdout) == (130, "\na.snap \na.snap b.snap \n")

@@ -5,8 +5,12 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import click
+import pytest
+
 from tests.cli.conftest import Cli
 from tests.cli.recorded import RecordedServer
+from volstore.cli.output import table
 
 
 def member(name: str, host: str, status: str = "alive") -> dict[str, Any]:
@@ -127,3 +131,13 @@ async def test_status_shows_nodes_and_allocations_too(server: RecordedServer, cl
     server.will_answer("GET", "/v1/node/n1/allocations", json=[])
     shown = await cli("status", "n1")
     assert (shown.code, "= ready\n" in shown.stdout) == (0, True)
+
+
+def test_a_table_in_colour_is_no_wider_than_a_plain_one(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("COLUMNS", "10")
+    monkeypatch.delenv("NO_COLOR", raising=False)
+    with click.Context(click.Command("any"), color=True):
+        table(["A", "B"], [["1234", "5678"]])
+    assert click.unstyle(capsys.readouterr().out).splitlines()[1:] == ["1234  5678"]

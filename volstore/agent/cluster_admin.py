@@ -100,6 +100,7 @@ class LogAdmin:
         self._retention = retention
         self.tls = tls
         self._keys = keys
+        self._started = clock.time()
         self._last_backup: float | None = None
         self.scheduled: ScheduledBackups | None = None
         self._tasks: list[asyncio.Task[None]] = []
@@ -144,6 +145,7 @@ class LogAdmin:
             revoked_callers=() if self.tls is None else self.tls.revocations.refused(),
             data_key=data_key,
             backup_key=backup_key,
+            started=self._started,
             last_backup=self._last_backup,
             schedule=None if self.scheduled is None else self.scheduled.view(),
         )

@@ -32,6 +32,7 @@ _COMMANDS = {
     "plugin": "volstore.cli.plugin:plugin",
     "node": "volstore.cli.node:node",
     "namespace": "volstore.cli.namespace:namespace",
+    "apply": "volstore.cli.apply:apply",
     "import": "volstore.cli.import_nomad:imports",
     "mount": "volstore.cli.mount:mount",
     "unmount": "volstore.cli.mount:unmount",

@@ -208,7 +208,24 @@ def reading(function: Callable[..., Any]) -> Callable[..., Any]:
                 return function(*args, client=client, **kwargs)
         return function(*args, client=client, **kwargs)
 
-    return connected(click.option("--watch", is_flag=True, help="Show it again whenever it changes.")(command))
+    return connected(_watch(command))
+
+
+def polled(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Decorator: adds --watch to a command that asks no server."""
+
+    @functools.wraps(function)
+    def command(*args: Any, watch: bool, **kwargs: Any) -> Any:
+        if watch:
+            from volstore.cli import watching
+
+            watching.poll(lambda: function(*args, **kwargs))
+        return function(*args, **kwargs)
+
+    return _watch(command)
+
+
+_watch = click.option("--watch", is_flag=True, help="Show it again whenever it changes.")
 
 
 _FIELDS = tuple(name.replace("ca-cert", "cacert").replace("-", "_") for name, _, _ in _CONNECTION_OPTIONS)

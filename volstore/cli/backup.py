@@ -7,8 +7,9 @@ from typing import Any
 
 import click
 
-from volstore.cli.arguments import Duration, Group, output_options, reading
-from volstore.cli.output import Form, bytes_text, echo, failing, table
+from volstore.cli.arguments import Duration, Group, output_options, polled, reading
+from volstore.cli.output import Form, bytes_text, complain, echo, failing, table
+from volstore.cli.paging import Paging, choice_options
 from volstore.cli.snapshot import placing
 from volstore.client import SyncClient
 from volstore.places.places import Kept, place, prune
@@ -27,14 +28,16 @@ def backup() -> None:
 
 @backup.command("list")
 @click.argument("place_address", metavar="PLACE", type=click.Path())
+@choice_options
 @output_options
-def list_backups(place_address: str, form: Form) -> None:
+@polled
+def list_backups(place_address: str, paging: Paging, form: Form) -> None:
     """List the backups in PLACE, the newest first."""
     with placing():
-        found = place(place_address).kept()
-    if form.prints([_shown(one) for one in found]):
+        found = paging.choose([_shown(one) for one in place(place_address).kept()])
+    if form.prints(found):
         return
-    table(["Saved", "Size", "Backup"], [[_date(one.written), bytes_text(one.size), one.address] for one in found])
+    table(["Saved", "Size", "Backup"], [[one["Saved"], bytes_text(one["Size"]), one["Address"]] for one in found])
 
 
 @backup.command("prune")
@@ -65,6 +68,8 @@ def schedule(client: SyncClient, form: Form) -> None:
     if form.prints(found):
         return
     table(["Node", "Role", "To", "Every", "Keep", "Last", "Problem"], [_row(one) for one in found])
+    if not any("to" in one for one in found):
+        complain('No backups are scheduled: set backup_to = "s3://BUCKET/FOLDER" on all servers, and restart them')
 
 
 def _row(one: dict[str, Any]) -> list[object]:

@@ -53,7 +53,7 @@ def read_state(client: SyncClient, which: str, key_file: Path | None) -> State:
             content = file.read_bytes()
         else:
             with failing(f"reading the state as of {which}"):
-                content, *_ = fetch(client, None if which == NOW else which)
+                content, *_ = fetch(client, None if which == NOW else which, transient=True)
         meta, state = unpack(content)
         return State.restored([BackupKeys(backup_keyring(key_file)).opened(meta, state)])
     except (BadBackup, KeysError, OSError, ValueError) as error:

@@ -10,9 +10,10 @@ from typing import Any
 
 import click
 
-from volstore.cli.arguments import Duration, SingleDash
+from volstore.cli.arguments import Duration, SingleDash, output_options, polled
 from volstore.cli.node_socket import answer, ask, socket_option
-from volstore.cli.output import complain, echo, print_json, table
+from volstore.cli.output import Form, complain, echo, table
+from volstore.cli.paging import Paging, choice_options
 
 _namespace = click.option(
     "--namespace",
@@ -81,15 +82,17 @@ def unmount(what: str, force: bool, wait: float, namespace: str, socket_path: Pa
 
 
 @click.command("mounts", cls=SingleDash)
-@click.option("--json", "as_json", is_flag=True, help="Print it as JSON.")
+@choice_options
+@output_options
+@polled
 @socket_option
-def mounts(as_json: bool, socket_path: Path) -> None:
+def mounts(paging: Paging, form: Form, socket_path: Path) -> None:
     """List the volumes that are claimed or mounted on this host."""
-    found = answer(socket_path, {"Do": "mounts"})
-    if as_json:
-        print_json(found)
-    elif not found:
-        echo("Nothing is mounted")
+    found = paging.choose(answer(socket_path, {"Do": "mounts"}))
+    if form.prints(found):
+        return
+    if not found:
+        echo("No mount matches" if paging.filter else "Nothing is mounted")
     else:
         table(
             ["Volume", "Namespace", "Path", "Mode", "State", "Error"],

@@ -15,6 +15,7 @@ from volstore.cli.arguments import SingleDash, connected, output_options, readin
 from volstore.cli.heartbeats import Heartbeats
 from volstore.cli.node_drain import whole_node_id
 from volstore.cli.output import Failed, Form, echo, table
+from volstore.cli.paging import Paging, choice_options
 from volstore.client import ClientError, SyncClient, segment
 
 _CONFIG_VARIABLE = "VOLSTORE_NODE_CONFIG"
@@ -104,14 +105,16 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, off: bool)
 
 @click.command("volumes", cls=SingleDash)
 @click.argument("node_id", metavar="NODE")
+@choice_options
 @output_options
 @reading
-def volumes(client: SyncClient, node_id: str, form: Form) -> None:
+def volumes(client: SyncClient, paging: Paging, node_id: str, form: Form) -> None:
     """Show the volumes of a node with an agent, and the reasons why some aren't ready."""
     try:
         found = client.get(f"/v1/node/{segment(whole_node_id(client, node_id))}/volumes")
     except ClientError as error:
         raise Failed(f"Error querying node: {error}") from None
+    found = {**found, "Attachments": paging.choose(found["Attachments"])}
     if form.prints(found):
         return
     marks = [word for word, on in (("fenced", found["Fenced"]), ("drained", found["Draining"])) if on]
@@ -147,7 +150,11 @@ def report(client: SyncClient, file: Any, heartbeat: bool) -> None:
 
     It is JSON: {"Nodes": [...], "Allocations": [...]}, as `PUT /v1/node/ID` and `PUT /v1/allocations` take them. A node
     without a "Status" is ready. With --heartbeat it keeps running and sends the nodes' heartbeats, and reports nodes
-    again that the registry has forgotten.
+    again that the registry has forgotten. A node with a plugin:
+
+    \b
+    {"Nodes": [{"ID": "host-1", "Name": "host-1", "CSINodePlugins":
+      {"plugin-id1": {"Provider": "ebs", "Healthy": true}}}]}
     """
     try:
         given = json.load(file)

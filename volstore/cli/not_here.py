@@ -24,6 +24,7 @@ INSTEAD = {
         "what a node says of itself is `meta` in the configuration of its agent; volstore node status -verbose shows it"
     ),
     "system gc": "it happens by itself every minute; to have it now: volstore operator api -X PUT /v1/system/gc",
+    "volume list": "volstore volume status lists them",
     "volume snapshot": (
         "volstore asks no storage provider for anything: make the snapshot with the provider's own tools; a volume "
         "that was made from one is registered with its snapshot_id"

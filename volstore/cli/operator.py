@@ -16,6 +16,7 @@ from volstore.cli.diff import diff
 from volstore.cli.health import health
 from volstore.cli.history_bounds import history
 from volstore.cli.output import Failed, Form, echo, failing, table
+from volstore.cli.paging import Paging, choice_options
 from volstore.cli.progress import progress
 from volstore.cli.restart_plan import restart_plan
 from volstore.cli.snapshot import snapshot
@@ -45,11 +46,13 @@ def raft() -> None:
 
 
 @raft.command("list-peers")
+@choice_options
 @output_options
 @reading
-def list_peers(client: SyncClient, form: Form) -> None:
+def list_peers(client: SyncClient, paging: Paging, form: Form) -> None:
     """List the members."""
     found = _configuration(client)
+    found = {**found, "Servers": paging.choose(found["Servers"])}
     if form.prints(found):
         return
     rows = [

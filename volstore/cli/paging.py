@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from dataclasses import dataclass
+from operator import methodcaller
 from typing import Any
 
 import click
@@ -41,8 +42,26 @@ class Paging:
             complain(f"Results have been paginated. For the next page, run the command again with -page-token {token}")
         return found
 
+    def choose(self, items: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Filter and sort a whole list here, as no server does. Raises click.UsageError."""
+        chosen = _matching(self.filter, items) if self.filter else items
+        if self.sort:
+            return sort_by(self.sort, chosen, reverse=bool(self.reverse))
+        return chosen[::-1] if self.reverse else chosen
+
 
 NOT_PAGED = Paging()
+
+
+def _matching(expression: str, items: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    from volstore.bexpr import FilterError, compile_filter
+    from volstore.bexpr.shapes import DYNAMIC, Record
+
+    shape = Record({name: (DYNAMIC, methodcaller("get", name, "")) for item in items for name in item}, "item")
+    try:
+        return list(filter(compile_filter(expression, shape).begin(), items))
+    except FilterError as error:
+        raise click.UsageError(f"--filter: {error}") from None
 
 
 def sort_by(wanted: str, items: list[dict[str, Any]], *, reverse: bool = False) -> list[dict[str, Any]]:
@@ -68,15 +87,20 @@ def _rank(value: Any) -> tuple[int, Any]:
     return (0, 0) if value is None else (2, value) if isinstance(value, str) else (1, value)
 
 
-def list_options(function: Callable[..., Any]) -> Callable[..., Any]:
+def choice_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Decorator: as `list_options`, for a list without pages. The command calls `paging.choose`."""
+    return list_options(function, pages=False)
+
+
+def list_options(function: Callable[..., Any], *, pages: bool = True) -> Callable[..., Any]:
     """Decorator: adds -filter, -sort, -per-page, -page-token and -reverse, and passes them as `paging`."""
 
     @functools.wraps(function)
     def command(*args: Any, **kwargs: Any) -> Any:
         paging = Paging(
             kwargs.pop("filter_") or "",
-            str(kwargs.pop("per_page") or ""),
-            kwargs.pop("page_token") or "",
+            str(kwargs.pop("per_page", "") or ""),
+            kwargs.pop("page_token", "") or "",
             "true" if kwargs.pop("reverse") else "",
             kwargs.pop("sort") or "",
         )
@@ -84,12 +108,15 @@ def list_options(function: Callable[..., Any]) -> Callable[..., Any]:
             raise click.UsageError("--sort orders a whole list, not a page; leave out --per-page and --page-token")
         return function(*args, paging=paging, **kwargs)
 
-    for option in (
-        click.option("--reverse", is_flag=True, help="List in reverse order."),
+    of_pages = (
         click.option("--page-token", metavar="TOKEN", help="Begin at the page of this token."),
         click.option(
             "--per-page", metavar="N", type=click.IntRange(0, 2**31 - 1), help="List at most this many items."
         ),
+    )
+    for option in (
+        click.option("--reverse", is_flag=True, help="List in reverse order."),
+        *(of_pages if pages else ()),
         click.option("--sort", metavar="FIELD", help="List in the order of this field, e.g. ModifyIndex."),
         click.option(
             "--filter", "filter_", metavar="EXPRESSION", help="List matching items only, e.g. 'PluginID == \"ebs\"'."

@@ -5,19 +5,22 @@ from __future__ import annotations
 import os
 import subprocess
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
 import click
 
 from volstore.cli.arguments import SingleDash, connected
-from volstore.cli.output import Failed, echo, failing, table
+from volstore.cli.output import Failed, complain, echo, failing, table
 from volstore.client import ClientError, SyncClient, members_of
 from volstore.quorum import majority
 from volstore.restarts import in_restart_order
+from volstore.text import host_and_port
 
 _LOOK_EVERY = 0.5
+_QUIET = 30.0
+"""Seconds after which a wait is explained."""
 
 
 @click.command("restart-plan", cls=SingleDash)
@@ -26,7 +29,7 @@ _LOOK_EVERY = 0.5
 @connected
 def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
     """Print the order in which to restart the nodes: followers first, the leader last. --run also restarts them:
-    COMMAND restarts one node, and returns when it runs again. Before the next one, all restarted nodes must have caught
+    COMMAND restarts one node. Before the next one, all restarted nodes must run as new processes and have caught
     up, and the others must be a majority; --timeout limits the wait for that. The leader transfers its leadership
     before its turn.
     """
@@ -34,17 +37,21 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
         members = members_of(client)
         found = client.get("/v1/operator/health")
     order = in_restart_order([one["Name"] for one in found["Nodes"]], _leader(found))
-    hosts = {name: urlsplit(member.connection.address).hostname or "" for name, member in members.items()}
+    # The HTTP address of a member that is away may be unknown.
+    hosts = {server["name"]: host_and_port(server["raft_address"])[0] for server in _servers(found)}
+    hosts |= {name: urlsplit(member.connection.address).hostname or "" for name, member in members.items()}
     if risk := risk_of_restarting(found, order[0]):
         raise Failed(risk)
     if run is None:
         rows = [[step, name, hosts.get(name), _before(found, name)] for step, name in enumerate(order, 1)]
         table(["Step", "Node", "Host", "Before"], rows)
         return
-    for step, name in enumerate(order):
+    restarted: dict[str, float | None] = {}
+    for name in order:
         others = [member for other, member in members.items() if other != name]
-        answering, leader = _wait(others, name, order[:step], timeout)
-        if leader == name:
+        answering, health = _wait(others, name, restarted, timeout)
+        restarted[name] = _started(health, name)
+        if _leader(health) == name:
             with failing("transferring leadership"):
                 answering.request("PUT", "/v1/operator/raft/transfer-leadership", {})
         echo(f"Restarting {name}")
@@ -53,7 +60,7 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
             raise Failed(
                 f"the command for {name} failed with exit code {code}, and no other node was restarted after it"
             )
-    _wait(list(members.values()), "", order, timeout)
+    _wait(list(members.values()), "", restarted, timeout)
     echo("All nodes were restarted, and have caught up")
 
 
@@ -68,13 +75,29 @@ def risk_of_restarting(health: dict[str, Any], name: str, restarted: Collection[
             return f"{other} {away[other]}"
     if not _leader(health):
         return "no node leads"
-    peers = [peer["server"] for one in health["Nodes"] if one["Node"] for peer in one["Node"]["peers"]]
-    voters = {server["name"] for server in peers if server["voter"]}
+    voters = {server["name"] for server in _servers(health) if server["voter"]}
     left, needed = len(voters - away.keys() - {name}), majority(len(voters))
     if left >= needed:
         return ""
     reasons = "".join(f"; {other} {why}" for other, why in away.items())
     return f"without {name} there would be {left} of {len(voters)} voters, and writes need {needed}{reasons}"
+
+
+def _servers(health: dict[str, Any]) -> list[dict[str, Any]]:
+    return [peer["server"] for one in health["Nodes"] if one["Node"] for peer in one["Node"]["peers"]]
+
+
+def _started(health: dict[str, Any], name: str) -> float | None:
+    """None for a node that is away, or of an older build."""
+    return next((one["Node"].get("started") for one in health["Nodes"] if one["Name"] == name and one["Node"]), None)
+
+
+def _not_restarted(health: dict[str, Any], restarted: Mapping[str, float | None]) -> str:
+    """A command such as `reboot` returns before its node stops. The old process must not pass for the new one."""
+    for name, started in restarted.items():
+        if started is not None and _started(health, name) == started:
+            return f"{name} still runs as before the command"
+    return ""
 
 
 def _leader(health: dict[str, Any]) -> str:
@@ -96,19 +119,24 @@ def _before(health: dict[str, Any], name: str) -> str:
     return "wait until all others are healthy"
 
 
-def _wait(asked: Sequence[SyncClient], name: str, restarted: Collection[str], timeout: float) -> tuple[SyncClient, str]:
-    """Wait until `name` may be restarted. Returns the client of the member that confirmed it, and the leader's name.
-    Raises Failed."""
-    until, turn = time.monotonic() + timeout, 0
+def _wait(
+    asked: Sequence[SyncClient], name: str, restarted: Mapping[str, float | None], timeout: float
+) -> tuple[SyncClient, dict[str, Any]]:
+    """Wait until `name` may be restarted. Returns the client of the member that confirmed it, and its health report.
+    `restarted`: when the processes began that were to be restarted. Raises Failed."""
+    until, turn, said = time.monotonic() + timeout, 0, ""
     while True:
         member = asked[turn % len(asked)]
         try:
             health = member.get("/v1/operator/health")
-            risk = risk_of_restarting(health, name, restarted)
+            risk = risk_of_restarting(health, name, restarted) or _not_restarted(health, restarted)
             if not risk:
-                return member, _leader(health)
+                return member, health
         except ClientError as error:
             risk = str(error)
+        if risk != said and time.monotonic() > until - timeout + _QUIET:
+            complain(f"Waiting: {risk}")
+            said = risk
         if time.monotonic() > until:
             raise Failed(f"the next restart waited for more than {timeout:g} s: {risk}")
         turn += 1

@@ -11,6 +11,7 @@ from volstore.cli.arguments import Group, SingleDash, output_options, reading
 from volstore.cli.history import show_latest
 from volstore.cli.node import show_node
 from volstore.cli.output import Failed, Form, ago, echo, failing, fields, table
+from volstore.cli.paging import Paging, choice_options
 from volstore.cli.plugin import find_plugin, show_plugin
 from volstore.cli.volume_views import find_volume, show_host_volume, show_volume
 from volstore.client import ClientError, SyncClient, segment
@@ -24,11 +25,14 @@ def server() -> None:
 
 @server.command()
 @click.option("--verbose", "--detailed", is_flag=True, help="Show the tags of each server, too.")
+@choice_options
 @output_options
 @reading
-def members(client: SyncClient, form: Form, verbose: bool) -> None:
+def members(client: SyncClient, paging: Paging, form: Form, verbose: bool) -> None:
     """List the servers and show the leader (exit code 1 if there is none)."""
     found = _members(client)
+    by_name = sorted(found["Members"], key=lambda member: str(member["Name"]))
+    found = {**found, "Members": paging.choose(by_name if form.for_people else found["Members"])}
     if form.prints(found):
         return
     leader, problem = _leader(client, _region(found))
@@ -44,7 +48,7 @@ def members(client: SyncClient, form: Form, verbose: bool) -> None:
             member["Tags"].get("dc"),
             member["Tags"].get("region"),
         ]
-        for member in sorted(found["Members"], key=lambda member: str(member["Name"]))
+        for member in found["Members"]
     ]
     table(["Name", "Address", "Port", "Status", "Leader", "Protocol", "Build", "Datacenter", "Region"], rows)
     for member in found["Members"] if verbose else ():

@@ -70,17 +70,31 @@ def save(client: SyncClient, file: str | None, stale: bool, moment: str | None) 
         raise click.exceptions.Exit(INCOMPLETE)
 
 
-def fetch(client: SyncClient, moment: str | None = None, *, stale: bool = False) -> tuple[bytes, BackupMeta, int]:
+def fetch(
+    client: SyncClient, moment: str | None = None, *, stale: bool = False, transient: bool = False
+) -> tuple[bytes, BackupMeta, int]:
     """Fetch a backup file from the server, of an earlier `moment` if given. Also returns the number of the server's log
-    entries that it may lack. Raises ClientError, Failed."""
+    entries that it may lack. `transient`: nobody keeps the file. Raises ClientError, Failed."""
     path = "/v1/operator/snapshot"
     if moment:
         content, headers = _of_past(client, f"{path}?{urlencode({'as_of': read_moment(moment)})}")
+    elif transient:
+        content, headers = _uncounted(client, path)
     else:
         content, headers = client.transfer("GET", f"{path}?stale=true" if stale else path)
     if headers.get("Digest", "") != digest_header(content):
         raise Failed("Error saving the snapshot: it was damaged in transit; try again")
     return content, _checked(content, "what the server sent"), int(headers.get("X-Volstore-Unapplied", "0"))
+
+
+def _uncounted(client: SyncClient, path: str) -> tuple[bytes, Headers]:
+    """Fetch it so that it doesn't silence the alert about old backups. Older servers refuse the parameter."""
+    try:
+        return client.transfer("GET", f"{path}?transient=true")
+    except HttpError as error:
+        if error.status != HTTPStatus.BAD_REQUEST:
+            raise
+        return client.transfer("GET", path)
 
 
 def _of_past(client: SyncClient, path: str) -> tuple[bytes, Headers]:

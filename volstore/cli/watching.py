@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from queue import Empty, SimpleQueue
 from threading import Thread
-from typing import Any, Protocol
+from typing import Any, NoReturn, Protocol
 
 import click
 
@@ -60,6 +60,36 @@ def watch(show: Show, connection: Connection) -> None:
     """
     with _surface() as surface:
         _Watch(show, surface).follow(connection)
+
+
+def poll(show: Callable[[], object]) -> NoReturn:
+    """As `watch`, for a command that asks no server."""
+    with _surface() as surface:
+        drawn = None
+        while True:
+            state = _captured(show)
+            if drawn is None and state.error is not None:
+                raise state.error
+            if state != drawn:
+                surface.draw(drawn := state)
+            time.sleep(_POLL)
+
+
+def _captured(show: Callable[[], object]) -> State:
+    text, complaints = Captured(sys.stdout), Captured(sys.stderr)
+    failure: click.ClickException | ClientError | None = None
+    with redirect_stdout(text), redirect_stderr(complaints):
+        try:
+            show()
+        except click.UsageError:
+            raise
+        except click.ClickException as error:
+            failure = error
+            error.show()
+        except ClientError as error:
+            failure = error
+            complain(f"Error: {error}")
+    return State(text.getvalue(), complaints.getvalue(), failure)
 
 
 class _NotingClient(SyncClient):
@@ -157,20 +187,7 @@ class _Watch:
 
     def _run(self, connection: Connection) -> tuple[_NotingClient, State]:
         client = _NotingClient(connection)
-        text, complaints = Captured(sys.stdout), Captured(sys.stderr)
-        failure: click.ClickException | ClientError | None = None
-        with redirect_stdout(text), redirect_stderr(complaints):
-            try:
-                self._show(client)
-            except click.UsageError:
-                raise
-            except click.ClickException as error:
-                failure = error
-                error.show()
-            except ClientError as error:
-                failure = error
-                complain(f"Error: {error}")
-        return client, State(text.getvalue(), complaints.getvalue(), failure)
+        return client, _captured(lambda: self._show(client))
 
     def _draw(self, state: State) -> None:
         if state != self._drawn:

@@ -52,7 +52,7 @@ class NodeView:
     revoked certificates that it refused in the last hour. `data_key` and `backup_key`: the names of the keys that
     encrypt its files and its backups, "" if none does. `last_backup`: when it last made a backup of the current state
     (since 1970), None if it didn't since it started. `schedule`: None if backup_to is not set. `advertised`: the raft
-    address with which it was started; the log may have another one.
+    address with which it was started; the log may have another one. `started`: when its process began (since 1970).
     """
 
     name: str
@@ -87,6 +87,7 @@ class NodeView:
     last_backup: float | None = None
     schedule: BackupSchedule | None = None
     advertised: str = ""
+    started: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

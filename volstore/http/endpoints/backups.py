@@ -72,6 +72,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
 
     async def save(call: Call) -> Reply:
         registry, moment = call.service.registry, call.query.text("as_of")
+        transient = call.query.flag("transient")
         deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
         contact = await registry.barrier(stale=call.query.stale, deadline=deadline)
         # Check again: the backup contains everything, and the token may have been removed meanwhile.
@@ -87,7 +88,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
         meta = _meta(node, index, nanoseconds)
         call.audited.concerns((meta.id,))
         content, digest = await asyncio.to_thread(_packed, meta, chunks, keys)
-        if not moment:
+        if not moment and not transient:
             admin.backup_made()
         headers = {
             "Content-Type": "application/gzip",
@@ -123,7 +124,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             need=_may_save,
             reveals=True,
             summary="A backup of the state",
-            parameters=("stale", "as_of"),
+            parameters=("stale", "as_of", "transient"),
             statuses=(410, 503),
             reply=save,
         ),

@@ -256,6 +256,7 @@ PARAMETERS: dict[str, Parameter] = {
     "keep_tokens": Parameter("Keep the present access control.", {"type": "boolean"}),
     "replace_tokens": Parameter("Take the backup's tokens even if nobody could manage them.", {"type": "boolean"}),
     "allow_unsealed": Parameter("Accept an unencrypted backup where backups are encrypted.", {"type": "boolean"}),
+    "transient": Parameter("The caller won't keep it: it doesn't count as the last backup.", {"type": "boolean"}),
     "forget_past": Parameter("Also remove the data for backups of earlier moments.", {"type": "boolean"}),
     "keep_secrets": Parameter("An existing volume keeps its secrets if none are given.", {"type": "boolean"}),
     "force": Parameter("Deregister though claimed, if every claimant is gone.", {"type": "boolean"}),
