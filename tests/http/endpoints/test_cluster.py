@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
+
+import pytest
 
 from tests.http.conftest import Api
 
@@ -69,3 +72,11 @@ async def test_a_search_in_an_unknown_context_names_the_known_ones(api: Api) -> 
     assert status == 400
     assert text.startswith("context must be one of [allocs ")
     assert text.endswith(" or 'all' for all contexts; got \"nonsense\"")
+
+
+async def test_a_members_ipv6_address_has_no_brackets(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    view = api.registry.cluster()
+    view = replace(view, servers=(replace(view.servers[0], raft_address="[fd00::1]:4647"),))
+    monkeypatch.setattr(api.registry, "cluster", lambda: view)
+    (member,) = (await api.get("/v1/agent/members"))[2]["Members"]
+    assert (member["Addr"], member["Tags"]["rpc_addr"]) == ("fd00::1", "fd00::1")

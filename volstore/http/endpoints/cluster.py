@@ -97,6 +97,7 @@ def _members(call: Call) -> Reply:
 
 def _member(view: ClusterView, server: ServerView) -> MemberView:
     host, _, port = server.raft_address.rpartition(":")
+    host = host.strip("[]")  # Nomad's clients put an IPv6 address in brackets themselves
     http_host, _, http_port = server.http_address.rpartition(":")
     tags = {
         "build": server.version,
