@@ -9,6 +9,10 @@ the memory that only the page has, after all of it.
 
 These are times of a quiet machine. On a busy one look at `answer_server_ms` and `answer_browser_ms`: the processor time
 that each used for an answer. `idle_…_ms_per_s` is that of a second in which nobody touches the page.
+
+Then leaders of three nodes die under open tabs. `strip_…_ms` is the longest time until the strip of a tab changed: for
+a leader that was killed or fell silent, in tabs that came from a follower or from that leader. `looks_per_s` counts the
+requests for the members' state of all tabs at one node.
 """
 
 from __future__ import annotations
@@ -16,8 +20,11 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import signal
 import sys
 import tempfile
+import time
+from functools import partial
 from pathlib import Path
 from statistics import median
 
@@ -26,13 +33,17 @@ from playwright.async_api import Browser, CDPSession, Page, async_playwright
 
 from tests.bench.processes import private_mib, processor_seconds
 from tests.drill.browser import chromium
-from tests.process.agents import Agent, agents, leader
+from tests.process.agents import Agent, agents, leader, until
+from tests.process.test_operations import ready
 from tests.ui.fleet import fill
 
 OPENED = 5
 TYPED = ("3fa9", "0c71", "b52d", "e804", "97c6")
 """Each letter matches fewer external IDs, so each changes the page."""
 IDLE_SECONDS = 20
+DEATHS = 3
+TABS = 3
+COUNTED_SECONDS = 3
 PATIENCE = 60_000
 """Milliseconds."""
 
@@ -53,6 +64,12 @@ _WATCH = """(() => {
 })()"""
 """Runs in the page before its own scripts do. After a frame was drawn, the next task comes."""
 
+_STRIP = """() => {
+  const text = () => document.querySelector('.strip').textContent, before = text()
+  window.changed = new Promise((done) => new MutationObserver(() => text() !== before && done(Date.now()))
+    .observe(document, { subtree: true, childList: true, characterData: true }))
+}"""
+
 Figures = dict[str, float]
 
 
@@ -66,7 +83,7 @@ async def measure(count: int, program: str) -> Figures:
         async with async_playwright() as playwright:
             browser = await playwright.chromium.launch(executable_path=program)
             try:
-                return {"volumes": count, **await _looked_at(browser, node)}
+                return {"volumes": count, **await _looked_at(browser, node), **await _deaths(browser)}
             finally:
                 await browser.close()
 
@@ -106,6 +123,46 @@ async def _looked_at(browser: Browser, node: Agent) -> Figures:
     for place, name in enumerate(("server", "browser")):
         figures[f"answer_{name}_ms"] = (typed[place] - begun[place]) / len(answers)
         figures[f"idle_{name}_ms_per_s"] = (idle[place] - left[place]) / IDLE_SECONDS
+    return figures
+
+
+async def _deaths(browser: Browser) -> Figures:
+    """The worst figures of several deaths of each kind."""
+    worst: Figures = {}
+    with tempfile.TemporaryDirectory() as folder, agents(Path(folder), 3) as nodes:
+        for node in nodes:
+            node.start()
+        async with aiohttp.ClientSession() as session:
+            for how in ("killed", "silent") * DEATHS:
+                for node in nodes:
+                    await until(partial(ready, session, node))
+                leading = await leader(session, nodes)
+                figures = await _death(browser, leading, next(node for node in nodes if node is not leading), how)
+                worst |= {name: max(value, worst.get(name, 0)) for name, value in figures.items()}
+                leading.kill()
+                leading.start()
+    return worst
+
+
+async def _death(browser: Browser, leading: Agent, follower: Agent, how: str) -> Figures:
+    context = await browser.new_context()
+    tabs = {role: [await context.new_page() for _ in range(TABS)] for role in ("follower", "leader")}
+    for role, node in ("follower", follower), ("leader", leading):
+        for tab in tabs[role]:
+            await tab.goto(f"{node.url}/ui/#/volumes")
+            await tab.get_by_text("3 of 3 servers").wait_for()
+    asked: list[str] = []
+    context.on("request", lambda request: asked.append(request.url))
+    await asyncio.sleep(COUNTED_SECONDS)
+    figures = {"looks_per_s": asked.count(f"{follower.url}/v1/operator/node") / COUNTED_SECONDS}
+    for tab in context.pages:
+        await tab.evaluate(_STRIP)
+    died = time.time() * 1000
+    leading.send(signal.SIGKILL if how == "killed" else signal.SIGSTOP)
+    async with asyncio.timeout(PATIENCE / 1000):
+        for role, some in tabs.items():
+            figures[f"strip_{how}_at_{role}_ms"] = max([await tab.evaluate("changed") for tab in some]) - died
+    await context.close()
     return figures
 
 

@@ -156,3 +156,43 @@ def test_a_browser_without_shared_workers_shows_events(page: Page) -> None:
     page.add_init_script("delete window.SharedWorker")
     page.goto("#/events")
     expect(page.locator(".events li").first).to_be_visible()
+
+
+def test_one_tab_asks_for_the_members_and_another_takes_over(page: Page) -> None:
+    """The timers of `page` stand still until `go()`, so it never asks again by itself."""
+    other = page.context.new_page()
+    page.add_init_script("{ const due = []; setTimeout = (f) => due.push(f); go = () => due.splice(0).map(f => f()) }")
+    page.goto("#/nowhere")
+    expect(page.locator(".strip")).to_contain_text("3 servers")
+    leaderless = page.request.get("/v1/operator/node").json() | {"leader": ""}
+    other.route("**/v1/operator/node", lambda route: route.fulfill(json=leaderless))
+    other.goto("#/nowhere")
+    expect(page.locator(".strip")).to_contain_text("No leader")
+    other.close()
+    page.evaluate("setInterval(go, 100)")
+    expect(page.locator(".strip")).to_contain_text("3 servers")
+
+
+def test_thousands_of_claims_are_shown_a_page_at_a_time(page: Page) -> None:
+    path = "/v1/volume/csi/orders-postgres-primary-000"
+    volume = page.request.get(path).json()
+    (claim,) = volume["WriteClaims"].values()
+    volume["ReadClaims"] = {f"a{n}": claim | {"AllocationID": f"a{n}"} for n in range(2000)}
+    page.route(f"**{path}?*", lambda route: route.fulfill(json=volume))
+    page.goto("#/volumes/default/orders-postgres-primary-000?page=999")
+    expect(page.locator(".claims li")).to_have_count(1)
+    page.get_by_role("link", name="Before").click()
+    expect(page.locator(".claims li")).to_have_count(10)
+    expect(page.locator(".pager")).to_contain_text("1,991 to 2,000 of 2,001")
+
+
+def test_thousands_of_instances_are_shown_a_page_at_a_time_with_the_sick_first(page: Page) -> None:
+    id = page.request.get("/v1/plugins?type=csi").json()[0]["ID"]
+    plugin = page.request.get(f"/v1/plugin/csi/{id}").json() | {"Controllers": {}}
+    instance = next(iter(plugin["Nodes"].values()))
+    plugin["Nodes"] = {f"n{n}": instance | {"Healthy": n != 1999} for n in range(2000)}
+    page.route("**/v1/plugin/csi/*", lambda route: route.fulfill(json=plugin))
+    page.goto(f"#/plugins/{id}")
+    expect(page.locator("tbody tr")).to_have_count(50)
+    expect(page.locator("tbody tr").first).to_contain_text("n1999")
+    expect(page.locator(".pager")).to_contain_text("1 to 50 of 2,000")

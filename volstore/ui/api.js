@@ -138,6 +138,7 @@ export async function attempt(promise) {
 
 export const segment = encodeURIComponent
 
+/** @typedef {import('./answers.js').Member} Member */
 /** @typedef {{events?: any[], whole?: boolean, lost?: string, refused?: boolean}} StreamMessage */
 
 const file = new URL('stream.js', import.meta.url).href
@@ -160,6 +161,23 @@ export function watchVolumes(listener) {
   join()
 }
 
+/** @type {(node: Member) => void} */
+let passed = () => {}
+
+/** Request the cluster's state, for the other tabs too. @param {AbortSignal} signal @returns {Promise<Member>} */
+export async function askForAll(signal) {
+  const seen = { token, base, node: await get('operator/node', {}, signal) }
+  port.postMessage(seen)
+  return seen.node
+}
+
+/** The state that another tab gets within a time. @param {number} milliseconds @returns {Promise<Member | undefined>} */
+export const fromOtherTab = (milliseconds) =>
+  new Promise((done) => {
+    passed = done
+    setTimeout(done, milliseconds)
+  })
+
 /** Start it with the page, while the server still answers with its script. */
 let port = connected()
 
@@ -178,7 +196,11 @@ export function streamed(index, listener) {
 function connected() {
   const worker = new (window.SharedWorker ?? Worker)(script, { type: 'module', name: 'volstore' })
   const mine = worker.port ?? worker
-  mine.onmessage = ({ data }) => (data.changed ? changed() : tell(data))
+  mine.onmessage = ({ data }) => {
+    if (data.changed) changed()
+    else if (!data.node) tell(data)
+    else if (data.token === token && data.base === base) passed(data.node)
+  }
   worker.onerror = () => {
     tell({ lost: `${location.host} did not send the stream's script.` })
     setTimeout(() => {

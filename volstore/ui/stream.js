@@ -4,7 +4,8 @@
  *
  * A tab sends `{token, base}` and gets `{changed}` from a blocking query, which costs a busy server less than events
  * do. Once a tab adds `index`, the stream replaces the query, and tabs also get `{events}` (`whole`: all kept ones) and
- * `{lost, refused}`. A tab sends `{leave: true}` when it closes.
+ * `{lost, refused}`. A tab sends `{leave: true}` when it closes. Its `{node}`, the cluster's state, goes on to the other
+ * tabs with its token.
  *
  * @typedef {{token: string, base: string, ports: Set<MessagePort>, kept: any[], index?: number,
  *   request?: AbortController}} Stream
@@ -28,7 +29,13 @@ const TOPICS = [
 const streams = new Map()
 
 /** @param {MessagePort} port */
-const serve = (port) => (port.onmessage = ({ data }) => (data.leave ? leave(port) : join(port, data)))
+const serve = (port) =>
+  (port.onmessage = ({ data }) => (data.leave ? leave(port) : (data.node ? pass : join)(port, data)))
+
+/** @param {MessagePort} port @param {{token: string, base: string, node: object}} seen */
+function pass(port, seen) {
+  for (const other of streams.get(seen.token)?.ports ?? []) if (other !== port) other.postMessage(seen)
+}
 
 addEventListener('connect', (event) => serve(/** @type {MessageEvent} */ (event).ports[0]))
 serve(/** @type {any} */ (self)) // as the worker of one tab

@@ -6,7 +6,7 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { listing } from '../parts/listing.js'
 import { dotted, facts, head, linkButton, section, stateOf } from '../parts/pieces.js'
-import { table } from '../parts/table.js'
+import { paged, table } from '../parts/table.js'
 import { counted, instanceState, pluginHealth, short, whyNot } from '../words.js'
 
 /** @typedef {import('../answers.js').Plugin} Plugin */
@@ -65,6 +65,8 @@ export const plugins = listing({
 /** @type {import('../shell.js').Page} */
 export const plugin = { title: ({ path }) => path[1] ?? '', load, draw }
 
+const PAGE = 50
+
 /** @typedef {{node: string, kind: string, instance: Instance}} Placed */
 
 /** @param {import('../address.js').Address} at @param {AbortSignal} signal */
@@ -76,8 +78,8 @@ async function load({ path }, signal) {
   return { found, nodes: new Map(nodes.map((/** @type {NodeItem} */ one) => [one.ID, one])) }
 }
 
-/** @param {{found: Plugin, nodes: Map<string, NodeItem>}} data */
-function draw({ found, nodes }) {
+/** @param {{found: Plugin, nodes: Map<string, NodeItem>}} data @param {import('../address.js').Address} at */
+function draw({ found, nodes }, at) {
   /** @type {Placed[]} */
   const all = [
     ...Object.entries(found.Controllers).map(([node, instance]) => ({ node, kind: 'controller', instance })),
@@ -85,6 +87,7 @@ function draw({ found, nodes }) {
   ]
   // Problems come first.
   all.sort((one, other) => Number(one.instance.Healthy) - Number(other.instance.Healthy))
+  const { rows, links } = paged(all, PAGE, at)
   return [
     h('a', { class: 'up', href: to(['plugins']) }, icon('back'), 'Plugins'),
     head(
@@ -102,7 +105,7 @@ function draw({ found, nodes }) {
     ),
     table({
       label: 'Instances',
-      rows: all,
+      rows,
       key: ({ node, kind }) => `${kind} ${node}`,
       columns: [
         {
@@ -117,5 +120,6 @@ function draw({ found, nodes }) {
         { name: 'Version', wide: 1, cell: ({ instance }) => instance.ProviderVersion },
       ],
     }),
+    links,
   ]
 }

@@ -6,6 +6,7 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { copying, facts, head, nothing, section, stateOf } from '../parts/pieces.js'
 import { snippets } from '../parts/snippets.js'
+import { paged } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
 import { denials } from '../rights.js'
@@ -31,11 +32,12 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw }
 
 const MOST_CHANGES = 30
 /** The most changes that are shown; the command line shows all. */
-const ASKED = 10
-/** The most hosts whose progress is requested: thousands may share a volume. */
+const PAGE = 10
+/** The claims that are shown at a time, and whose hosts are asked: thousands may share a volume. */
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
-async function load({ path: [, namespace, id] }, signal) {
+async function load(at, signal) {
+  const [, namespace, id] = at.path
   const path = `volume/csi/${segment(id ?? '')}`
   const [volume, history, denied] = await Promise.all([
     attempt(get(path, { namespace }, signal)),
@@ -45,16 +47,16 @@ async function load({ path: [, namespace, id] }, signal) {
   const changes = history.value ?? []
   const gone = volume.error instanceof Refused && volume.error.status === 404
   if (volume.error && !(gone && changes.length)) throw volume.error
-  const hosts = volume.value ? await askHosts(volume.value, signal) : { steps: new Map(), calls: [] }
+  const hosts = volume.value ? await askHosts(volume.value, at, signal) : { steps: new Map(), calls: [] }
   return { volume: volume.value, gone: volume.error?.message, changes, denied, ...hosts }
 }
 
 /**
  * Only volstore's own agents report it.
- * @param {Volume} volume @param {AbortSignal} signal @returns {Promise<Pick<Data, 'steps' | 'calls'>>}
+ * @param {Volume} volume @param {Address} at @param {AbortSignal} signal @returns {Promise<Pick<Data, 'steps' | 'calls'>>}
  */
-async function askHosts({ ID: id, Namespace: namespace, ExternalID: disk, ...volume }, signal) {
-  const hosts = [...new Set(claimsOf(volume).map((claim) => claim.NodeID))].slice(0, ASKED)
+async function askHosts({ ID: id, Namespace: namespace, ExternalID: disk, ...volume }, at, signal) {
+  const hosts = [...new Set(claimsOf(volume, at).rows.map((claim) => claim.NodeID))]
   const answers = await Promise.all(hosts.map((host) => attempt(get(`node/${segment(host)}/volumes`, {}, signal))))
   /** @type {import('../answers.js').HostStatus['Attachments']} */
   const attached = answers.flatMap((one) => one.value?.Attachments ?? [])
@@ -71,9 +73,9 @@ async function askHosts({ ID: id, Namespace: namespace, ExternalID: disk, ...vol
   return { steps: new Map(steps), calls: [...new Map(calls.map((call) => [call.ID, call])).values()] }
 }
 
-/** @param {Pick<Volume, 'WriteClaims' | 'ReadClaims' | 'PastClaims'>} volume */
-const claimsOf = ({ WriteClaims: writes, ReadClaims: reads, PastClaims: past }) =>
-  [writes, reads, past].flatMap((claims) => Object.values(claims))
+/** @param {Pick<Volume, 'WriteClaims' | 'ReadClaims' | 'PastClaims'>} volume @param {Address} at */
+const claimsOf = ({ WriteClaims: writes, ReadClaims: reads, PastClaims: past }, at) =>
+  paged([writes, past, reads].flatMap(Object.values), PAGE, at)
 
 /** @param {Data} data @param {Address} at */
 function draw({ volume, gone, changes, denied, steps, calls }, at) {
@@ -89,15 +91,18 @@ function draw({ volume, gone, changes, denied, steps, calls }, at) {
     h(
       'div',
       { class: 'sides' },
-      h('div', {}, users(volume, denied, changes, steps), pending(calls), history, snippets(volume)),
+      h('div', {}, users(volume, denied, changes, steps, at), pending(calls), history, snippets(volume)),
       h('div', {}, section('What it is', facts(described(volume))), more(volume)),
     ),
   ]
 }
 
-/** @param {Volume} volume @param {Record<string, string>} denied @param {Change[]} changes @param {Map<string, State>} steps */
-function users(volume, denied, changes, steps) {
-  const claims = claimsOf(volume)
+/**
+ * @param {Volume} volume @param {Record<string, string>} denied @param {Change[]} changes
+ * @param {Map<string, State>} steps @param {Address} at
+ */
+function users(volume, denied, changes, steps, at) {
+  const { rows: claims, links } = claimsOf(volume, at)
   if (!claims.length)
     return section(
       'Who uses it',
@@ -115,6 +120,7 @@ function users(volume, denied, changes, steps) {
       { class: 'claims' },
       claims.map((claim) => user(volume, claim, denied, steps.get(claim.AllocationID), lastWord(changes, claim))),
     ),
+    links,
   )
 }
 

@@ -2,11 +2,11 @@
  * The cluster's state on every page, as the page's server sees it: the leader, members that are behind, members that
  * are down.
  *
- * It is requested twice a second while the page is visible, which is cheaper than reading a volume. Its index shows
+ * One visible tab requests it twice a second for all, which is cheaper than reading a volume. Its index shows
  * whether the page must be loaded again.
  */
 
-import { contact, get, moveTo, Refused } from '../api.js'
+import { askForAll, contact, fromOtherTab, moveTo, Refused } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { counted, duration } from '../words.js'
@@ -16,6 +16,8 @@ import { clock } from './time_ago.js'
 /** @typedef {import('../answers.js').Peer} Peer */
 
 const EVERY = 500
+const YIELD = 120
+/** A tab that was told the state waits one to two times as many milliseconds longer. So the same tab goes on asking. */
 const CUT_OFF = 1000
 const SOON = 200
 /** Milliseconds without an answer until another member is asked. */
@@ -46,12 +48,15 @@ export const lastIndex = () => index
  */
 export async function watchCluster(tell) {
   let words = ''
+  /** @type {Member | undefined} */
+  let told
   for (;;) {
-    let pause = EVERY
+    let pause = told ? EVERY + YIELD * (1 + Math.random()) : EVERY
     if (document.visibilityState === 'visible') {
       const [before, were, said] = [index, memberWords(), words]
       try {
-        node = /** @type {Member} */ (await get('operator/node', {}, AbortSignal.timeout(3000)))
+        node = told ?? (await askForAll(AbortSignal.timeout(3000)))
+        Object.assign(contact, { last: Date.now(), lostSince: 0 })
         index = node.fsm_index
         contact.led = node.leader !== ''
         for (const { server } of node.peers) if (server.http_address) members.set(server.name, server.http_address)
@@ -62,13 +67,13 @@ export async function watchCluster(tell) {
         } else {
           contact.lostSince ||= Date.now()
           askNext()
-          pause = SOON
+          pause = Math.min(Date.now() - contact.lostSince, SOON)
         }
       }
       words = memberWords() + amiss()
       tell({ changed: before !== -1 && (before !== index || were !== memberWords()), reworded: said !== words })
     }
-    await new Promise((done) => setTimeout(done, pause))
+    told = await fromOtherTab(pause)
   }
 }
 

@@ -26,13 +26,18 @@ export function snippets(volume) {
   )
 }
 
+const LONGEST = 50_000
+
+/** @param {string} text */
+const cut = (text) => (text.length > LONGEST ? `${text.slice(0, LONGEST)}\n… Copy it to get the rest.` : text)
+
 /** @param {string} name @param {string} text */
 const snippet = (name, text) =>
   h(
     'details',
     { class: 'snippet', key: name },
     h('summary', {}, name),
-    h('div', {}, copying(text, name), h('pre', { tabindex: '0', 'aria-label': name }, text)),
+    h('div', {}, copying(text, name), h('pre', { tabindex: '0', 'aria-label': name }, cut(text))),
   )
 
 /** As `nomad_csi_volume_registration` takes it. It doesn't contain secrets and mount flags. @param {Volume} volume */

@@ -4,6 +4,7 @@
  * @typedef {import('../dom.js').Child} Child
  */
 
+import { to } from '../address.js'
 import { h, madeOf } from '../dom.js'
 import { icon } from '../icons.js'
 import { grouped } from '../words.js'
@@ -84,7 +85,7 @@ const DEEPEST = 10_000
  * The position among all rows, with links to other pages.
  * @param {(change: Record<string, string>) => string} address @param {number} page @param {number} size @param {number} total @returns {Child}
  */
-export function pager(address, page, size, total) {
+export function pager(address, page, size, total, deepest = DEEPEST) {
   if (total <= size) return false
   const first = (page - 1) * size + 1
   const last = Math.min(page * size, total)
@@ -99,11 +100,21 @@ export function pager(address, page, size, total) {
         icon('back'),
         'Before',
       ),
-    last < total && last > DEEPEST && h('small', {}, 'Search, or turn the order round, to see the others.'),
+    last < total && last > deepest && h('small', {}, 'Search, or turn the order round, to see the others.'),
     last < total &&
-      last <= DEEPEST &&
+      last <= deepest &&
       h('a', { class: 'button', href: address({ page: String(page + 1) }), rel: 'next' }, 'Next', icon('on')),
   )
+}
+
+/**
+ * The address's page of rows that came in one answer, and its pager.
+ * @template Row @param {Row[]} all @param {number} size @param {import('../address.js').Address} at
+ */
+export function paged(all, size, { path, query }) {
+  const page = Math.max(1, Math.min(parseInt(query.page ?? '') || 1, Math.ceil(all.length / size)))
+  const links = pager((change) => to(path, change), page, size, all.length, Infinity)
+  return { rows: all.slice((page - 1) * size, page * size), links }
 }
 
 /**
