@@ -115,6 +115,8 @@ class RealDisk:
         self.path = Path(path)
         self._create = create
         self._lock_descriptor: int | None = None
+        self._logs: set[str] = set()
+        """The files of the log that this process has used, and hasn't removed."""
         if create and not self.path.is_dir():
             self.path.mkdir(mode=0o700, parents=True)
             _sync_directory(self.path.parent)
@@ -128,7 +130,10 @@ class RealDisk:
             return RealFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
         flags = os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0)
         ahead = _AHEAD_BYTES if name.startswith(_LOGS) else 0
-        return RealFile(os.open(path, flags, 0o600), ahead)
+        file = RealFile(os.open(path, flags, 0o600), ahead)
+        if ahead and not create:
+            self._logs.add(name)
+        return file
 
     def list(self, folder: str = "") -> list[str]:
         return sorted(path.name for path in self._path(folder).iterdir())
@@ -137,9 +142,13 @@ class RealDisk:
         self._path(name).mkdir(mode=0o700, exist_ok=True)
 
     def rename(self, old: str, new: str) -> None:
+        self._logs.discard(old)
         self._path(old).rename(self._path(new))
+        if new.startswith(_LOGS):
+            self._logs.add(new)
 
     def remove(self, name: str) -> None:
+        self._logs.discard(name)
         self._path(name).unlink()
 
     def sync_folder(self, name: str = "") -> None:
@@ -188,6 +197,13 @@ class RealDisk:
             raise FileNotFoundError(errno.ENOENT, f"{what} of this running node was removed", str(self.path)) from None
         if (found.st_dev, found.st_ino) != (taken.st_dev, taken.st_ino):
             raise FileNotFoundError(errno.ENOENT, "the lock file of this running node was replaced", str(path))
+
+    def check_files(self, *others: str) -> None:
+        """Raises FileNotFoundError if somebody else removed a file of the log, or one of `others`. Writes to a removed
+        file still succeed. Call this through `run`."""
+        for name in (*sorted(self._logs), *others):
+            if not self._path(name).exists():
+                raise FileNotFoundError(errno.ENOENT, "a file of this running node was removed", str(self._path(name)))
 
     def unlock(self) -> None:
         if self._lock_descriptor is not None:

@@ -11,7 +11,7 @@ import msgpack
 from cluster.api import LogError
 from cluster.ports import Disk, Random
 
-_FILE = "member"
+FILE = "member"
 _FORMAT = 1
 _REFUSED = "refused"
 
@@ -34,7 +34,7 @@ class DataIdentity:
 
 def held(disk: Disk) -> DataIdentity | None:
     """The directory's identity, None for an empty one. Raises LogError if it can't be read."""
-    return _read(disk) if _FILE in disk.list() else None
+    return _read(disk) if FILE in disk.list() else None
 
 
 def owner(disk: Disk) -> bytes:
@@ -45,7 +45,7 @@ def owner(disk: Disk) -> bytes:
 
 def claim(disk: Disk, cluster_id: str, name: str, random: Random) -> DataIdentity:
     """The directory's identity; a new one for an empty directory. Raises LogError if it belongs to another member."""
-    if _FILE not in disk.list():
+    if FILE not in disk.list():
         fresh = DataIdentity(cluster_id, name, random.randbytes(16))
         _write(disk, fresh)
         return fresh
@@ -87,7 +87,7 @@ def note_refusal(disk: Disk, refusal: Refusal | None) -> None:
 
 
 def _write(disk: Disk, identity: DataIdentity) -> None:
-    _write_file(disk, _FILE, msgpack.packb([_FORMAT, identity.cluster_id, identity.name, identity.incarnation]))
+    _write_file(disk, FILE, msgpack.packb([_FORMAT, identity.cluster_id, identity.name, identity.incarnation]))
 
 
 def _write_file(disk: Disk, name: str, data: bytes) -> None:
@@ -114,12 +114,12 @@ def _read_file(disk: Disk, name: str) -> bytes:
 
 
 def _read(disk: Disk) -> DataIdentity:
-    data = _read_file(disk, _FILE)
+    data = _read_file(disk, FILE)
     try:
         format_, cluster_id, name, incarnation = _unpack(data)
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise LogError(
-            f"file {_FILE!r} of the data directory can't be read ({error}); restore it or start afresh"
+            f"file {FILE!r} of the data directory can't be read ({error}); restore it or start afresh"
         ) from None
     if format_ != _FORMAT:
         raise LogError(f"the data directory has format {format_}, this version knows {_FORMAT}: upgrade this node")

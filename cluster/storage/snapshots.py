@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 from collections.abc import Generator, Iterable, Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 
 from cluster.ports import Disk
 from cluster.storage.snapshot_format import Encoder, SnapshotDamaged, SnapshotMeta, decode_chunks, decode_header
@@ -169,8 +170,8 @@ class SnapshotStore:
         for meta in self._intact[keep:]:
             path = snapshot_file(meta)
             if path not in self._last_read:
-                # Bound by a default, which mypy gives no type.
-                await self._disk.run(lambda path=path: self._disk.remove(path))  # type: ignore[misc]
+                with contextlib.suppress(FileNotFoundError):  # Somebody has removed it to make room.
+                    await self._disk.run(partial(self._disk.remove, path))
                 self._intact.remove(meta)
 
     async def _discard(self, path: str) -> None:

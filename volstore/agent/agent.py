@@ -27,7 +27,7 @@ from volstore.agent import logs
 from volstore.agent.cluster_admin import LogAdmin, cluster_view
 from volstore.agent.cluster_keys import KeySharing
 from volstore.agent.config import AgentConfig, Server
-from volstore.agent.directory import watch_directory
+from volstore.agent.directory import keep_snapshot, watch_directory
 from volstore.agent.heartbeats import Heartbeats, HeartbeatSettings, since_boot
 from volstore.agent.keys import KeysError, backup_keyring, backup_keys, node_keyring, node_keys
 from volstore.agent.leading import Leading, hear
@@ -311,6 +311,7 @@ class Agent:
             watch_directory(self._disk, self.log.fail),
             self._retention.run(),
             sample_delays(self._figures.delays),
+            keep_snapshot(self._disk, self.log),
         ]
         if self.admin.scheduled is not None:
             always.append(self.admin.scheduled.run())

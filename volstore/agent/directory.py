@@ -1,26 +1,60 @@
-"""Notices if the running node's data directory or its lock file was removed."""
+"""Notices if the running node's data directory or a file in it was removed."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
 
+import structlog
+
 from cluster.api import LogError
+from cluster.log import ReplicatedLog
+from cluster.storage import identity, snapshots
 from cluster.storage.disk import RealDisk
 
 LOOK_EVERY = 2.0
 """Seconds between two checks."""
+_AGAIN_AFTER = 30.0
+"""Seconds after a snapshot that couldn't be written."""
+
+_log = structlog.get_logger("volstore.agent")
 
 
 async def watch_directory(disk: RealDisk, failed: Callable[[BaseException], None]) -> None:
-    """Call `failed` once this process's lock file is gone: later writes would be lost, or conflict with another
-    process."""
+    """Call `failed` once this process's lock, identity or log is gone: later writes would be lost, or conflict with
+    another process."""
     while True:
         await asyncio.sleep(LOOK_EVERY)
         try:
             await disk.run(disk.check_lock)
+            await disk.run(lambda: disk.check_files(identity.FILE))
         except FileNotFoundError as error:
             failed(LogError(f"{error.strerror}: {error.filename}"))
             return
         except OSError:
             continue  # The log itself handles a failing disk.
+
+
+async def keep_snapshot(disk: RealDisk, log: ReplicatedLog) -> None:
+    """Write a new snapshot if somebody removed the newest one. Without it the node couldn't start again."""
+    while True:
+        await asyncio.sleep(LOOK_EVERY)
+        try:
+            # The index comes first: a snapshot is on the disk before the log names it.
+            if log.status().snapshot_index > await disk.run(lambda: _newest_snapshot(disk)):
+                await disk.run(disk.check_lock)  # Write nothing into a directory that is no longer ours.
+                _log.warning("snapshot_was_removed")
+                await disk.run(lambda: disk.make_folder(snapshots.FOLDER))
+                await disk.run(disk.sync_folder)
+                await log.compact()
+        except (OSError, LogError) as error:
+            _log.warning("snapshot_not_kept", reason=str(error))
+            await asyncio.sleep(_AGAIN_AFTER)
+
+
+def _newest_snapshot(disk: RealDisk) -> int:
+    """Its log index; 0 if there is none, -1 if even their folder is gone."""
+    if snapshots.FOLDER not in disk.list():
+        return -1
+    indexes = (name.partition("-")[0] for name in disk.list(snapshots.FOLDER) if name.endswith(".snap"))
+    return max((int(index) for index in indexes if index.isdecimal()), default=0)

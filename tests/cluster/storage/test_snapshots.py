@@ -378,3 +378,12 @@ async def test_it_works_on_a_real_disk(tmp_path: Path) -> None:
     assert list(store.read_chunks(meta)) == chunks
     assert SnapshotStore(disk).load().intact == (meta,)
     disk.close()
+
+
+async def test_an_old_snapshot_that_somebody_removed_does_not_fail_the_later_ones() -> None:
+    disk = MemoryDisk()
+    store = SnapshotStore(disk, keep=1)
+    store.load()
+    await store.write(SnapshotMeta(1, 1, bytes(16), b"", b""), [b"old"])
+    disk.remove("snapshots/1-1.snap")
+    assert await store.write(SnapshotMeta(2, 1, bytes(16), b"", b""), [b"new"]) == store.latest()
