@@ -108,6 +108,8 @@ class MemberStatus:
     """Why this node refuses the member's connections: its disk went back in time."""
     moves_to: str = ""
     """The address at which the member says that it has started, if the log has another one. It isn't validated."""
+    obstacle: str = ""
+    """Why this node can't connect to the member, or can't send it the snapshot that it needs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +136,8 @@ class Status:
     """Whether the reserve file exists. It keeps room for the log on a full disk."""
     caught_up: bool = True
     """Whether this node has caught up with the leader since it started, and isn't receiving a snapshot."""
+    snapshot_fault: str = ""
+    """Why the disk didn't take this node's last snapshot, its own or the leader's."""
 
 
 class Captured(Protocol):

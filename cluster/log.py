@@ -117,6 +117,11 @@ class ReplicatedLog:
             raise NoLeader("no leader confirmed the read before its deadline") from None
         return Barrier(0.0, True)
 
+    async def replayed(self) -> None:
+        """Wait until the state has all entries of this disk that are known to be committed. Needs no leader."""
+        node = self._node
+        await node.applier.reached(min(node.engine.commit_index, node.journal.durable_index))
+
     async def ask_leader(self, question: bytes, deadline: float) -> bytes:
         """Send `question` to the leader's application and return its answer; not replicated. A question whose answer is
         lost is sent again, so it must be idempotent. Raises NoLeader past the deadline."""
@@ -182,6 +187,7 @@ def _describe(node: Node) -> Status:
         members=tuple(_member(node, member) for member in engine.configuration.members),
         fault=node.fault,
         caught_up=node.caught_up,
+        snapshot_fault=node.snapshot_fault,
         has_reserve=journal.has_reserve,
         last_sync_seconds=journal.last_sync_seconds,
     )
@@ -209,8 +215,13 @@ def _member(node: Node, member: Member) -> MemberStatus:
     connected = member.name in engine.connected
     last_meta = known.meta or node.peers.last_meta(member.name)
     refused = node.peers.refused.get(member.name, "")
+    obstacle = "" if connected else node.peers.wiped.get(member.name) or node.transport.obstacle(member.name)
     if not engine.leads or (progress := engine.progress.get(member.name)) is None:
-        return MemberStatus(known, connected, last_meta=last_meta, refused=refused, moves_to=moves_to)
+        return MemberStatus(
+            known, connected, last_meta=last_meta, refused=refused, moves_to=moves_to, obstacle=obstacle
+        )
+    if connected and progress.needs_snapshot:
+        obstacle = node.snapshotting.unsent.get(member.name, "")
     match = engine.match_index(member.name)
     return MemberStatus(
         known,
@@ -222,4 +233,5 @@ def _member(node: Node, member: Member) -> MemberStatus:
         last_meta=last_meta,
         refused=refused,
         moves_to=moves_to,
+        obstacle=obstacle,
     )

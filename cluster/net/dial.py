@@ -79,6 +79,12 @@ class Dialler:
         self._refused = refused
         self._absent = absent
         self._hurry = asyncio.Event()
+        self._obstacles: dict[str, str] = {}
+
+    @property
+    def obstacle(self) -> str:
+        """Why the last call to each address failed; "" once a call succeeded."""
+        return "; ".join(self._obstacles.values())
 
     def hurry(self) -> None:
         """The peer has just connected to us: dial it now, without the rest of the delay."""
@@ -87,6 +93,7 @@ class Dialler:
     def also_at(self, addresses: Collection[str]) -> None:
         """Add an address of the peer. All addresses are tried in turn until one answers."""
         self._addresses = tuple(dict.fromkeys((self._addresses[0], *addresses)))
+        self._obstacles.clear()
 
     @property
     def _address(self) -> str:
@@ -132,13 +139,17 @@ class Dialler:
                 stream = await self._network.connect(self._address)
                 greeted = await introduce(stream, self._me, self._name, admit)
             link = OutgoingLink(stream, greeted, self._limits)
+            self._obstacles.clear()
         except Refused as refused:
             self._warn("refused_by_peer" if refused.by_peer else "peer_refused", refused.cause, refused.reason)
+            verb = "refuses" if refused.by_peer else "is refused"
+            self._obstacles[self._address] = f"{self._address} {verb}: {refused.reason}"
             if refused.by_peer:
                 self._refused(self._name, refused.reason, refused.peer)
         except (OSError, FrameError) as error:
             reason = str(error) or f"no answer within {self._limits.handshake_timeout} s"
             self._warn("peer_unreachable", type(error).__name__, reason)
+            self._obstacles[self._address] = reason if self._address in reason else f"{self._address}: {reason}"
             if isinstance(error, ConnectionRefusedError):
                 self._backoff.absent()
                 self._absent(self._name)

@@ -183,6 +183,10 @@ class Transport:
         who = self._pairs.identity(peer)
         return PeerInfo(who.incarnation, who.meta) if who is not None else None
 
+    def obstacle(self, peer: str) -> str:
+        """Why our calls to `peer` fail; "" if they don't."""
+        return self._diallers[peer][0].obstacle if peer in self._diallers else ""
+
     def last_heard(self, peer: str) -> float | None:
         """Loop time of the last bytes read from `peer`, None if never. For display only: they may have been sent long
         before.

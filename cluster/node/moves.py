@@ -11,6 +11,14 @@ MOVES_TO = "moves_to"
 """Key of a handshake's meta: the address that the log should have for its sender."""
 
 
+def second_copy(name: str, meta: Mapping[str, str], connected: Mapping[str, str]) -> str | None:
+    """The reason to refuse a caller with `meta` while its member is connected, with the meta `connected`. A cloned
+    machine has the right disk and certificate, and would take the place of the member that runs."""
+    if meta.get(MOVES_TO) in (None, connected.get(MOVES_TO)):
+        return None
+    return f"{name!r} is still connected from another address: if this node runs on a copy of its disk, stop it"
+
+
 class Moves:
     """The moves that members ask for, this node included. `card` is its meta for handshakes; it is changed in place.
 

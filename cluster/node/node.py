@@ -361,6 +361,10 @@ class Node:
         return self.persistence.fault or (self.peers.lost_log[1] if self.peers.lost_log is not None else None)
 
     @property
+    def snapshot_fault(self) -> str:
+        return self._receiving.fault(self.loop.time()) or self.snapshotting.fault
+
+    @property
     def caught_up(self) -> bool:
         """Whether this node has caught up with the leader since it started, and isn't receiving a snapshot."""
         return (self.has_all or self.freshness.known) and not self._receiving.busy(self.loop.time())

@@ -15,7 +15,7 @@ from cluster.net.transport import Transport
 from cluster.node import lost_logs
 from cluster.node.host import Host
 from cluster.node.lost_logs import Known
-from cluster.node.moves import Moves
+from cluster.node.moves import Moves, second_copy
 from cluster.raft.engine import CONFIGURATION
 from cluster.raft.membership import Configuration
 from cluster.storage.identity import Refusal
@@ -76,6 +76,8 @@ class Peers:
         self._lost_logs = lost_logs.LostLogs()
         self.refused: dict[str, str] = {}
         """Members whose disks went back in time, with the proof, until they are accepted again."""
+        self.wiped: dict[str, str] = {}
+        """The refusals of absent members that last came with another disk. Their nodes end, and can't be asked."""
         self.lost_log = lost_log
         """The proof that this node's own disk went back in time, until a leader accepts it again."""
         if lost_log is not None:
@@ -107,6 +109,7 @@ class Peers:
                 # The next peer of this name is another member.
                 self._metas.pop(member.name, None)
                 self.refused.pop(member.name, None)
+                self.wiped.pop(member.name, None)
                 self._incarnations.pop(member.name, None)
         self._recheck_outsiders(configuration)
         self.leader_changed()  # the followed leader may be a member now
@@ -192,6 +195,9 @@ class Peers:
         # §4.1).
         staying = member or engine.configurations.staying(name, engine.commit_index)
         if staying is not None and self._is_its_disk(staying, incarnation):
+            there = self._host.transport.peer_info(name)
+            if there and there.incarnation == incarnation and (copy := second_copy(name, meta, there.meta)):
+                return copy
             extent = lost_logs.read(meta)
             votes_only_for = meta.get(lost_logs.VOTES_ONLY_FOR)
             lost = None
@@ -212,7 +218,10 @@ class Peers:
         if claimed(meta) > configuration.index:
             return self._admit_outsider(name, incarnation, meta)
         if staying is not None:
-            return f"{name!r} {OTHER_DISK} (was it wiped?): remove the old {name!r} first, then add it again"
+            reason = f"{name!r} {OTHER_DISK} (was it wiped?): remove the old {name!r} first, then add it again"
+            if member is not None and name not in engine.connected:
+                self.wiped[name] = reason
+            return reason
         return f"{name!r} is not a member of this cluster"
 
     def _is_its_disk(self, member: Member, incarnation: bytes) -> bool:
@@ -224,6 +233,7 @@ class Peers:
         self._metas[name] = meta
         self.moves.heard(name, meta)
         self.refused.pop(name, None)
+        self.wiped.pop(name, None)
         if self._outsiders.pop(name, None) is not None:
             # From now on, no message of the outsider may count as the member's.
             self._host.transport.keep_only(name, incarnation)

@@ -181,7 +181,8 @@ class Persistence:
                     await self._reopen()
                 break
             except (OSError, JournalFailed, LogError) as error:
-                host.limited.warning(host.loop.time(), "reopen", "disk_still_failing", reason=str(error))
+                if first or not (isinstance(error, OSError) and error.errno in FULL):  # Waiting for room is no news.
+                    host.limited.warning(host.loop.time(), "reopen", "disk_still_failing", reason=str(error))
             first = False
             await asyncio.sleep(_REOPEN_EVERY)
         self._recovered_at = host.loop.time()

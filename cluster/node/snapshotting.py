@@ -24,6 +24,10 @@ class Snapshotting:
         """`snapshot_index`: the last entry that the newest snapshot covers. The log may be dropped up to there.
         `_counted_from`: the entry from which the next snapshot's interval counts. It moves even if a snapshot couldn't
         be written."""
+        self.fault = ""
+        """Why the disk didn't take the last snapshot."""
+        self.unsent: dict[str, str] = {}
+        """Why the snapshot for each connected member couldn't be read or sent."""
         self._host = host
         self._applier = applier
         self._journal = journal
@@ -99,6 +103,8 @@ class Snapshotting:
         if not task.cancelled() and (error := task.exception()) is not None:
             if isinstance(error, OSError | LogError):
                 # For example a full disk. Keep the log and try again with the next entry.
+                if isinstance(error, OSError):
+                    self.fault = str(error)
                 now = self._host.loop.time()
                 self._host.limited.warning(now, "snapshot written", "snapshot_failed", reason=str(error))
                 self._counted_from = self._applier.index - self._host.options.snapshot_entries // 2
@@ -123,6 +129,7 @@ class Snapshotting:
         meta = SnapshotMeta(index, term, state.digest(), configuration.encode(), configuration.encode_removed())
         bytes_now = self._applier.bytes
         await self._store.write(meta, captured.chunks())
+        self.fault = ""
         self.snapshot_index = self._counted_from = index
         self._bytes_then = bytes_now
         self._size = self._newest_size()
@@ -175,6 +182,7 @@ class Snapshotting:
         return min((index for index in needed if index >= self._journal.base_index), default=math.inf)
 
     def installed(self, index: int) -> None:
+        self.fault = ""
         self.snapshot_index = self._counted_from = index
         self._bytes_then = self._applier.bytes
         self._size = self._newest_size()
@@ -187,6 +195,7 @@ class Snapshotting:
             index = await sending.run()
             host.log.info("snapshot_sent", peer=peer, index=index)
             self._retries.pop(peer, None)
+            self.unsent.pop(peer, None)
             host.step(lambda: host.engine.snapshot_installed(host.loop.time(), peer, index))
         except (OSError, JournalError) as error:
             # The member doesn't answer, or the file can't be read: no descriptor, a bad sector, a lost key. The leader
@@ -204,6 +213,7 @@ class Snapshotting:
         if isinstance(error, TimeoutError):
             self._patience[peer] = min(2 * sending.patience, MOST_PATIENCE)
         elif not isinstance(error, ConnectionError | FileNotFoundError):
+            self.unsent[peer] = reason
             backoff = self._retries.setdefault(peer, Backoff(self._random, _RETRY_MIN, _RETRY_MAX))
             self._not_before[peer] = host.loop.time() + backoff.after(0.0)
 
@@ -214,6 +224,7 @@ class Snapshotting:
     def lost(self, peer: str) -> None:
         """The connection to `peer` is lost, with any piece in flight. A new one may exist already."""
         self._patience.pop(peer, None)
+        self.unsent.pop(peer, None)
         if peer in self._sending:
             self._sending[peer][0].give_up()
 

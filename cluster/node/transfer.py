@@ -106,6 +106,12 @@ class Receiving:
         self._pieces: asyncio.Queue[tuple[str, Frame]] = asyncio.Queue(maxsize=64)
         self._incoming: Incoming | None = None
         self._last_piece_at = -math.inf
+        self._refusal = (-math.inf, "")
+
+    def fault(self, now: float) -> str:
+        """Why a piece was refused just now; "" if none was. The sender repeats it, so a lasting fault stays."""
+        at, reason = self._refusal
+        return reason if now - at < 3 * _REFUSAL_WAITS else ""
 
     def busy(self, now: float) -> bool:
         """Whether a transfer is in progress. It isn't if the sender has gone silent."""
@@ -155,6 +161,7 @@ class Receiving:
         self._host.send(peer, ["snapack", term, index, size, True])
 
     def _refused(self, error: Exception) -> None:
+        self._refusal = (self._host.loop.time(), str(error))
         self._host.limited.warning(self._host.loop.time(), "snapshot", "snapshot_refused", reason=str(error))
 
     def _found_damaged(self, peer: str, term: int, index: int, error: SnapshotDamaged) -> None:

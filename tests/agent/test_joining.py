@@ -12,7 +12,7 @@ from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
 from cluster.api import LogError
-from volstore.agent.joining import ask_to_be_added, learn_cluster
+from volstore.agent.joining import Obstacles, ask_to_be_added, learn_cluster
 from volstore.http.cluster_admin import NewPeer
 from volstore.http.server.members import MembersClient, MemberUnreachable
 
@@ -71,7 +71,7 @@ async def test_a_token_does_not_follow_a_redirect(members: MembersClient, monkey
         async with served(member) as address:
             assert await learn_cluster([address], members) == "ours"
             asked.clear()
-            await ask_to_be_added([address], PEER, lambda: len(asked) > 4, members, lambda _members: None)
+            await ask_to_be_added([address], PEER, lambda: len(asked) > 4, members, lambda _members: None, Obstacles())
     get, put = "GET the-token", "PUT the-token"
     assert asked == [get, get, put, get, put]
     assert seen == []
@@ -93,7 +93,9 @@ async def test_a_node_asks_one_member_after_the_other_until_it_is_added(members:
         return web.Response()
 
     async with served(refuse) as first, served(take) as second:
-        await ask_to_be_added(["127.0.0.1:1", first, second], PEER, lambda: bool(bodies), members, introduced.append)
+        await ask_to_be_added(
+            ["127.0.0.1:1", first, second], PEER, lambda: bool(bodies), members, introduced.append, Obstacles()
+        )
     assert bodies == [{"Address": "127.0.0.1:4647", "Incarnation": "01", "Level": 1, "Name": "s4"}]
 
 

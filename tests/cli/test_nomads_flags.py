@@ -55,7 +55,6 @@ async def test_any_request_takes_a_piped_body_and_prints_a_stream_as_it_comes(re
         ("volume status -tls-skip-verify", "-tls-server-name"),
         ("volume status -ca-path=dir", "-ca-cert"),
         ("node status -stats x", "not their use"),
-        ("operator snapshot save -stale --from-log x", "committed for certain"),
     ],
 )
 async def test_a_flag_that_is_not_here_names_what_to_do(cli: Cli, words: str, said: str) -> None:

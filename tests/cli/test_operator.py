@@ -194,6 +194,8 @@ async def test_a_backup_that_lacks_what_is_in_the_servers_log_says_so(
     saved = await cli("operator", "snapshot", "save", "-stale", "x.snap")
     assert (saved.code, saved.stdout) == (3, f"State at index {node.state.index} saved to x.snap\n")
     assert saved.stderr.startswith("Warning: the server's log holds 751 more entries, which are NOT in this backup")
+    replayed = await cli("operator", "snapshot", "save", "--from-log", "y.snap")
+    assert (replayed.code, f"holds {752 - NODE.commit_index} more" in replayed.stderr) == (3, True)
 
 
 async def test_a_sealed_backup_is_told_for_one_and_names_its_key(node: InProcessRegistry, cli: Cli) -> None:

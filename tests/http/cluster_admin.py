@@ -48,6 +48,9 @@ class OneNode:
     def backup_made(self) -> None:
         self.view = replace(self.view, last_backup=time.time())
 
+    async def replayed(self) -> None:
+        self.view = replace(self.view, applied_index=self.view.commit_index)
+
     async def as_of(self, index: int | None, time: int | None) -> Past:
         raise ApiError(410, "this node's log doesn't reach back so far")
 

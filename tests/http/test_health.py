@@ -102,6 +102,11 @@ def with_peer(**changes: Any) -> list[NodeView | str]:
         (changed("s3", digest="bb"), "the state at index 7 of s1 and s2 from s3 differs"),
         (changed("s3", version="0.2.0"), "the nodes run different versions: 0.1.0, 0.2.0"),
         (changed("s3", cluster_id="d"), "the nodes say that they belong to different clusters: c, d"),
+        (changed("s3", snapshot_fault="no room"), "s3 couldn't write its last snapshot: no room"),
+        (changed("s3", commit_index=2009), "s3 has 2000 committed entries still to apply"),
+        (changed("s3", advertised="new:1"), "s3 advertises new:1, and the log has s3:4647 for it"),
+        (with_peer(obstacle="EIO"), "s3 needs a snapshot, and the leader's last try to send it failed: EIO"),
+        (with_peer(server=server("s3", status="failed"), obstacle="expired"), "no connection from s1 to s3: expired"),
         (with_peer(lag=1001), "s3 is 1001 log entries behind"),
         (with_peer(snapshot_progress=0.25), "s3 is being sent a snapshot: 25%"),
         (with_peer(server=server("s3", voter=False), lag=12), "s3 has no vote yet: it lacks 12 entries"),
@@ -131,3 +136,9 @@ def test_a_member_that_is_cut_off_at_another_address_gets_the_command_that_moves
     cut_off = PeerView(server("s3", status="failed"), 3, 6, 20.0)
     found = judged(node("s1", peers=(*PEERS[:2], cut_off)), node("s2"), node("s3", leader="", advertised="new:1"))
     assert found.problems[0].endswith("run `volstore operator move-peer s3 new:1`")
+
+
+def test_a_member_that_listens_elsewhere_than_it_advertises_is_told_so() -> None:
+    leader, second, _ = with_peer(server=server("s3", status="failed"))
+    found = judged(leader, second, node("s3", leader="", advertised="s3:4647", listens="new:1"))
+    assert found.problems[0].endswith("it listens at new:1; if it has moved, set its raft_advertise")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
+import shutil
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -77,3 +79,18 @@ async def test_a_member_is_not_followed_to_an_address_where_nobody_listens(tmp_p
             said = await until(lambda: re.search("member_(not_)?moved.*", "".join(node.output() for node in nodes)))
             assert "can't be reached there" in said[0]
             await until(partial(ready, session, nodes[2]))
+
+
+async def test_a_clone_does_not_take_the_place_of_a_member_that_runs(tmp_path: Path) -> None:
+    with secured_agents(tmp_path, 2) as nodes:
+        async with aiohttp.ClientSession() as session:
+            await _start(session, nodes)
+            http, raft = (f"127.0.0.1:{port}" for port in free_ports(2))
+            clone = replace(nodes[1], folder=tmp_path / "clone", http=http, raft=raft, servers=[], process=None)
+            shutil.copytree(tmp_path / "s2", clone.folder / "s2")
+            nodes.append(clone)
+            clone.start()
+            said = await until(lambda: re.search("(refused_by_peer|peer_connected).*", clone.output()))
+            assert "'s2' is still connected from another address" in said[0]
+            await add_plugin(session, nodes[1].url)
+            assert (await members(session, nodes[0]))["s2"]["Address"] == nodes[1].raft

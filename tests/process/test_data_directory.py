@@ -67,9 +67,6 @@ async def test_a_disk_that_went_back_is_refused_by_name_and_an_empty_one_repairs
             assert "\nvolstore_raft_fault 1" in metrics
             assert "disk_went_back" in back.output()
 
-            # As the reason says.
-            async with session.delete(f"{lead.url}/v1/operator/raft/peer?id={back.name}") as response:
-                assert response.status == 200, await response.text()
             back.kill()
             shutil.rmtree(data)
             back.servers, back.flags = [], [*PATIENT, "--join", lead.http]
@@ -82,16 +79,17 @@ async def test_a_disk_that_went_back_is_refused_by_name_and_an_empty_one_repairs
             await until(votes, seconds=120, what="the new disk's vote")
 
 
-async def test_a_node_whose_data_directory_is_removed_ends_and_says_so(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("folder", "what"), [("", "the data directory"), ("journal", "a file")])
+async def test_a_node_whose_data_is_removed_ends_and_says_so(tmp_path: Path, folder: str, what: str) -> None:
     with agents(tmp_path, 1) as nodes:
         node = nodes[0]
         async with aiohttp.ClientSession() as session:
             node.start()
             await until(partial(ready, session, node), seconds=120, what="the start")
-        shutil.rmtree(node.folder / node.name)
+        shutil.rmtree(node.folder / node.name / folder)
         assert node.process is not None
         assert await asyncio.to_thread(node.process.wait, 120) == 1
-        assert "the data directory of this running node was removed" in node.output()
+        assert f"{what} of this running node was removed" in node.output()
 
 
 async def test_a_port_that_is_taken_is_named(tmp_path: Path) -> None:
@@ -128,3 +126,45 @@ async def test_a_node_that_joins_with_its_disk_from_another_address_is_moved_the
             moves.start()
             await until(partial(ready, session, moves), seconds=120, what="the moved member")
             assert (await members(session, nodes[0]))["s3"]["Address"] == moves.raft
+
+
+async def test_snapshots_that_somebody_removed_are_written_again(tmp_path: Path) -> None:
+    with agents(tmp_path, 1, "--snapshot-threshold", "20", "--snapshot-trailing-entries", "0") as (node,):
+        async with aiohttp.ClientSession() as session:
+            node.start()
+            await add_plugin(session, node.url)
+            await _write(session, node, 20)
+            await until(lambda: "snapshot_written" in node.output())
+            shutil.rmtree(tmp_path / "s1" / "snapshots")
+            await until(lambda: node.output().count("snapshot_written") > 1)
+            node.stop()
+            node.start()
+            await until(partial(ready, session, node))
+            assert len((await get(session, f"{node.url}/v1/volumes?type=csi"))[1]) == 20
+
+
+async def test_health_says_why_a_member_is_not_let_in(tmp_path: Path) -> None:
+    with agents(tmp_path, 3) as nodes:
+        async with aiohttp.ClientSession() as session:
+
+            async def says(node: Agent, words: str) -> bool:
+                try:
+                    return words in " ".join((await get(session, f"{node.url}/v1/operator/health"))[1]["Problems"])
+                except aiohttp.ClientError:
+                    return False
+
+            for node in nodes:
+                node.start()
+            for node in nodes:
+                await until(partial(ready, session, node))
+            first, _, odd = nodes
+            for servers, flags, asked, words in (
+                ([], [], first, "is refused: I belong to cluster"),
+                (odd.servers, [], first, "'s3' comes with another disk"),
+                ([], ["--join", first.http], odd, "s3 waits to be added to the cluster: 's3' is a member"),
+            ):
+                odd.kill()
+                shutil.rmtree(tmp_path / odd.name)
+                odd.servers, odd.flags = servers, flags
+                odd.start()
+                await until(partial(says, asked, words), what=words)

@@ -30,6 +30,8 @@ from volstore.quorum import majority
 
 T = TypeVar("T")
 
+_REPLAY_SECONDS = 600.0
+
 _log = structlog.get_logger("volstore.agent")
 
 
@@ -103,6 +105,7 @@ class LogAdmin:
         self._started = clock.time()
         self._last_backup: float | None = None
         self.scheduled: ScheduledBackups | None = None
+        self._joining = joining.Obstacles()
         self._tasks: list[asyncio.Task[None]] = []
 
     def node(self) -> NodeView:
@@ -141,6 +144,9 @@ class LogAdmin:
             disk_inodes=room.inodes,
             has_reserve=status.has_reserve,
             advertised=self._config.raft_advertise,
+            listens=self._config.raft_addr,
+            snapshot_fault=status.snapshot_fault,
+            join_waits="" if status.members else self._joining.reason,
             certificate_days=None if self.tls is None else (self.tls.expires.timestamp() - clock.time()) / 86_400,
             revoked_callers=() if self.tls is None else self.tls.revocations.refused(),
             data_key=data_key,
@@ -157,6 +163,13 @@ class LogAdmin:
     def failure(self) -> str:
         failed = self._log.failed
         return str(failed.exception()) if failed.done() and not failed.cancelled() else ""
+
+    async def replayed(self) -> None:
+        try:
+            async with asyncio.timeout(_REPLAY_SECONDS):
+                await self._log.replayed()
+        except TimeoutError:
+            raise ApiError(503, "this node is still replaying its log: try again") from None
 
     async def as_of(self, index: int | None, time: int | None) -> Past:
         status = self._log.status()
@@ -185,7 +198,8 @@ class LogAdmin:
 
     async def add_peer(self, peer: NewPeer, deadline: float) -> None:
         self._must_lead()
-        present = next((m.member for m in self._log.status().members if m.member.name == peer.name), None)
+        seen = next((m for m in self._members() if m.member.name == peer.name), None)
+        present = seen.member if seen is not None else None
         if present is not None and present.voter and present.incarnation == peer.incarnation:
             if present.address != peer.address:
                 await self._move_peer(peer.name, peer.address, deadline)
@@ -196,7 +210,11 @@ class LogAdmin:
                 f"{peer.name!r} is at feature level {peer.level}, and this cluster's log holds commands of level "
                 f"{used}, which it couldn't apply: upgrade {peer.name!r} first",
             )
-        if present is not None and (present.incarnation, present.address) != (peer.incarnation, peer.address):
+        if seen is not None and seen.refused and seen.member.incarnation != peer.incarnation:
+            # The old disk went back in time, so it counts for nothing already.
+            await self.remove_peer(peer.name, deadline)
+            _log.warning("refused_member_removed", name=peer.name)
+        elif present is not None and (present.incarnation, present.address) != (peer.incarnation, peer.address):
             what = "disk" if present.incarnation != peer.incarnation else "address"
             raise ApiError(
                 409,
@@ -243,7 +261,9 @@ class LogAdmin:
         background."""
         if self._config.join and not self._has_its_vote():
             peer = NewPeer(self._config.name, self._config.raft_advertise, self._log.incarnation, LEVEL)
-            asking = joining.ask_to_be_added(self._config.join, peer, self._has_its_vote, members, self._log.introduce)
+            asking = joining.ask_to_be_added(
+                self._config.join, peer, self._has_its_vote, members, self._log.introduce, self._joining
+            )
             self._begin(asking, "joining")
 
     def begin_autopilot(self) -> None:
@@ -314,6 +334,7 @@ def _peer(status: MemberStatus, leader: str | None) -> PeerView:
         status.last_contact,
         status.snapshot_progress,
         status.refused,
+        status.obstacle,
     )
 
 

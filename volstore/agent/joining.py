@@ -21,11 +21,15 @@ _ADD_SECONDS = 40.0
 _log = structlog.get_logger("volstore.joining")
 
 
-class _Obstacles:
+class Obstacles:
     """Logs what holds up joining: once, not at every attempt."""
 
     def __init__(self) -> None:
         self._last = ("", "")
+
+    @property
+    def reason(self) -> str:
+        return self._last[1]
 
     def log(self, address: str, reason: str) -> None:
         if (address, reason) != self._last:
@@ -47,7 +51,7 @@ async def learn_cluster(addresses: Sequence[str], members: MembersClient) -> str
 
     Raises LogError if one refuses our token: asking again would change nothing.
     """
-    obstacles = _Obstacles()
+    obstacles = Obstacles()
     while True:
         for address in addresses:
             try:
@@ -83,10 +87,10 @@ async def ask_to_be_added(
     added: Callable[[], bool],
     members: MembersClient,
     introduce: Callable[[Mapping[str, bytes]], None],
+    obstacles: Obstacles,
 ) -> None:
     """Ask the members to add `peer`, until `added` finds its vote in this node's own log. Before each try, `introduce`
     gets the members' names."""
-    obstacles = _Obstacles()
     body = json.dumps(
         {
             "Address": peer.address,

@@ -11,7 +11,6 @@ INSTEAD_OF_FLAGS = {
     "monitor --log-include-location": "lines of this log don't say where in the program they are from",
     "monitor --node-id": "node agents keep their logs on their hosts",
     "node status --stats": "agents report the resources of their hosts, not their use",
-    "operator snapshot save --from-log": "use -stale: a node applies what is committed for certain when it starts",
     "volume delete --secret": "volstore deletes no CSI volume at its provider; volstore volume deregister forgets one",
 }
 INSTEAD = {

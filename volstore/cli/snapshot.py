@@ -20,7 +20,7 @@ from volstore.client import ClientError, Headers, HttpError, SyncClient, members
 from volstore.places.places import PlaceError, located, new_name
 
 BUILDING = 660.0
-"""Seconds to wait for a server to build an earlier state."""
+"""Seconds to wait for a server to build a state from its log."""
 INCOMPLETE = 3
 """The exit code if the backup may lack writes that its server has."""
 
@@ -41,9 +41,14 @@ def snapshot() -> None:
     is_flag=True,
     help="Save this server's state, however old; works without a leader. Exit code 3: its log holds more.",
 )
+@click.option(
+    "--from-log",
+    is_flag=True,
+    help="As -stale, but the server first replays all of its log that is committed for certain.",
+)
 @click.option("--as-of", "moment", metavar=MOMENT, help="Save the state at that time. See `list`.")
 @connected
-def save(client: SyncClient, file: str | None, stale: bool, moment: str | None) -> None:
+def save(client: SyncClient, file: str | None, stale: bool, from_log: bool, moment: str | None) -> None:
     """Save a backup to FILE, or into a folder under a name with the time (default: here). Only its owner can read it.
 
     FILE may be in S3-compatible storage: s3://BUCKET/FOLDER, see `volstore operator backup -h`.
@@ -55,7 +60,7 @@ def save(client: SyncClient, file: str | None, stale: bool, moment: str | None) 
         place, name = located(file or ".")
     name = name or new_name(datetime.now(UTC))
     with failing("saving the snapshot"), progress("Fetching the state"):
-        content, meta, unapplied = fetch(client, moment, stale=stale)
+        content, meta, unapplied = fetch(client, moment, stale=stale, from_log=from_log)
     with placing(), progress(f"Writing {bytes_text(len(content))}"):
         place.write(name, content)
     sealed = f", sealed under backup key {meta.key}" if meta.key else ""
@@ -71,17 +76,25 @@ def save(client: SyncClient, file: str | None, stale: bool, moment: str | None) 
 
 
 def fetch(
-    client: SyncClient, moment: str | None = None, *, stale: bool = False, transient: bool = False
+    client: SyncClient,
+    moment: str | None = None,
+    *,
+    stale: bool = False,
+    from_log: bool = False,
+    transient: bool = False,
 ) -> tuple[bytes, BackupMeta, int]:
     """Fetch a backup file from the server, of an earlier `moment` if given. Also returns the number of the server's log
     entries that it may lack. `transient`: nobody keeps the file. Raises ClientError, Failed."""
-    path = "/v1/operator/snapshot"
+    query = {name: "true" for name, given in (("stale", stale or from_log), ("from_log", from_log)) if given}
     if moment:
-        content, headers = _of_past(client, f"{path}?{urlencode({'as_of': read_moment(moment)})}")
+        query["as_of"] = read_moment(moment)
+    path = f"/v1/operator/snapshot?{urlencode(query)}".rstrip("?")
+    if moment or from_log:
+        content, headers = _of_past(client, path)
     elif transient:
         content, headers = _uncounted(client, path)
     else:
-        content, headers = client.transfer("GET", f"{path}?stale=true" if stale else path)
+        content, headers = client.transfer("GET", path)
     if headers.get("Digest", "") != digest_header(content):
         raise Failed("Error saving the snapshot: it was damaged in transit; try again")
     return content, _checked(content, "what the server sent"), int(headers.get("X-Volstore-Unapplied", "0"))

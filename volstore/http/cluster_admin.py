@@ -14,6 +14,7 @@ class PeerView:
 
     `last_contact` is in seconds; `lag` counts log entries that the member has not confirmed; `snapshot_progress` runs
     from 0 to 1 while a snapshot is sent to it. `refused`: why this node refuses its connections, "" if it accepts them.
+    `obstacle`: why this node can't connect to it, or can't send it a snapshot.
     """
 
     server: ServerView
@@ -22,6 +23,7 @@ class PeerView:
     last_contact: float | None = None
     snapshot_progress: float | None = None
     refused: str = ""
+    obstacle: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +55,8 @@ class NodeView:
     encrypt its files and its backups, "" if none does. `last_backup`: when it last made a backup of the current state
     (since 1970), None if it didn't since it started. `schedule`: None if backup_to is not set. `advertised`: the raft
     address with which it was started; the log may have another one. `started`: when its process began (since 1970).
+    `listens`: its raft_addr. `snapshot_fault`: why its disk didn't take the last snapshot. `join_waits`: why the
+    members haven't added it yet.
     """
 
     name: str
@@ -88,6 +92,9 @@ class NodeView:
     schedule: BackupSchedule | None = None
     advertised: str = ""
     started: float | None = None
+    listens: str = ""
+    snapshot_fault: str = ""
+    join_waits: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +155,10 @@ class ClusterAdmin(Protocol):
         """Why this node has failed, so that its process is about to end; "" if it hasn't."""
         ...
 
+    async def replayed(self) -> None:
+        """Wait until the state has all that this node's log knows to be committed. Raises ApiError."""
+        ...
+
     async def as_of(self, index: int | None, time: int | None) -> Past:
         """The registry after the last change up to an FSM index, or up to a time in nanoseconds since 1970. Raises
         ApiError, with 410 if this node no longer has the data."""
@@ -166,7 +177,7 @@ class ClusterAdmin(Protocol):
 
     async def add_peer(self, peer: NewPeer, deadline: float) -> None:
         """Add `peer` and wait until it has a vote; returns at once if it has one. A voter with its disk that comes
-        from another address, is moved there. Raises as above."""
+        from another address, is moved there. A new disk replaces one that went back in time. Raises as above."""
         ...
 
     async def remove_peer(self, name: str, deadline: float) -> None:

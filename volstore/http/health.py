@@ -40,6 +40,8 @@ class ClusterHealth:
 
 def judge(asked: NodeView, reports: Sequence[Report]) -> ClusterHealth:
     """`asked` is the node that got the request. `reports` has one for each member, also for those without an answer."""
+    if not asked.peers:
+        return ClusterHealth(False, 0, (f"{asked.name} {waiting(asked)}", *_of_node(asked)))
     problems: list[str] = []
     voters = [peer.server for peer in asked.peers if peer.server.voter]
     said = {report.name: report.node for report in reports if report.node is not None}
@@ -59,25 +61,57 @@ def judge(asked: NodeView, reports: Sequence[Report]) -> ClusterHealth:
     if leader is not None:
         for peer in leader.peers:
             problems += _of_peer(peer)
-            if peer.server.name in cut_off & said.keys() and not peer.refused:
-                problems.append(_cut_off(said[peer.server.name], leader.name, peer.server.raft_address))
+            if peer.server.name in said and not peer.refused and len(leader.peers) > 1:
+                problems += _of_address(said[peer.server.name], leader.name, peer)
+    problems += _of_links(said, leader)
     problems += _differences(said)
     if tolerance <= 0 and len(voters) > 1 and leader is not None:
         problems.append(f"no other voter may be lost: {len(able)} of {len(voters)} can be asked, {quorum} are needed")
     return ClusterHealth(not problems, max(tolerance, 0), tuple(problems))
 
 
-def _cut_off(node: NodeView, leader: str, address: str) -> str:
+def waiting(node: NodeView) -> str:
+    """What a node without members does, as a sentence without its subject."""
+    return "waits to be added to the cluster" + (f": {node.join_waits}" if node.join_waits else "")
+
+
+def _of_address(node: NodeView, leader: str, peer: PeerView) -> list[str]:
+    """`peer` is `node` as the leader sees it."""
+    address, connected = peer.server.raft_address, peer.server.status == "alive"
     text = f"{node.name} answers, but has no connection to the leader {leader}, which looks for it at {address}"
-    if node.advertised in ("", address):
-        return text
-    return f"{text}: if its raft_advertise is right, run `volstore operator move-peer {node.name} {node.advertised}`"
+    if node.advertised not in ("", address):
+        if connected:
+            text = f"{node.name} advertises {node.advertised}, and the log has {address} for it"
+        move = f"volstore operator move-peer {node.name} {node.advertised}"
+        return [f"{text}: if its raft_advertise is right, run `{move}`"]
+    if connected:
+        return []
+    if node.listens not in ("", address):
+        text += f": it listens at {node.listens}; if it has moved, set its raft_advertise"
+    return [text]
+
+
+def _of_links(said: Mapping[str, NodeView], leader: NodeView | None) -> list[str]:
+    """Why connections are missing. While a node leads, those between two other members that answer don't count."""
+    refused = {peer.server.name for peer in leader.peers if peer.refused} if leader else set()
+    found: dict[tuple[str, str], list[str]] = {}
+    for node in said.values():
+        for peer in node.peers:
+            ends = {node.name, peer.server.name}
+            counts = leader is None or (not ends & refused and (leader.name in ends or peer.server.name not in said))
+            if counts and peer.server.status != "alive" and (reason := peer.refused or peer.obstacle):
+                found.setdefault((peer.server.name, reason), []).append(node.name)
+    return [f"no connection from {' and '.join(names)} to {to}: {reason}" for (to, reason), names in found.items()]
 
 
 def _of_node(node: NodeView) -> list[str]:
     found = []
     if node.fault:
         found.append(f"{node.name} acknowledges nothing: {node.fault}")
+    if node.snapshot_fault:
+        found.append(f"{node.name} couldn't write its last snapshot: {node.snapshot_fault}")
+    if (unapplied := node.commit_index - node.applied_index) > LAG:
+        found.append(f"{node.name} has {unapplied} committed entries still to apply")
     if node.log_fault:
         found.append(f"the log of {node.name} can't be written to stderr as it comes: {node.log_fault}")
     if node.last_sync_seconds > SLOW_SYNC:
@@ -117,6 +151,8 @@ def _of_peer(peer: PeerView) -> list[str]:
     name = peer.server.name
     if peer.refused:
         return [f"{name} is refused: {peer.refused}"]
+    if peer.obstacle and peer.server.status == "alive":
+        return [f"{name} needs a snapshot, and the leader's last try to send it failed: {peer.obstacle}"]
     if peer.snapshot_progress is not None:
         return [f"{name} is being sent a snapshot: {peer.snapshot_progress:.0%}"]
     if not peer.server.voter:

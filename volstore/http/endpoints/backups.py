@@ -73,6 +73,8 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
     async def save(call: Call) -> Reply:
         registry, moment = call.service.registry, call.query.text("as_of")
         transient = call.query.flag("transient")
+        if call.query.flag("from_log"):
+            await admin.replayed()
         deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
         contact = await registry.barrier(stale=call.query.stale, deadline=deadline)
         # Check again: the backup contains everything, and the token may have been removed meanwhile.
@@ -124,7 +126,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             need=_may_save,
             reveals=True,
             summary="A backup of the state",
-            parameters=("stale", "as_of", "transient"),
+            parameters=("stale", "as_of", "transient", "from_log"),
             statuses=(410, 503),
             reply=save,
         ),

@@ -14,7 +14,7 @@ from volstore.http.cluster_admin import ClusterAdmin, NewPeer, NodeView, PeerVie
 from volstore.http.endpoints import history_bounds
 from volstore.http.endpoints.backups import backup_endpoints
 from volstore.http.endpoints.views import ZERO_TIME, encode
-from volstore.http.health import Report, judge
+from volstore.http.health import Report, judge, waiting
 from volstore.http.json.names import REQUESTS
 from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
@@ -208,6 +208,8 @@ class _On:
         node = self._admin.node()
         if node.fault:
             return node.fault
+        if not node.peers:
+            return f"this node {waiting(node)}"
         if node.role in ("learner", "removed"):
             return f"this node has no vote: it is {node.role}"
         if not node.leader:
@@ -314,7 +316,10 @@ class _On:
             )
             if answer.status != 200:
                 return Report(server.name, None, f"it answered {answer.status}")
-            return Report(server.name, msgspec.json.decode(answer.body, type=NodeView))
+            node = msgspec.json.decode(answer.body, type=NodeView)
+            if node.name != server.name:
+                return Report(server.name, None, f"{node.name} answers at its last address, {server.http_address}")
+            return Report(server.name, node)
         except (MemberUnreachable, msgspec.MsgspecError) as error:
             return Report(server.name, None, f"{server.http_address}: {error}")
 

@@ -206,6 +206,7 @@ PARAMETERS: dict[str, Parameter] = {
     "index": Parameter("Wait until the answer changed after this index.", {"type": "integer", "minimum": 0}),
     "changes": Parameter("Only what changed after `index`, and what was removed.", {"type": "boolean"}),
     "since": Parameter("Only what came after this index, or this time (RFC 3339).", _TEXT),
+    "from_log": Parameter("First replay all of this node's log that is known to be committed.", {"type": "boolean"}),
     "as_of": Parameter("As it was after this index, or at this time (RFC 3339).", _TEXT),
     "topic": Parameter("TOPIC or TOPIC:KEY; repeat it for more. Absent: everything.", _TEXT),
     "wait": Parameter("Wait no longer than this (Go duration, at most 10m); default 5m.", _DURATION),
