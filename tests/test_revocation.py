@@ -68,3 +68,12 @@ def test_what_can_not_be_revoked_is_told_and_changes_nothing(tmp_path: Path) -> 
         with pytest.raises(CertificateError, match=expected):
             take_back(path, ca, "2", given)
     assert path.read_bytes() == before
+
+
+def test_a_forged_list_is_not_signed_with_the_next_revocation(tmp_path: Path) -> None:
+    ca, path = authority(tmp_path / "ca"), tmp_path / "crl.pem"
+    empty = x509.CertificateRevocationListBuilder(read_certificates(ca.certificate)[0].subject, NOW, NOW)
+    forged = empty.sign(ec.generate_private_key(ec.SECP256R1()), hashes.SHA256())
+    path.write_bytes(forged.public_bytes(serialization.Encoding.PEM))
+    with pytest.raises(CertificateError, match="didn't sign"):
+        take_back(path, ca, "1")

@@ -71,6 +71,8 @@ def revoke(path: Path, given: Iterable[str], *, ca: Path, ca_key: Path, now: dat
     revoked: dict[int, x509.RevokedCertificate] = {}
     for one in _lists(path) if path.exists() else ():
         if one.issuer == authority.subject:
+            if not _signed(one, authority):  # Signing it again would make a forged list valid.
+                raise CertificateError(f"{path} has a list of revoked certificates that its authority didn't sign")
             revoked |= {entry.serial_number: entry for entry in one}
         else:
             others.append(one)

@@ -23,3 +23,11 @@ async def test_it_counts_whole_lines_and_names_the_first_bad_one(tmp_path: Path,
     assert (broken.code, broken.stdout) == (1, "")
     assert f"{path}:2: this line was changed" in broken.stderr
     assert "No such file" in (await cli("audit", "verify", str(tmp_path / "none"))).stderr
+
+
+async def test_a_file_whose_hashes_were_all_removed_does_not_pass(tmp_path: Path, cli: Cli) -> None:
+    path = tmp_path / "audit.jsonl"
+    path.write_text('{"n":1}\n{"n":3}\n')
+    stripped = await cli("audit", "verify", str(path))
+    assert (stripped.code, "2 lines have no hash" in stripped.stderr) == (1, True)
+    assert (await cli("audit", "verify", "--allow-unchained", str(path))).code == 0

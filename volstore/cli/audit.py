@@ -19,7 +19,8 @@ def audit() -> None:
 @audit.command()
 @click.argument("files", metavar="FILE...", nargs=-1, required=True, type=click.Path(path_type=Path))
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-def verify(files: tuple[Path, ...], as_json: bool) -> None:
+@click.option("--allow-unchained", is_flag=True, help="Accept lines without a hash, as older builds wrote them.")
+def verify(files: tuple[Path, ...], as_json: bool, allow_unchained: bool) -> None:
     """Check that no line in FILE... is missing or was changed, and that each file follows another one.
 
     Also give the rotated files, in any order; they may end in .gz. Missing lines at the very end can't be detected in
@@ -31,6 +32,11 @@ def verify(files: tuple[Path, ...], as_json: bool) -> None:
         raise Failed(str(error)) from None
     except OSError as error:
         raise Failed(f"Error reading {error.filename or files[0]}: {error.strerror or error}") from None
+    if found.unchained and not allow_unchained:
+        raise Failed(
+            f"{found.unchained} lines have no hash, so anybody may have written them. If they are from an older build, "
+            "say --allow-unchained."
+        )
     if as_json:
         print_json({"Entries": found.entries, "LastHash": found.last, "Unchained": found.unchained})
         return
