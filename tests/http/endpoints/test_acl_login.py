@@ -12,6 +12,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 import requests
+import structlog
 from joserfc import jwk, jwt
 
 from tests.http.conftest import Api
@@ -263,3 +264,12 @@ async def test_a_method_by_which_nobody_could_log_in_safely_is_refused(
     whole = {**CONFIG, "OIDCDiscoveryURL": "https://id.example.org", **config}
     status, text = await post(api, "auth-method", {**OIDC, **changes, "Config": whole}, MANAGEMENT)
     assert (status, error in text) == (400, True), text
+
+
+async def test_failed_logins_do_not_fill_the_log(api: Api) -> None:
+    await programs(api)
+    api.server._service.warnings._clock = lambda: 0.0
+    with structlog.testing.capture_logs() as logged:
+        for _ in range(10):
+            assert (await post(api, "login", {"AuthMethodName": "ci", "LoginToken": "x"}))[0] == 401
+    assert [line["event"] for line in logged].count("login_refused") == 4

@@ -261,3 +261,24 @@ async def test_more_than_so_many_never_wait(tmp_path: Path, monkeypatch: pytest.
 def test_a_file_that_can_not_be_opened_is_said_at_once(tmp_path: Path) -> None:
     with pytest.raises(OSError, match=os.strerror(errno.ENOENT)):
         AuditLog(tmp_path / "none" / "a", enforce=False)
+
+
+async def test_requests_that_never_get_to_do_anything_are_counted_like_denials(api: Api) -> None:
+    """Anybody may send them, and with audit_enforce a full disk stops all writes."""
+    log = api.server.audit
+    assert log is not None
+    log._second = asyncio.get_running_loop().call_later(3600, log._next_second)  # all of them in one second
+    for _ in range(30):
+        assert (await api.do("POST", "/v1/acl/bootstrap", data=b"["))[0] == 400
+    assert (await api.get("/v1/nodes"))[0] == 403
+    await log.close()
+    counts = [(one["outcome"], one.get("count", 1)) for one in await noted(api)]
+    assert counts == [*[("refused", 1)] * 10, ("denied", 1), ("refused", 20)]
+
+
+async def test_a_denied_batch_takes_one_line(api: Api) -> None:
+    writer = client(api, 1, 'namespace "test" { policy = "write" }\nplugin { policy = "read" }')
+    body = {"Volumes": [volume(f"v{n}") for n in range(300)]}
+    assert (await api.do("PUT", "/v1/volumes", json=body, **with_token(writer)))[0] == 403
+    (entry,) = await noted(api)
+    assert entry["objects"][-2:] == ["default/v9", "and 290 more"]

@@ -250,3 +250,15 @@ async def test_hundreds_of_broken_connections_leave_none_behind(api: Api) -> Non
         writer.transport.abort()
     await unharmed(api, index)
     await until(lambda: api.server.admission.connections <= 1)  # that of the session
+
+
+async def test_a_body_for_what_is_not_supported_has_the_deadline_and_the_share_of_any_other(api: Api) -> None:
+    """Strangers may send one."""
+    head = b"PUT /v1/volume/csi/v/create HTTP/1.1\r\nHost: x\r\nContent-Length: 200000\r\n\r\n"
+    reader, writer = await asyncio.open_connection(*api.url.removeprefix("http://").split(":"))
+    writer.write(head + b" ")
+    async with asyncio.timeout(20):
+        assert statuses(await reader.readline()) == ["408"]
+    writer.close()
+    api.server.use(replace(SETTINGS, max_bodies_bytes=100_000))
+    assert (await api.do("PUT", "/v1/volume/csi/v/create", data=bytes(200_000)))[0] == 503

@@ -102,7 +102,7 @@ async def _login(call: Call) -> Reply:
     try:
         claims = await verified(body.token, method.config, call.service.settings.providers, time.time_ns())
     except (Unverified, ProviderError) as error:
-        raise _unverified(method, error) from None
+        raise _unverified(call, method, error) from None
     return await _token_for(call, method, claims, f"\n{hash_secret(body.token)[0] % SHARES}")
 
 
@@ -121,7 +121,7 @@ async def _begin(call: Call) -> Reply:
     except Unverified as error:
         raise ApiError(400, f"unauthorized redirect_uri: {error}") from None
     except ProviderError as error:
-        raise _unverified(method, error) from None
+        raise _unverified(call, method, error) from None
     return Reply(json=Json(encode(AddressView(url))))
 
 
@@ -145,7 +145,7 @@ async def _complete(call: Call) -> Reply:
             time.time_ns(),
         )
     except (Unverified, ProviderError) as error:
-        raise _unverified(method, error) from None
+        raise _unverified(call, method, error) from None
     return await _token_for(call, method, claims)
 
 
@@ -161,9 +161,15 @@ async def _method(call: Call, name: str, kind: str) -> AuthMethod:
     return method
 
 
-def _unverified(method: AuthMethod, error: Exception) -> ApiError:
-    _log.warning("login_refused", method=method.name, reason=str(error))
+def _unverified(call: Call, method: AuthMethod, error: Exception) -> ApiError:
+    _warn(call, "login_refused", method=method.name, reason=str(error))
     return ApiError(401, f"unable to validate provided token: {error}")
+
+
+def _warn(call: Call, event: str, **fields: str) -> None:
+    """Anybody can cause these lines, so each caller has a share of them."""
+    if not call.service.warnings.wait_for(call.caller.name(call.service.registry.state)):
+        _log.warning(event, **fields)
 
 
 def _deadline(call: Call) -> float:
@@ -183,7 +189,7 @@ async def _token_for(call: Call, method: AuthMethod, claims: Mapping[str, Any], 
     if method.config.verbose:
         _log.info("login_claims", method=method.name, subject=subject, value=known.value, list=known.list)
     if not bound.rules:
-        _log.warning("login_unbound", method=method.name, subject=subject)
+        _warn(call, "login_unbound", method=method.name, subject=subject)
         raise ApiError(400, "no role or policy bindings matched")
     command = LogIn(
         method=method.name,

@@ -26,6 +26,8 @@ MOST_PENDING = 10_000
 """The most entries waiting for the disk. More are lost, and the log says so."""
 DENIALS_A_SECOND = 10
 """Denied requests of one caller with an entry of their own, per second. One more entry stands for all others."""
+NAMES_OF_DENIED = 10
+"""The most objects named for a denied request."""
 
 _log = structlog.get_logger("volstore.audit")
 
@@ -79,7 +81,7 @@ class AuditLog:
         self._batch: asyncio.Future[None] | None = None
         self._writer: asyncio.Task[None] | None = None
         self._failing = False
-        self._denied: dict[str, _Denials] = {}
+        self._denied: dict[tuple[str, str], _Denials] = {}
         self._second: asyncio.TimerHandle | None = None
         self._opened("audit_file_opened")
 
@@ -91,10 +93,14 @@ class AuditLog:
         self._add(entry)
 
     def note_denied(self, entry: AuditEntry) -> None:
-        """As `note`, but limited per caller, so that nobody can fill the disk with denied requests."""
+        """As `note`, but limited per caller, so that nobody can fill the disk with requests that do nothing. Each
+        outcome is counted by itself."""
+        if (more := len(entry.objects) - NAMES_OF_DENIED) > 0:
+            entry.objects = (*entry.objects[:NAMES_OF_DENIED], f"and {more} more")
         if self._second is None:
             self._second = asyncio.get_running_loop().call_later(1, self._next_second)
-        denials = self._denied.setdefault(entry.accessor_id or entry.node_id or client_of(entry.address), _Denials())
+        caller = entry.accessor_id or entry.node_id or client_of(entry.address)
+        denials = self._denied.setdefault((caller, entry.outcome), _Denials())
         denials.count += 1
         if denials.count <= DENIALS_A_SECOND:
             self.note(entry)

@@ -34,12 +34,15 @@ class AuditedRequest:
         self._action = self._object = self._namespace = ""
         self._objects: tuple[str, ...] = ()
         self._always = False
+        self._is_outside = False
+        """Whether access control has yet to let the request do anything."""
 
     def begins(self, action: str, caller: HttpCaller, ids: tuple[str, ...], query: Query, *, always: bool) -> None:
         """`always`: the request gets an entry in any case; otherwise only if it is denied."""
         if self._log is None:
             return
         self._action, self._caller, self._always = action, caller, always
+        self._is_outside = caller.restricted
         named = "/".join(ids) or query.text("id") or query.text("address")  # the query names members
         self._object, self._namespace = shortened(named, LONGEST_NAME), shortened(query.namespace, LONGEST_NAME)
 
@@ -52,6 +55,7 @@ class AuditedRequest:
     async def attempted(self) -> None:
         """Call this once the request is allowed, before it does anything. Raises ApiError 503 if its entry must be
         written first and can't be."""
+        self._is_outside = False
         if self._log is None or not self._log.enforce or not self._always:
             return
         try:
@@ -67,7 +71,7 @@ class AuditedRequest:
         entry = self._entry(_outcome(reply.status, error))
         entry.status = reply.status
         entry.index = int(reply.headers.get("X-Nomad-Index", 0))
-        if reply.status in _DENIED:
+        if reply.status in _DENIED or (self._is_outside and reply.status >= 400):
             self._log.note_denied(entry)
         else:
             self._log.note(entry)
@@ -75,7 +79,8 @@ class AuditedRequest:
     def left(self) -> None:
         """The client hung up before the answer, so the outcome is unknown."""
         if self._log is not None and self._always:
-            self._log.note(self._entry("unknown"))
+            note = self._log.note_denied if self._is_outside else self._log.note
+            note(self._entry("unknown"))
 
     def _entry(self, outcome: str) -> AuditEntry:
         caller = self._caller

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
@@ -18,6 +19,7 @@ from volstore.http.json.shape import printable
 from volstore.http.registry import Registry
 from volstore.http.server.audited import NOT_AUDITED, AuditedRequest
 from volstore.http.server.caller import ANYBODY, HttpCaller
+from volstore.http.server.limits import WARNINGS_A_SECOND, RequestRate
 from volstore.http.server.pace import Pace
 from volstore.http.server.settings import HttpSettings
 
@@ -32,6 +34,7 @@ class Service:
     lists: VolumeLists
     pace: Pace = field(default_factory=Pace)
     catalog: VolumeCatalog = field(default_factory=VolumeCatalog)
+    warnings: RequestRate = field(default_factory=lambda: RequestRate(WARNINGS_A_SECOND, time.monotonic))
 
 
 @dataclass(frozen=True, slots=True, repr=False)

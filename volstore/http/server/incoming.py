@@ -93,7 +93,8 @@ async def receive(request: Incoming, endpoint: Endpoint, limit: int, body_deadli
             raise too_large(limit)
         share.grow(len(request.body))
         return request.body
-    within = _LARGE_BODY_DEADLINE if endpoint.largest_body else body_deadline
+    is_backup = endpoint.largest_body > PIECE_BYTES
+    within = _LARGE_BODY_DEADLINE if is_backup else body_deadline
     encoding = request.headers.get("Content-Encoding", "identity")
     if encoding.lower() != "identity":
         raise ApiError(400, "validation: this Content-Encoding is not supported; send the body as it is")
@@ -109,7 +110,7 @@ async def receive(request: Incoming, endpoint: Endpoint, limit: int, body_deadli
                 size += len(chunk)
                 if size > limit:
                     raise too_large(limit)
-                if not endpoint.largest_body:
+                if not is_backup:
                     share.grow(size)
                 if len(tail) + len(chunk) < MUCH:
                     tail += chunk  # Tiny pieces would take many times their size.

@@ -14,6 +14,8 @@ MOST_BUCKETS = 20_000
 """The most callers whose rate is remembered. A forgotten one begins with a full bucket again."""
 BURST_SECONDS = 2.0
 """The size of a bucket, in seconds of the rate: the requests that may come at once after a pause."""
+WARNINGS_A_SECOND = 2.0
+"""Lines that the failed logins of one caller add to this node's log."""
 WRITTEN_A_SECOND = 8 * 1024 * 1024
 """Bytes of request bodies that one token may write to the log in a second."""
 
@@ -31,24 +33,27 @@ class RequestRate:
         self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()
 
     def take(self, caller: str, amount: float = 1.0) -> None:
-        """Count `amount` for `caller`. Raises ApiError 429 with the seconds until it is allowed. If the bucket
-        holds less than `amount`, a full one is enough, and a debt stays."""
+        """Count `amount` for `caller`. Raises ApiError 429 with the seconds until it is allowed."""
+        if seconds := self.wait_for(caller, amount):
+            text = f"too many {self._what}: this node takes {self._rate:.10g} a second of each token"
+            raise ApiError(429, text, retry_after=seconds)
+
+    def wait_for(self, caller: str, amount: float = 1.0) -> int:
+        """The seconds until `amount` is allowed; 0 if it is now, and then it is counted. If the bucket holds less than
+        `amount`, a full one is enough, and a debt stays."""
         if not self._rate:
-            return
+            return 0
         now = self._clock()
         left, then = self._buckets.pop(caller, (self._size, now))
         left = min(self._size, left + (now - then) * self._rate)
         needed = min(amount, self._size)
         if left < needed:
             self._buckets[caller] = left, now
-            raise ApiError(
-                429,
-                f"too many {self._what}: this node takes {self._rate:.10g} a second of each token",
-                retry_after=math.ceil((needed - left) / self._rate),
-            )
+            return math.ceil((needed - left) / self._rate)
         self._buckets[caller] = left - amount, now
         if len(self._buckets) > MOST_BUCKETS:
             self._buckets.popitem(last=False)
+        return 0
 
 
 class _Counted:
