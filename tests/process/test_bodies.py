@@ -57,7 +57,7 @@ async def beside(session: aiohttp.ClientSession, agent: Agent, work: Sequence[as
     """How many registers of another client were answered while `work` went on; each must be."""
     answered = 0
     while not all(one.done() for one in work):
-        body = json.dumps({"Volumes": [volume(f"v{answered % 100}")]})
+        body = json.dumps({"Volumes": [volume(f"v{answered % 100}")]}).encode()
         async with session.put(f"{agent.url}/v1/volume/csi/v{answered % 100}", data=body) as response:
             assert response.status == 200, await response.text()
         answered += 1

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import shutil
 import signal
 from collections.abc import AsyncIterator
@@ -303,7 +302,7 @@ async def test_sighup_reads_the_configuration_again(tmp_path: Path) -> None:
             file.write_text('log_level = "debug"\nmax_body_bytes = "1KiB"\n')
             node.send(signal.SIGHUP)
             await until(lambda: "reloaded" in node.output(), what="the reload")
-            async with session.put(f"{node.url}/v1/volume/csi/v", data=json.dumps({"x": "y" * 2000})) as response:
+            async with session.put(f"{node.url}/v1/volume/csi/v", json={"x": "y" * 2000}) as response:
                 assert response.status == 413
             await until(lambda: "http_request" in node.output(), what="a line of debug")
             file.write_text("log_level = 3\n")

@@ -14,6 +14,8 @@ from playwright.sync_api import Browser
 from tests.bench.costs import serving
 from tests.http.registry import InProcessRegistry
 from tests.ui.conftest import STRANGER
+from volstore.core.acl.commands import PutAclPolicy
+from volstore.core.acl.policy import parse_policy
 
 WRITE = "async url => { await fetch(url, {method: 'POST', mode: 'no-cors', body: '{\"Name\": \"stolen\"}'}) }"
 
@@ -60,3 +62,18 @@ def test_a_page_of_another_site_can_not_use_a_node(browser: Browser, site: str) 
         context.close()
         with urlopen(Request(f"http://{node}/v1/namespace/stolen", b'{"Name": "stolen"}', method="POST")):
             assert namespaces(node) == ["default", "stolen"]  # any program may do it
+
+
+def test_a_page_whose_name_leads_to_a_node_can_not_make_its_first_token(browser: Browser) -> None:
+    registry = InProcessRegistry()
+    with serving(registry, acl=True) as (node, _), browser.new_context() as context:
+        page = context.new_page()
+        page.goto(f"http://{STRANGER}:{node.rpartition(':')[2]}/v1/regions")
+        status = "async ([path, options]) => (await fetch(path, options)).status"
+        assert (
+            page.evaluate(status, ["/v1/acl/bootstrap", {"method": "POST", "headers": {"X-Nomad-Token": "x"}}]) == 403
+        )
+        rules = 'node { policy = "read" }'
+        registry.apply(PutAclPolicy("anonymous", "", rules, parse_policy(rules)))
+        for disguise in ({}, {"Accept-Language": ""}, {"Sec-Fetch-Mode": "cors"}):
+            assert page.evaluate(status, ["/v1/nodes", {"headers": disguise}]) == 403

@@ -29,7 +29,8 @@ SETTINGS: tuple[Setting, ...] = (
         "NAME",
         name,
         "A name by which clients call this node, beside its addresses and http_advertise; repeat for others. "
-        "Without acl_enabled it answers to no others with a dot, so that no web page reaches it by a name of its own.",
+        "Where no token is needed, browsers can use no others, so that no web page reaches it by a name of its own. "
+        "Without acl_enabled, programs can use no others with a dot.",
         "none",
         True,
         many=True,

@@ -91,6 +91,7 @@ export async function ask(path, { method = 'GET', query = {}, body, signal } = {
   if (stale) url.searchParams.set('stale', 'true')
   /** @type {Record<string, string>} */
   const headers = token ? { 'X-Nomad-Token': token } : {}
+  if (body !== undefined) headers['Content-Type'] = 'application/json'
   let response, text
   try {
     const content = body === undefined ? undefined : typeof body === 'string' ? body : JSON.stringify(body)

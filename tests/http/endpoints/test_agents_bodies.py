@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from tests.http.conftest import Api
@@ -29,7 +27,7 @@ async def test_too_much_is_refused_before_it_is_decoded(
 async def test_a_report_is_taken_at_once_or_in_turns(api: Api, count: int) -> None:
     await api.do("PUT", "/v1/node/n", json={"Status": "ready", "ManagesVolumes": True, "SecretID": "s" * 36})
     report = {"BootID": "b", "WorkIndex": 1, "Unexpected": [{"Path": f"/{number}"} for number in range(count)]}
-    assert (await api.do("PUT", "/v1/node/n/attachments", data=json.dumps(report)))[0] == 200
+    assert (await api.do("PUT", "/v1/node/n/attachments", json=report))[0] == 200
     host = api.registry.state.attachments.host("n")
     assert host is not None
     assert (host.boot_id, host.unexpected[0].path) == ("b", "/0")

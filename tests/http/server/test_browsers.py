@@ -8,6 +8,8 @@ from dataclasses import replace
 import pytest
 
 from tests.http.conftest import SETTINGS, Api, serve, volume
+from volstore.core.acl.commands import PutAclPolicy
+from volstore.core.acl.policy import parse_policy
 
 Headers = dict[str, str]
 
@@ -24,6 +26,7 @@ OWN: dict[str, Headers] = {
     "a name below localhost": {"Host": "s1.localhost"},
     "an IPv6 address": {"Host": "[fd00::1]:4646"},
     "a name that only this network knows": {"Host": "volstore1:4646"},
+    "the same, from Node.js": {"Host": "volstore1:4646", "Accept-Language": "*", "Sec-Fetch-Mode": "cors"},
     "a name that is configured": {"Host": "Volumes.Example:4646"},
     "a name that is configured, with its last dot": {"Host": "volumes.example."},
 }
@@ -39,6 +42,7 @@ FOREIGN: dict[str, Headers] = {
         "Origin": "http://rebind.evil.example",
         "Sec-Fetch-Site": "same-origin",
     },
+    "a short name, which anybody on the network may answer for": {"Host": "printer:4646", "Accept-Language": "en"},
     "a name that begins like an address": {"Host": "127.0.0.1.evil.example"},
     "a name that is none": {"Host": "[::1.evil.example"},
 }
@@ -87,5 +91,29 @@ async def test_no_page_of_somebody_else_makes_the_first_token(headers: Headers) 
     async for api in serve(replace(SETTINGS, acl_enabled=True)):
         for method in ("POST", "PUT"):
             assert (await api.do(method, "/v1/acl/bootstrap", headers=by_browser, data=chosen))[0] == 403
+        made_up = {**by_browser, "X-Nomad-Token": "any"}
+        assert (await api.do("POST", "/v1/acl/bootstrap", headers=made_up, data=chosen))[0] == 403
         program = {"Host": headers.get("Host", "volumes.example")}
         assert (await api.do("POST", "/v1/acl/bootstrap", headers=program, data=chosen))[0] == 200
+
+
+@pytest.mark.parametrize("kind", ["text/plain", "Text/Plain;charset=UTF-8"])
+async def test_a_body_of_plain_text_is_refused_whoever_sends_it(api: Api, kind: str) -> None:
+    await api.report_node()
+    for options in ({}, {"chunked": True}):
+        status, _, text = await api.do("POST", "/v1/volume/csi/v", headers={"Content-Type": kind}, data=BODY, **options)
+        assert (status, "Content-Type: application/json" in text) == (403, True)
+    assert (await api.get("/v1/volumes?type=csi", headers={"Content-Type": kind}))[2] == []
+    of_curl = {"Content-Type": "application/x-www-form-urlencoded"}
+    assert (await api.do("POST", "/v1/volume/csi/v", headers=of_curl, data=BODY))[0] == 200
+
+
+async def test_a_page_under_another_name_does_not_get_the_rights_of_the_anonymous() -> None:
+    rules, program = 'node { policy = "read" }', {"Host": "rebind.evil.example"}
+    page = {**program, "Accept-Language": "en"}
+    async for api in serve(replace(SETTINGS, acl_enabled=True)):
+        assert (await api.get("/v1/status/leader", headers=page))[0] == 200
+        api.registry.apply(PutAclPolicy("anonymous", "", rules, parse_policy(rules)))
+        assert (await api.get("/v1/nodes", headers=page))[0] == 403
+        assert (await api.get("/v1/nodes", headers=program))[0] == 200
+        assert (await api.get("/ui/", headers=page))[0] == 200

@@ -13,24 +13,29 @@ from collections.abc import Mapping
 from functools import lru_cache
 from urllib.parse import urlsplit
 
+from volstore.core.acl.tables import ANONYMOUS, Access
 from volstore.core.errors import ApiError
 
 _OWN = ("same-origin", "none")
 """Values of `Sec-Fetch-Site` for this node's own pages, and for an address typed by the user."""
 
 _FOREIGN = "a page of another site may not use this node without a token"
-_BOOTSTRAP = "/v1/acl/bootstrap"
+_PLAIN = (
+    "without access control, a body of text/plain is refused, as any web page may send one: "
+    "say Content-Type: application/json"
+)
+BOOTSTRAP = "/v1/acl/bootstrap"
 
 
-def refuse_strangers(headers: Mapping[str, str], names: frozenset[str], path: str, *, acl_enabled: bool) -> None:
+def refuse_strangers(headers: Mapping[str, str], names: frozenset[str], path: str, access: Access | None) -> None:
     """Raises ApiError 403 for a request from another site's page, and for one to a name that isn't this node's. Call it
-    for requests without a token. `names`: the node's names in lower case, besides its addresses. With access control,
-    other names are refused only for a bootstrap by a browser. Links from other sites to the console are allowed, as its
-    files have no secrets.
+    for requests without a token, and for each bootstrap, which ignores a made-up one. `names`: the node's names in
+    lower case, besides its addresses. `access` is None without access control. With it, other names are refused only
+    to browsers, and only where no token is needed. Links from other sites to the console are allowed, as its files have
+    no secrets.
     """
     host = headers.get("Host", "")
-    by_browser = "Origin" in headers or "Sec-Fetch-Site" in headers
-    if not _is_own(host, names) and (not acl_enabled or (path == _BOOTSTRAP and by_browser)):
+    if (name := _foreign_name(host, names)) and _refuses_name(name, headers, path, access):
         raise ApiError(
             403,
             "this node isn't known by the name in Host: use its address, or add the name to http_names "
@@ -41,26 +46,43 @@ def refuse_strangers(headers: Mapping[str, str], names: frozenset[str], path: st
         followed = (path in ("/", "/ui") or path.startswith("/ui/")) and headers.get("Sec-Fetch-Mode") == "navigate"
         if site not in _OWN and not followed:
             raise ApiError(403, _FOREIGN)
-        return
-    origin = headers.get("Origin")
-    if origin is not None and origin.partition("://")[2].lower() != host.lower():
+    elif (origin := headers.get("Origin")) is not None and origin.partition("://")[2].lower() != host.lower():
         raise ApiError(403, _FOREIGN)
+    is_plain = access is None and headers.get("Content-Type", "")[:10].lower() == "text/plain"
+    if is_plain and (headers.get("Content-Length", "0") != "0" or "Transfer-Encoding" in headers):
+        raise ApiError(403, _PLAIN)
+
+
+def _refuses_name(name: str, headers: Mapping[str, str], path: str, access: Access | None) -> bool:
+    if access is None:
+        # Programs may use a name without a dot, like a container's. The public DNS has none, but a neighbour on the
+        # local network can answer for one.
+        return "." in name or _is_browser(headers)
+    is_open = path == BOOTSTRAP or (ANONYMOUS in access.policies.rows and path.startswith("/v1/"))
+    return is_open and _is_browser(headers)
+
+
+def _is_browser(headers: Mapping[str, str]) -> bool:
+    """Over plain HTTP, a page's reads from its own origin show only by `Accept-Language`. The `fetch` of Node.js sends
+    that too, but with `Sec-Fetch-Mode`, which no page can add."""
+    return (
+        "Origin" in headers
+        or "Sec-Fetch-Site" in headers
+        or ("Accept-Language" in headers and "Sec-Fetch-Mode" not in headers)
+    )
 
 
 @lru_cache(maxsize=256)
-def _is_own(host: str, names: frozenset[str]) -> bool:
-    """Whether a `Host` header is an address or one of the names. Names without a dot are also allowed: the public DNS
-    has none."""
+def _foreign_name(host: str, names: frozenset[str]) -> str:
+    """The name in a `Host` header; "" for an address and for this node's names."""
     try:
         name = (urlsplit(f"//{host}").hostname or "").rstrip(".")
     except ValueError:
-        return False
-    if "." not in name and ":" not in name:
-        return True
-    if name.endswith(".localhost") or name in names:
-        return True
+        return host
+    if name.rpartition(".")[2] == "localhost" or name in names:
+        return ""
     try:
         ipaddress.ip_address(name.partition("%")[0])
     except ValueError:
-        return False
-    return True
+        return name
+    return ""

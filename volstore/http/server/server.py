@@ -31,7 +31,7 @@ from volstore.http.server.answers import Answer, answer_to, indent
 from volstore.http.server.audit import AuditLog
 from volstore.http.server.audited import NOT_AUDITED, AuditedRequest
 from volstore.http.server.bodies import MUCH, SMALL, Bodies, Share
-from volstore.http.server.browsers import refuse_strangers
+from volstore.http.server.browsers import BOOTSTRAP, refuse_strangers
 from volstore.http.server.call import NO_ORIGIN, Call, Service
 from volstore.http.server.caller import HttpCaller, secret_of
 from volstore.http.server.connection import Connection
@@ -172,9 +172,9 @@ class HttpServer:
         try:
             if not isinstance(request, PlainRequest):
                 check_head(request, self._settings)
-            acl_enabled = self._settings.acl_enabled
-            if not shared and not (acl_enabled and secret_of(request.headers)):
-                refuse_strangers(request.headers, self._settings.names, path, acl_enabled=acl_enabled)
+            access = self._registry.state.access if self._settings.acl_enabled else None
+            if not shared and (access is None or not secret_of(request.headers) or path == BOOTSTRAP):
+                refuse_strangers(request.headers, self._settings.names, path, access)
             route, ids = self._router.find(path)
             reply = await self._reply(request, route, ids, path, raw_query, audited)
         except ApiError as error:
