@@ -8,7 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-_BASE = re.compile(r"^ARG PYTHON=([^@\s]+)\S*$", re.MULTILINE)
+_BASE = re.compile(r"^ARG PYTHON=(\S+)$", re.MULTILINE)
+_DIGEST = re.compile(r"^ARG DIGEST=.*$", re.MULTILINE)
 
 
 def pin(containerfile: Path) -> None:
@@ -19,9 +20,9 @@ def pin(containerfile: Path) -> None:
         manifest = subprocess.check_output(["skopeo", "inspect", "--raw", f"docker://{tag}"], timeout=120)
     except (OSError, subprocess.SubprocessError) as error:
         sys.exit(f"The image's base stays as it is. Pinning it needs skopeo and the registry of {tag}: {error}")
-    pinned = f"{tag}@sha256:{hashlib.sha256(manifest).hexdigest()}"
-    containerfile.write_text(_BASE.sub(f"ARG PYTHON={pinned}", text))
-    sys.stdout.write(f"The image's base is {pinned}\n")
+    digest = f"sha256:{hashlib.sha256(manifest).hexdigest()}"
+    containerfile.write_text(_DIGEST.sub(f"ARG DIGEST={digest}", text))
+    sys.stdout.write(f"The image's base is {tag}@{digest}\n")
 
 
 if __name__ == "__main__":

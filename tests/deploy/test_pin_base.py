@@ -18,4 +18,9 @@ def test_the_base_is_pinned_again_and_stays_without_a_registry(tmp_path: Path) -
         skopeo.chmod(0o700)
         done = subprocess.run([sys.executable, CONTAINER / "pin_base.py", file], env={"PATH": tmp_path}, check=False)
         assert done.returncode == code
-        assert f"-slim@sha256:{sha256(manifest).hexdigest()}\nFROM" in file.read_text()
+        assert f"ARG DIGEST=sha256:{sha256(manifest).hexdigest()}\nFROM" in file.read_text()
+
+
+def test_no_stage_is_built_on_a_tag_alone() -> None:
+    lines = (CONTAINER / "Containerfile").read_text().splitlines()
+    assert {line.split()[1] for line in lines if line.startswith("FROM")} == {"${PYTHON}@${DIGEST}"}
