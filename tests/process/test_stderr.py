@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import fcntl
 import os
+import resource
 import signal
 import subprocess
 import time
@@ -281,3 +282,12 @@ async def test_a_node_whose_standard_descriptors_are_closed_goes_on_when_clients
     assert one.process is not None
     assert _targets(one.process.pid, closed) == {os.devnull}
     assert one.stop() == 0
+
+
+async def test_a_node_that_crashes_may_leave_no_core(tmp_path: Path, session: aiohttp.ClientSession) -> None:
+    with agents(tmp_path, 1) as (node,):
+        node.start()
+        await leader(session, [node])
+        assert node.process is not None
+        assert resource.prlimit(node.process.pid, resource.RLIMIT_CORE) == (0, 0)
+        assert int(await asyncio.to_thread(Path(f"/proc/{node.process.pid}/coredump_filter").read_text), 16) == 0

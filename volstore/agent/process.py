@@ -13,6 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Coroutine
+from pathlib import Path
 from typing import Any
 
 import structlog
@@ -50,8 +51,19 @@ def run(config: AgentConfig, reload: Reload, *, with_node: bool = False) -> int:
     """
     logs.configure(config.log_level, config.log_format)
     _fill_standard_descriptors()
+    _leave_no_core()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(_run(config, reload, with_node))
+
+
+def _leave_no_core() -> None:
+    """The memory has all secrets and keys. Linux ignores the limit for piped cores, but not the filter."""
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    if (mappings := Path("/proc/self/coredump_filter")).exists():
+        try:
+            mappings.write_text("0")
+        except OSError as error:
+            _log.warning("core_filter_not_set", reason=str(error))
 
 
 def _fill_standard_descriptors() -> None:
