@@ -6,9 +6,9 @@ A server in this process, its loop in a thread that nothing else runs in; the cl
 of `tests.http.json.hostile_bodies` goes to every route that takes JSON, at 60 KB, 256 KiB and 4 MiB as far as the route
 reads so much, and so do the bodies that `stuffed_bodies` makes from the route's schema. Of each route the worst is
 printed: milliseconds of processor between two looks at the sockets, and the most memory that was held at a time, the
-body's own included. Counting memory is slow, so it is done for the route's costliest bodies only: making objects takes
-time. With --acl all come from strangers. With --search hypothesis then looks for worse bodies, so many for each route.
-A route above the budget, or with an internal error, is marked, and the program fails.
+body's own included, of the body that comes nearest to its own budget. With --acl all come from strangers. With --search
+hypothesis then looks for worse bodies, so many for each route. A route above the budget, or with an internal error, is
+marked, and the program fails.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import cache
+from itertools import chain
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -53,9 +54,11 @@ from volstore.http.server.server import HttpServer
 SIZES = (60_000, PIECE_BYTES, FULL)
 MOST_MS = 20.0
 MOST_MEMORY = 4.0
-"""Times the largest body that a node takes."""
-_WEIGHED = 5
-"""The number of bodies for each route whose memory is counted."""
+"""Times the body."""
+FIXED_BYTES = 2**20
+"""Allowed besides, for any body: a connection's buffers, and the objects of one row, which is decoded at once."""
+_WEIGHED = 3
+"""The bodies of each route and order of size whose memory is counted, which is slow."""
 _VALID = {
     "Volumes": b'{"ID":"x%d","PluginID":"p","AccessMode":"single-node-writer","AttachmentMode":"file-system"}',
     "Allocations": b'{"ID":"x%d","JobID":"j","NodeID":"x","ClientStatus":"running","DesiredStatus":"run"}',
@@ -139,7 +142,7 @@ class _Logged(InProcessRegistry):
         return outcome
 
 
-def _registry(*, knows_token: bool) -> InProcessRegistry:
+def with_plugin(*, knows_token: bool) -> InProcessRegistry:
     """With the plugin "p" on the node "x", so that valid bodies are applied."""
     registry = _Logged()
     registry.apply(PutManagedNode(Node(id="x", node_plugins={"p": Fingerprint(healthy=True)})))
@@ -156,17 +159,19 @@ def main() -> None:
     options = parser.parse_args()
     as_agents_do()
     above, more = 0, operator_routes(OneNode())
-    print("| route | ms in one turn | of | MiB at a time | of |\n|---|---|---|---|---|")
+    print("| route | ms in one turn | of | MiB at a time (of its budget) | of |\n|---|---|---|---|---|")
     for path, endpoint in _routes(more):
         if options.route in (None, path):
             # Without access control, its own routes read no body. With it, a token's limits would refuse other writes.
             acl = options.acl or path.startswith("/v1/acl/")
-            with serving(_registry(knows_token=not options.acl), acl=acl, more=more) as (address, loop):
+            with serving(with_plugin(knows_token=not options.acl), acl=acl, more=more) as (address, loop):
                 row, is_within = _row(address, loop, path, endpoint, options.search)
             print(row, flush=True)
             above += not is_within
     if above:
-        sys.exit(f"{above} routes are above the budget: {MOST_MS:g} ms in one turn, {MOST_MEMORY:g} times the body")
+        sys.exit(
+            f"{above} routes are above the budget: {MOST_MS:g} ms in one turn, {MOST_MEMORY:g} times the body and 1 MiB"
+        )
 
 
 def _turn(address: str, loop: TimedLoop, path: str, body: bytes) -> tuple[float, int]:
@@ -183,9 +188,37 @@ def _turn(address: str, loop: TimedLoop, path: str, body: bytes) -> tuple[float,
     return least, status
 
 
-def _search(address: str, loop: TimedLoop, path: str, count: int) -> tuple[float, str]:
-    """The worst of `count` bodies that hypothesis makes, each like the worst before."""
-    worst = (0.0, "")
+class _Worst:
+    """The costliest bodies of one route."""
+
+    def __init__(self, address: str, loop: TimedLoop, path: str) -> None:
+        self._address, self._loop, self._path = address, loop, path
+        self.slowest = (0.0, "")
+        self._costliest: dict[int, list[tuple[float, str, bytes]]] = {}
+        """By the order of their size. Making objects takes time, so these likely take most memory."""
+
+    def measure(self, shape: str, body: bytes) -> float:
+        """The longest turn."""
+        began = time.process_time()
+        took, status = _turn(self._address, self._loop, self._path, body)
+        name = f"{shape}, {len(body):,} bytes: {status or 'closed'}"
+        self.slowest = max(self.slowest, (math.inf if status == 500 else took, name))
+        alike = self._costliest.setdefault((len(body).bit_length() + 1) // 2, [])
+        alike[:] = heapq.nlargest(_WEIGHED, [*alike, (time.process_time() - began, name, body)])
+        return took
+
+    def weighed(self) -> Iterator[tuple[float, int, str]]:
+        """For the costliest bodies: the part of its own budget that each takes, the bytes, and its name."""
+        for _, name, body in chain.from_iterable(self._costliest.values()):
+            tracemalloc.start()
+            _send(self._address, self._path, body)
+            _, peak = tracemalloc.get_traced_memory()
+            tracemalloc.stop()
+            yield peak / (MOST_MEMORY * len(body) + FIXED_BYTES), peak, name
+
+
+def _search(worst: _Worst, count: int) -> None:
+    """Measure `count` bodies that hypothesis makes, each like the worst before."""
 
     @settings(
         max_examples=count,
@@ -196,13 +229,9 @@ def _search(address: str, loop: TimedLoop, path: str, count: int) -> tuple[float
     )
     @given(unforeseen)
     def measure(body: bytes) -> None:
-        nonlocal worst
-        took, status = _turn(address, loop, path, body)
-        target(took)
-        worst = max(worst, (took, f"{body[:30]!r}…{body[-30:]!r}, {len(body):,} bytes: {status or 'closed'}"))
+        target(worst.measure(f"{body[:30]!r}…{body[-30:]!r}", body))
 
     measure()
-    return worst
 
 
 def _bodies(endpoint: Endpoint) -> Iterator[tuple[str, bytes]]:
@@ -226,25 +255,15 @@ def _shaped(shape: str, size: int) -> bytes:
 
 def _row(address: str, loop: TimedLoop, path: str, endpoint: Endpoint, search: int) -> tuple[str, bool]:
     """The route's worst, and whether it is within the budget."""
-    slowest, largest = (0.0, ""), (0.0, "")
-    costliest: list[tuple[float, str, bytes]] = []
+    worst = _Worst(address, loop, path)
     for shape, body in _bodies(endpoint):
-        began = time.process_time()
-        took, status = _turn(address, loop, path, body)
-        name = f"{shape}, {len(body):,} bytes: {status or 'closed'}"
-        slowest = max(slowest, (math.inf if status == 500 else took, name))
-        costliest = heapq.nlargest(_WEIGHED, [*costliest, (time.process_time() - began, name, body)])
+        worst.measure(shape, body)
     if search:
-        slowest = max(slowest, _search(address, loop, path, search))
-    for _, name, body in costliest:
-        tracemalloc.start()
-        _send(address, path, body)
-        _, peak = tracemalloc.get_traced_memory()
-        tracemalloc.stop()
-        largest = max(largest, (peak / 2**20, name))
-    is_within = slowest[0] <= MOST_MS and largest[0] <= MOST_MEMORY * FULL / 2**20
+        _search(worst, search)
+    (took, slowest), (part, peak, largest) = worst.slowest, max(worst.weighed())
+    is_within = took <= MOST_MS and part <= 1
     mark = "" if is_within else "**above** "
-    row = f"| {mark}{endpoint.name} {path} | {slowest[0]:.1f} | {slowest[1]} | {largest[0]:.1f} | {largest[1]} |"
+    row = f"| {mark}{endpoint.name} {path} | {took:.1f} | {slowest} | {peak / 2**20:.1f} ({part:.0%}) | {largest} |"
     return row, is_within
 
 
