@@ -55,7 +55,9 @@ nightly: $(READY)
 	$(BIN)/python -m tests.simulation --seeds 5000 --jobs $(or $(JOBS),1)
 	$(BIN)/python -m tests.bench.soak
 	$(BIN)/python -m tests.http.mutations
-	$(BIN)/python -m tests.bench.costs
+	$(BIN)/python -m tests.bench.costs --search 20
+	$(BIN)/python -m tests.bench.costs --acl
+	$(BIN)/python -m tests.bench.large_state
 	FUZZ=100 $(BIN)/python -m pytest tests/http/server/test_fuzz.py -k refused_body
 
 # Against etcd; as root on Debian it installs etcd-server and wrk: make bench ARGS="--rounds 5 --json bench.json"

@@ -121,6 +121,7 @@ EXAMPLES: dict[str, tuple[str, str, Any]] = {
     "audit_file": ("audit", '"audit"', Path("audit")),
     "audit_enforce": ("true", "true", True),
     "limits_requests_per_second": ("7", "7", 7),
+    "limits_namespace_bytes": ("0", "0", 0),
     "limits_waiters_per_token": ("0", "0", 0),
 }
 TLS = {"VOLSTORE_TLS_CA_FILE": "a", "VOLSTORE_TLS_CERT_FILE": "b", "VOLSTORE_TLS_KEY_FILE": "c"}

@@ -417,5 +417,6 @@ def _http_settings(config: AgentConfig, members: MembersClient, secrets: TokenSe
         bootstrap_reset=config.data_dir / BOOTSTRAP_RESET_FILE,
         data_dir=config.data_dir.absolute(),
         requests_per_second=config.limits_requests_per_second,
+        namespace_bytes=config.limits_namespace_bytes,
         waiters_per_token=config.limits_waiters_per_token,
     )

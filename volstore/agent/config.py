@@ -106,6 +106,7 @@ class AgentConfig:
     audit_enforce: bool
     limits_requests_per_second: int
     limits_waiters_per_token: int
+    limits_namespace_bytes: int
     dev: bool = False
     fresh: bool = False
 

@@ -6,6 +6,7 @@ Each duty may be done twice or late without harm: it ends in a command that `app
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 
@@ -19,6 +20,7 @@ from volstore.core.commands import NoteLeader, SetNodeStatus, SweepNode
 from volstore.core.errors import ApiError, NoLeader, NotKnownToAll, Overloaded
 from volstore.core.events import Event, NodeChanged, Restored
 from volstore.http.registry import Heard, Registry
+from volstore.http.server.turns import SLICE
 
 SWEEP_EVERY = 60.0
 """Seconds between two sweeps."""
@@ -203,9 +205,15 @@ class Leading:
 
     async def sweep(self) -> None:
         """Free abandoned nodes and claims, with at most SWEEP_COMMANDS commands."""
-        found = sweep.abandoned(
-            self._registry.state, self._node_gc_threshold, SWEEP_COMMANDS, running=self._node_gc_running_claims
-        )
+        found, until = [], time.perf_counter() + SLICE
+        for step in sweep.steps(self._registry.state, self._node_gc_threshold, running=self._node_gc_running_claims):
+            if step is not None:
+                found.append(step)
+                if len(found) == SWEEP_COMMANDS:
+                    break
+            if time.perf_counter() > until:
+                await asyncio.sleep(0)
+                until = time.perf_counter() + SLICE
         for command in found:
             try:
                 outcome = await self._registry.submit(command, _later(_DEADLINE))

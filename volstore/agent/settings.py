@@ -153,6 +153,15 @@ SETTINGS: tuple[Setting, ...] = (
         "10000",
         number=True,
     ),
+    Setting(
+        "limits_namespace_bytes",
+        "SIZE",
+        parse_size,
+        "With acl_enabled: the stored size at which a namespace takes no more volumes, and likewise allocations and "
+        "host volumes. Management and node write aren't limited. 0: no limit.",
+        "32MiB",
+        number=True,
+    ),
     Setting("log_level", "LEVEL", one_of("debug", "info", "warning", "error"), "The lowest level to log.", "info"),
     Setting("log_format", "FORMAT", one_of("console", "json"), "console for people, json for programs.", "console"),
     Setting(

@@ -2,23 +2,29 @@
 
 from __future__ import annotations
 
+import heapq
+from collections import defaultdict
 from collections.abc import Iterator
+from itertools import islice
 
-from volstore.core import departures
+from volstore.core import departures, recent
 from volstore.core.departures import Departure, Departures
 from volstore.core.model import Allocation
 from volstore.core.ordered import Ordered, with_prefix
-from volstore.core.tables import Table
+from volstore.core.tables import Sizes, Table
 
 
 class Allocations:
     """Allocations by ID. Allocations that leave the table or a namespace's list are recorded in `departures`."""
 
-    __slots__ = ("_departures", "_ids", "_touched", "table")
+    __slots__ = ("_departures", "_ids", "_recent", "_touched", "sizes", "table")
 
     def __init__(self, left: Departures) -> None:
-        self.table: Table[str, Allocation] = Table("allocations", Allocation, lambda row: row.id)
-        self._ids: Ordered[str] = Ordered()
+        self.sizes = Sizes()
+        self.table: Table[str, Allocation] = Table("allocations", Allocation, lambda row: row.id, sizes=self.sizes)
+        self._ids: defaultdict[str, Ordered[str]] = defaultdict(Ordered)
+        """By namespace."""
+        self._recent: recent.Recent[str] = recent.Recent()
         self._touched = 0
         self._departures = left
 
@@ -26,28 +32,30 @@ class Allocations:
         """Add or replace a row, at FSM index `index`. Returns the previous row."""
         old = self.table.put(allocation)
         if old is None:
-            self._ids.add(allocation.id)
+            self._ids[allocation.namespace].add(allocation.id)
         elif old.namespace != allocation.namespace:
             self._left(old, index)
+            self._ids[allocation.namespace].add(allocation.id)
+        self._recent.note((index, allocation.id))
         self._touched = index
         return old
 
     def remove(self, id: str, index: int) -> Allocation:
         old = self.table.remove(id)
-        self._ids.remove(id)
         self._left(old, index)
         return old
 
     def load(self, encoded: bytes) -> Allocation:
         """Add a row of a snapshot, and return it."""
         allocation = self.table.load(encoded)
-        self._ids.add(allocation.id)
+        self._ids[allocation.namespace].add(allocation.id)
+        self._recent.loaded(allocation.modify_index)
         self._touched = max(self._touched, allocation.modify_index)
         return allocation
 
     def matching(self, prefix: str, namespace: str | None) -> Iterator[Allocation]:
-        rows = map(self.table.rows.__getitem__, with_prefix(self._ids, prefix))
-        return rows if namespace is None else (row for row in rows if row.namespace == namespace)
+        names = self._ids.keys() if namespace is None else self._ids.keys() & {namespace}
+        return map(self.table.rows.__getitem__, heapq.merge(*(with_prefix(self._ids[name], prefix) for name in names)))
 
     def moved_since(self, id: str, index: int) -> bool:
         allocation = self.table.get(id)
@@ -60,7 +68,12 @@ class Allocations:
             return True
         if max(self._touched, self._departures.last_of(departures.ALLOCATION, None)) <= index:
             return False
-        return any(row.modify_index > index for row in self.matching(prefix, namespace)) or any(
+        rows = list(islice(self.matching(prefix, namespace), recent.SHORT + 1))
+        if len(rows) > recent.SHORT:
+            if (changed := self._recent.since(index)) is None:
+                return True
+            rows = [row for id in changed if id.startswith(prefix) and (row := self.table.get(id)) is not None]
+        return any(row.modify_index > index and namespace in (None, row.namespace) for row in rows) or any(
             gone.id.startswith(prefix) and namespace in (None, gone.namespace) for gone in self._gone_since(index)
         )
 
@@ -68,4 +81,7 @@ class Allocations:
         return (gone for gone in self._departures.since(index) if gone.kind == departures.ALLOCATION)
 
     def _left(self, old: Allocation, index: int) -> None:
+        self._ids[old.namespace].remove(old.id)
+        if not self._ids[old.namespace]:
+            del self._ids[old.namespace]
         self._departures.record(index, departures.ALLOCATION, old.id, namespace=old.namespace)

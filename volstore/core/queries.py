@@ -66,7 +66,7 @@ def _holds(volume: Volume, allocation_id: str) -> bool:
     )
 
 
-class _Keys:
+class Keys:
     """Volume keys in order, as each namespace's IDs: two strings compare in a third of the time that pairs take."""
 
     __slots__ = ("_ids",)
@@ -120,12 +120,12 @@ class _Groups:
 
     def __init__(self) -> None:
         self._names: Ordered[str] = Ordered()
-        self._by_name: dict[str, _Keys] = {}
+        self._by_name: dict[str, Keys] = {}
 
     def add(self, name: str, key: Key) -> None:
         keys = self._by_name.get(name)
         if keys is None:
-            keys = self._by_name[name] = _Keys()
+            keys = self._by_name[name] = Keys()
             self._names.add(name)
         keys.add(key)
 
@@ -136,13 +136,13 @@ class _Groups:
             del self._by_name[name]
             self._names.remove(name)
 
-    def named(self, name: str) -> _Keys | None:
+    def named(self, name: str) -> Keys | None:
         return self._by_name.get(name)
 
     def names(self) -> Iterator[str]:
         return iter(self._names)
 
-    def with_prefix(self, prefix: str) -> list[_Keys]:
+    def with_prefix(self, prefix: str) -> list[Keys]:
         return [self._by_name[name] for name in with_prefix(self._names, prefix)]
 
 
@@ -152,7 +152,7 @@ class VolumeIndex:
     __slots__ = ("_all", "_by_allocation", "_by_node", "_by_plugin", "_counts", "disks")
 
     def __init__(self) -> None:
-        self._all = _Keys()
+        self._all = Keys()
         self._by_plugin = _Groups()
         self._by_node = _Groups()
         self._by_allocation: dict[str, set[Key]] = {}
@@ -180,8 +180,8 @@ class VolumeIndex:
         return self._follow_claims(key, old, new, changed)
 
     def claiming(self) -> list[str]:
-        """The allocations with any claim, in order."""
-        return sorted(self._by_allocation)
+        """The allocations with any claim, in no order."""
+        return list(self._by_allocation)
 
     def _follow_claims(
         self, key: Key, old: Volume | None, new: Volume | None, changed: Collection[str] | None
@@ -239,7 +239,8 @@ class VolumeIndex:
             ranges = [self._all]
         namespaces = self._all.namespaces() if query.namespace is None else [query.namespace]
         return chain.from_iterable(
-            _merged([keys.span(namespace, query.prefix, after) for keys in ranges]) for namespace in namespaces
+            _merged([keys.span(namespace, query.prefix, after) for keys in ranges if namespace in keys])
+            for namespace in namespaces
         )
 
     def uses_plugin(self, plugin_id: str, namespace: str | None = None) -> bool:

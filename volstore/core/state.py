@@ -81,6 +81,7 @@ class State:
         self._plugins: Table[str, Plugin] = Table("plugins", Plugin, lambda row: row.id, grown(Plugin, DatedPlugin))
         self._volumes = Volumes(self._plugins, self.departures)
         self._allocations = Allocations(self.departures)
+        self.volume_sizes, self.allocation_sizes = self._volumes.sizes, self._allocations.sizes
         self._nodes = Nodes(self.departures, self._volumes.draining)
         self._events: list[Event] = []
         self.recorder = Recorder()
@@ -129,6 +130,9 @@ class State:
     def oldest_volume(self) -> Key | None:
         """The volume that was registered first."""
         return next(iter(self._volumes.table.rows), None)
+
+    def volume_bytes(self, namespace: str, id: str) -> int:
+        return self._volumes.table.bytes_of((namespace, id))
 
     def volume_count(self) -> int:
         return len(self._volumes.table)
@@ -201,10 +205,9 @@ class State:
         """The allocations by ID; `namespace` None: of every namespace."""
         return self._allocations.matching(prefix, namespace)
 
-    def allocations_in_any_order(self, namespace: str | None = None) -> list[Allocation]:
-        """For thousands at once, this costs a tenth of `allocations`."""
-        rows = self._allocations.table.rows.values()
-        return list(rows) if namespace is None else [row for row in rows if row.namespace == namespace]
+    def allocations_in_any_order(self) -> list[Allocation]:
+        """A copy of the table, which looks at no row."""
+        return list(self._allocations.table)
 
     def volumes_claimed_by(self, allocation_id: str) -> list[Volume]:
         """The volumes on which the allocation has any claim, by namespace and ID."""
@@ -215,7 +218,7 @@ class State:
         return self._volumes.claimed_on(node_id)
 
     def claiming_allocation_ids(self) -> list[str]:
-        """The allocations with any claim, in order. They may be unknown."""
+        """The allocations with any claim, in no order. They may be unknown."""
         return self._volumes.claiming()
 
     def first_on_disk(self, plugin_id: str, external_id: str) -> Volume | None:
@@ -252,8 +255,8 @@ class State:
         return self._volumes.moved_since(namespace, id, index)
 
     def volumes_moved_since(self, query: VolumeQuery, index: int, *, plugins: bool = True) -> bool:
-        """The cost for an unfiltered list depends on the number of plugins; for a filtered one, on its rows and recent
-        departures. `plugins`: whether changes of the volumes' plugins count."""
+        """The cost depends on the number of plugins and on recent changes, not on the list's length (recent.py).
+        `plugins`: whether changes of the volumes' plugins count."""
         return self._volumes.list_moved_since(query, index, plugins)
 
     def plugin_moved_since(self, id: str, index: int) -> bool:

@@ -49,6 +49,28 @@ class Framed(Protocol):
     def __len__(self) -> int: ...
 
 
+class Sizes:
+    """The bytes of a table's frames by namespace, and those of the largest one that it ever had."""
+
+    __slots__ = ("_bytes", "largest")
+
+    def __init__(self) -> None:
+        self._bytes: dict[str, int] = {}
+        self.largest = 1
+
+    def of(self, namespace: str) -> int:
+        return self._bytes.get(namespace, 0)
+
+    def add(self, row: Any, size: int) -> None:
+        """`size` is negative for a frame that leaves."""
+        if total := self._bytes.get(row.namespace, 0) + size:
+            self._bytes[row.namespace] = total
+        else:
+            del self._bytes[row.namespace]
+        if size > self.largest:
+            self.largest = size
+
+
 class Table(Generic[K, V]):
     """Rows by key, changed only by `put` and `remove`.
 
@@ -61,12 +83,30 @@ class Table(Generic[K, V]):
     frame and its part in the sum are those of the previous row.
     """
 
-    __slots__ = ("_decode", "_empty_hash", "_frames", "_key", "_later", "_sum", "get", "name", "row_type", "rows")
+    __slots__ = (
+        "_decode",
+        "_empty_hash",
+        "_frames",
+        "_key",
+        "_later",
+        "_sizes",
+        "_sum",
+        "get",
+        "name",
+        "row_type",
+        "rows",
+    )
 
     def __init__(
-        self, name: str, row_type: type[V], key: Callable[[V], K], decode: Callable[[bytes], V] | None = None
+        self,
+        name: str,
+        row_type: type[V],
+        key: Callable[[V], K],
+        decode: Callable[[bytes], V] | None = None,
+        sizes: Sizes | None = None,
     ) -> None:
-        """`decode`: reads a row's bytes, if its type alone isn't enough for that."""
+        """`decode`: reads a row's bytes, if its type alone isn't enough for that. `sizes` follows the frames."""
+        self._sizes = sizes
         self.name = name
         self.row_type = row_type
         self.rows: dict[K, V] = {}
@@ -95,6 +135,10 @@ class Table(Generic[K, V]):
         self._settle_all()
         return self._frames
 
+    def bytes_of(self, key: K) -> int:
+        """The size of the row when it was last encoded; 0 if there is none."""
+        return len(self._frames.get(key, b""))
+
     def _settle_all(self) -> None:
         while self._later:
             self._settle(next(iter(self._later)))
@@ -120,6 +164,8 @@ class Table(Generic[K, V]):
         """Remove and return the row. Raises KeyError if there is none."""
         row = self.rows.pop(key)
         self._later.pop(key, None)
+        if self._sizes is not None:
+            self._sizes.add(row, -len(self._frames[key]))
         self._sum = (self._sum - self._weight(self._frames.pop(key))) & _MASK
         return row
 
@@ -139,6 +185,10 @@ class Table(Generic[K, V]):
 
     def _set(self, key: K, row: V, frame: bytes) -> V | None:
         old = self.rows.get(key)
+        if self._sizes is not None:
+            self._sizes.add(row, len(frame))
+            if old is not None:
+                self._sizes.add(old, -len(self._frames[key]))
         change = self._weight(frame)
         if old is not None:
             change -= self._weight(self._frames[key])

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
+from itertools import islice
 
-from volstore.core import departures
+from volstore.core import departures, recent
 from volstore.core.alike import shared
 from volstore.core.claim_counts import MANY, ClaimCounts, size
 from volstore.core.departures import Departure, Departures
 from volstore.core.model import DatedVolume, Key, Plugin, Volume
 from volstore.core.nodes.tables import Draining
 from volstore.core.queries import VolumeIndex, VolumeQuery
-from volstore.core.tables import Table, grown
+from volstore.core.tables import Sizes, Table, grown
 
 _decode = grown(Volume, DatedVolume)
 
@@ -33,12 +35,25 @@ class Volumes:
     volume's answer also shows its plugin. So its last *touch* is the later one of its row's and its plugin's.
     """
 
-    __slots__ = ("_departures", "_earlier", "_index", "_plugins", "_touched", "draining", "notes", "table")
+    __slots__ = (
+        "_departures",
+        "_earlier",
+        "_index",
+        "_plugins",
+        "_recent",
+        "_touched",
+        "draining",
+        "notes",
+        "sizes",
+        "table",
+    )
 
     def __init__(self, plugins: Table[str, Plugin], left: Departures) -> None:
+        self.sizes = Sizes()
         self.table: Table[Key, Volume] = Table(
-            "volumes", Volume, lambda row: (row.namespace, row.id), lambda encoded: shared(_decode(encoded))
+            "volumes", Volume, lambda row: (row.namespace, row.id), lambda encoded: shared(_decode(encoded)), self.sizes
         )
+        self._recent: recent.Recent[Key] = recent.Recent()
         self._index = VolumeIndex()
         self._touched: dict[str, int] = {}
         self._plugins = plugins
@@ -68,6 +83,7 @@ class Volumes:
             rows.setdefault(key, old)
         nodes = self._index.replace(key, old, volume, changed)
         self._touched[volume.namespace] = index
+        self._recent.note((index, key))
         if self.notes is not None:
             self._note(self.notes, key, volume)
         if old is not None and ((nodes and not noted) or old.plugin_id != volume.plugin_id):
@@ -94,12 +110,13 @@ class Volumes:
         """Add a row of a snapshot."""
         volume = self.table.load(encoded)
         self._index.replace((volume.namespace, volume.id), None, volume)
+        self._recent.loaded(volume.touch_index)
         self._touched[volume.namespace] = max(self._touched.get(volume.namespace, 0), volume.touch_index)
 
     def matching(self, query: VolumeQuery, after: Key | None = None) -> Iterator[Volume]:
         found = map(self.table.rows.__getitem__, self._index.candidates(query, after))
-        # The index is exact for namespace and prefix, so a list of 100,000 volumes needn't check each one.
-        return filter(query.matches, found) if query.plugin_id or query.node_id else found
+        # The index is exact for all but both filters, so a list of 100,000 volumes needn't check each one.
+        return filter(query.matches, found) if query.plugin_id and query.node_id else found
 
     def uses_plugin(self, plugin_id: str) -> bool:
         return self._index.uses_plugin(plugin_id)
@@ -145,8 +162,25 @@ class Volumes:
             return False
         if query.whole:
             return True
-        return any(_concerns(departure, query) for departure in self._departures.since(index)) or any(
-            (self.touched(volume) if plugins else volume.touch_index) > index for volume in self.matching(query)
+        if any(_concerns(departure, query) for departure in self._departures.since(index)):
+            return True
+        keys = list(islice(self._index.candidates(query, None), recent.SHORT + 1))
+        if len(keys) > recent.SHORT:
+            return self._long_list_moved(query, index, plugins)
+        return any(
+            (self.touched(volume) if plugins else volume.touch_index) > index and query.matches(volume)
+            for volume in map(self.table.rows.__getitem__, keys)
+        )
+
+    def _long_list_moved(self, query: VolumeQuery, index: int, plugins: bool) -> bool:
+        """A plugin's change counts whichever nodes its volumes are claimed on."""
+        changed = self._recent.since(index)
+        if changed is None or any(row is not None and query.matches(row) for row in map(self.table.get, changed)):
+            return True
+        return plugins and any(
+            any(self._index.candidates(replace(query, plugin_id=row.id, node_id=""), None))
+            for row in self._plugins
+            if row.touch_index > index and row.id.startswith(query.plugin_id)
         )
 
     def _whole_list_moved(self, namespace: str | None, index: int, plugins: bool) -> bool:

@@ -380,7 +380,7 @@ def test_bootstrap_works_once_and_again_only_with_the_index_of_the_last_time() -
     again = machine.done(BootstrapAcl("second", hashed("2"), reset_index=first.index))
     assert machine.do(BootstrapAcl("third", hashed("3"), reset_index=first.index)).status == 400
     assert machine.restored().do(BootstrapAcl("third", hashed("3"), reset_index=again.index)).status == 200
-    assert [token.accessor_id for token in machine.state.access.sorted_tokens(0)] == ["first", "second"]
+    assert sorted(machine.state.access.tokens.rows) == ["first", "second"]
 
 
 # Tokens and policies.

@@ -197,10 +197,6 @@ class Access:
     def sorted_policies(self) -> list[AclPolicy]:
         return sorted(self.policies, key=lambda row: row.name)
 
-    def sorted_tokens(self, now: int) -> list[AclToken]:
-        """The tokens that haven't expired, by accessor."""
-        return sorted((row for row in self.tokens if not self.expired(row, now)), key=lambda row: row.accessor_id)
-
     @property
     def bootstrapped(self) -> Bootstrapped | None:
         return next(iter(self.bootstraps), None)

@@ -9,17 +9,36 @@ from volstore.core.departures import Departures
 from volstore.core.events import Event, GroupClaimChanged, HostVolumeChanged
 from volstore.core.host_volumes.rows import GroupClaim, HostVolume
 from volstore.core.model import Allocation
-from volstore.core.tables import Table
+from volstore.core.queries import Keys
+from volstore.core.tables import Sizes, Table
 
 
 class HostVolumes:
     """Empty, and absent from the state's bytes, until there is a host volume. `note` gets events."""
 
-    __slots__ = ("_by_node", "_claims_of", "_departures", "_note", "_users", "claims", "volumes")
+    __slots__ = (
+        "_by_node",
+        "_claims_of",
+        "_claims_touched",
+        "_departures",
+        "_keys",
+        "_note",
+        "_touched",
+        "_users",
+        "claim_sizes",
+        "claims",
+        "sizes",
+        "volumes",
+    )
 
     def __init__(self, left: Departures, note: Callable[[Event], None]) -> None:
-        self.volumes: Table[str, HostVolume] = Table("host_volumes", HostVolume, lambda row: row.id)
-        self.claims: Table[str, GroupClaim] = Table("group_claims", GroupClaim, lambda row: row.id)
+        self.sizes, self.claim_sizes = Sizes(), Sizes()
+        self.volumes: Table[str, HostVolume] = Table("host_volumes", HostVolume, lambda row: row.id, sizes=self.sizes)
+        self.claims: Table[str, GroupClaim] = Table(
+            "group_claims", GroupClaim, lambda row: row.id, sizes=self.claim_sizes
+        )
+        self._keys = Keys()
+        self._touched = self._claims_touched = 0
         self._by_node: dict[str, dict[str, str]] = {}
         """Volume IDs by name, by node."""
         self._claims_of: dict[str, set[str]] = {}
@@ -36,6 +55,11 @@ class HostVolumes:
     def all(self) -> list[HostVolume]:
         """All volumes, by namespace and ID."""
         return sorted(self.volumes, key=lambda row: (row.namespace, row.id))
+
+    def ids(self, namespace: str | None, prefix: str) -> Iterator[str]:
+        """The IDs with this prefix, by namespace (None: of all) and ID."""
+        names = self._keys.namespaces() if namespace is None else [namespace]
+        return (id for name in names for _, id in self._keys.span(name, prefix))
 
     def on_node(self, node_id: str) -> list[HostVolume]:
         """A node's volumes, by name."""
@@ -58,14 +82,10 @@ class HostVolumes:
         return (self._departures.last(departures.HOST_VOLUME, id) if row is None else row.modify_index) > index
 
     def list_moved_since(self, index: int) -> bool:
-        return self._departures.last_of(departures.HOST_VOLUME) > index or any(
-            row.modify_index > index for row in self.volumes
-        )
+        return max(self._departures.last_of(departures.HOST_VOLUME), self._touched) > index
 
     def claims_moved_since(self, index: int) -> bool:
-        return self._departures.last_of(departures.GROUP_CLAIM) > index or any(
-            row.modify_index > index for row in self.claims
-        )
+        return max(self._departures.last_of(departures.GROUP_CLAIM), self._claims_touched) > index
 
     # Changes. Rows carry the present index as their `modify_index`.
 
@@ -85,7 +105,7 @@ class HostVolumes:
 
     def put_claim(self, row: GroupClaim) -> None:
         old = self.claims.put(row)
-        self._claims_of.setdefault(row.volume_id, set()).add(row.id)
+        self._index_claim(row)
         self._note(GroupClaimChanged(old, row))
 
     def remove_claim(self, id: str, index: int) -> None:
@@ -114,10 +134,13 @@ class HostVolumes:
         if old is not None:
             names = self._by_node[old.node_id]
             del names[old.name]
+            self._keys.remove((old.namespace, old.id))
             if not names:
                 del self._by_node[old.node_id]
         if new is not None:
             self._by_node.setdefault(new.node_id, {})[new.name] = new.id
+            self._keys.add((new.namespace, new.id))
+            self._touched = max(self._touched, new.modify_index)
 
     # Snapshots.
 
@@ -133,7 +156,10 @@ class HostVolumes:
         self._index(None, self.volumes.load(encoded))
 
     def _load_claim(self, encoded: bytes) -> None:
-        row = self.claims.load(encoded)
+        self._index_claim(self.claims.load(encoded))
+
+    def _index_claim(self, row: GroupClaim) -> None:
+        self._claims_touched = max(self._claims_touched, row.modify_index)
         self._claims_of.setdefault(row.volume_id, set()).add(row.id)
 
 

@@ -41,7 +41,7 @@ SHOWN_ONCE = "The secret is in this answer and in no other."
 READ_BACK = " Tools that read it back, as Terraform's nomad_acl_token does, need acl_readable_secrets on the servers."
 SHORTEST = 10**9
 """The shortest lifetime of a token with an expiration date, in nanoseconds."""
-_BY_ACCESSOR = Order(attrgetter("accessor_id"))
+_BY_ACCESSOR = Order(attrgetter("accessor_id"), sort=True)
 _AS_MADE = by_index_and(attrgetter("accessor_id"))
 
 _MISSING = "Missing Token Accessor"
@@ -61,14 +61,14 @@ class ListTokens:
         return state.access.moved_since(TOKEN, index)
 
     async def answer(self, state: State, contact: Contact) -> Reply:
-        tokens = state.access.sorted_tokens(self.caller.now(state))
-        shown = [
-            token
-            for token in tokens
-            if token.accessor_id.startswith(self.prefix) and (token.global_ or not self.only_global)
-        ]
+        access, now = state.access, self.caller.now(state)
+
+        def is_listed(token: AclToken) -> bool:
+            fits = token.accessor_id.startswith(self.prefix) and (token.global_ or not self.only_global)
+            return fits and not access.expired(token, now)
+
         order = _BY_ACCESSOR if self.prefix or self.only_global else _AS_MADE
-        return await answer(shown, self.want, order, partial(token_view, state.access), ACL_TOKEN)
+        return await answer(access.tokens, self.want, order, partial(token_view, access), ACL_TOKEN, only=is_listed)
 
 
 @dataclass(frozen=True, slots=True)

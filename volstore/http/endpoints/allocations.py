@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 from functools import cache, partial
+from itertools import islice
 from operator import attrgetter
 from typing import Any
 
@@ -21,7 +22,7 @@ from volstore.core.state import State
 from volstore.http.endpoints.allocation_body import MANY, ONE, Listed, Malformed, read_allocation, read_allocations
 from volstore.http.endpoints.allocation_view import allocation_view, stub_of
 from volstore.http.endpoints.filter_shapes import ALLOCATION
-from volstore.http.endpoints.paging import Asked, Order, answer, by_index_and, wanted
+from volstore.http.endpoints.paging import SORTED, Asked, Order, answer, by_index_and, wanted
 from volstore.http.endpoints.views import View, encode
 from volstore.http.endpoints.volumes import no_body
 from volstore.http.json.parameters import BLOCKING, LISTING
@@ -48,7 +49,7 @@ class ReportedView(View):
     stored: list[str]
 
 
-_BY_ID = Order(attrgetter("id"))
+_BY_ID = Order(attrgetter("id"), sort=True)
 _AS_MADE = by_index_and(attrgetter("id"))
 
 _MISSING = "missing allocation ID"
@@ -71,18 +72,16 @@ class ListAllocations:
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         acl = self.caller.rights(state).acl
-        found = (
-            state.allocations(self.prefix, self.namespace)
-            if self.prefix
-            else state.allocations_in_any_order(self.namespace)
-        )
-        if self.namespace is None:
-            may_see = cache(partial(acl.allows_one, READ_JOB))
-            found = [allocation for allocation in found if may_see(allocation.namespace)]
-        elif not acl.allows_one(READ_JOB, self.namespace):
-            found = []
+        found = list(islice(state.allocations(self.prefix, self.namespace), SORTED))
+        if len(found) == SORTED:
+            found = state.allocations_in_any_order()
+        may_see = cache(partial(acl.allows_one, READ_JOB))
+
+        def is_listed(row: Allocation) -> bool:
+            return self.namespace in (None, row.namespace) and row.id.startswith(self.prefix) and may_see(row.namespace)
+
         order = _BY_ID if self.prefix else _AS_MADE
-        return await answer(found, self.want, order, self._item, ALLOCATION, stub_of)
+        return await answer(found, self.want, order, self._item, ALLOCATION, stub_of, only=is_listed)
 
     def _item(self, allocation: Allocation) -> dict[str, Any]:
         stub = stub_of(allocation)

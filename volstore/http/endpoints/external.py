@@ -45,6 +45,8 @@ class ExternalVolumesView(View):
 
 MOST = 500
 """The most volumes of one page."""
+MOST_BYTES = 512 * 1024
+"""A page also ends once its volumes have so many stored bytes."""
 LOOKED_AT = 5000
 """The most rows looked at for one page, including those of other plugins: some 10 ms of work."""
 
@@ -72,12 +74,13 @@ class ExternalVolumes:
         visible = visible_namespaces(state, acl, LIST_VOLUMES)
         rows = _rows(state, VolumeQuery(namespace=self.namespace, plugin_id=self.plugin_id), self.start, visible)
         shown: list[Volume] = []
-        next_token = ""
+        next_token, stored = "", 0
         for volume in islice(rows, LOOKED_AT):
             next_token = f"{volume.namespace}.{volume.id}"
             if volume.plugin_id == self.plugin_id:
                 shown.append(volume)
-                if len(shown) == self.size:
+                stored += state.volume_bytes(volume.namespace, volume.id)
+                if len(shown) == self.size or stored >= MOST_BYTES:
                     break
         if next(rows, None) is None:
             next_token = ""

@@ -63,18 +63,18 @@ class ListGroupClaims:
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         acl = self.caller.rights(state).acl
-        found = [
-            claim
-            for claim in state.host_volumes.claims
-            if self.namespace in (EVERY, claim.namespace)
-            and claim.id.startswith(self.prefix)
-            and self.job_id in ("", claim.job_id)
-            and self.group in ("", claim.group)
-            and self.volume_name in ("", claim.volume_name)
-            and acl.allows(HOST_VOLUME_READ, claim.namespace)
-        ]
-        found.sort(key=lambda claim: (claim.namespace, claim.id))
-        return await answer(found, self.want, _ORDER, claim_view, CLAIM)
+
+        def is_listed(claim: GroupClaim) -> bool:
+            return (
+                self.namespace in (EVERY, claim.namespace)
+                and claim.id.startswith(self.prefix)
+                and self.job_id in ("", claim.job_id)
+                and self.group in ("", claim.group)
+                and self.volume_name in ("", claim.volume_name)
+                and acl.allows(HOST_VOLUME_READ, claim.namespace)
+            )
+
+        return await answer(state.host_volumes.claims, self.want, _ORDER, claim_view, CLAIM, only=is_listed)
 
 
 def claim_view(claim: GroupClaim) -> GroupClaimView:

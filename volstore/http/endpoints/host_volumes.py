@@ -59,7 +59,10 @@ _REPORT = Body(HostVolumeBody)
 def by_namespace_and_id() -> Order:
     """Tokens are `NAMESPACE.ID`; a namespace has no dot in its name."""
     return Order(
-        lambda row: (row.namespace, row.id), lambda key: f"{key[0]}.{key[1]}", lambda text: text.partition(".")[::2]
+        lambda row: (row.namespace, row.id),
+        lambda key: f"{key[0]}.{key[1]}",
+        lambda text: text.partition(".")[::2],
+        sort=True,
     )
 
 
@@ -89,18 +92,21 @@ class ListHostVolumes:
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         acl = self.caller.rights(state).acl
-        found = [
-            volume
-            for volume in state.host_volumes.all()
-            if self.namespace in (EVERY, volume.namespace)
-            and self.node_id in ("", volume.node_id)
-            and self.node_pool in ("", volume.node_pool)
-            and volume.plugin_id.startswith(self.plugin_id)
-            and (volume.id.startswith(self.prefix) or volume.name.startswith(self.prefix))
-            and acl.allows(HOST_VOLUME_READ, volume.namespace)
-        ]
+
+        def is_listed(volume: HostVolume) -> bool:
+            return (
+                self.namespace in (EVERY, volume.namespace)
+                and self.node_id in ("", volume.node_id)
+                and self.node_pool in ("", volume.node_pool)
+                and volume.plugin_id.startswith(self.plugin_id)
+                and (volume.id.startswith(self.prefix) or volume.name.startswith(self.prefix))
+                and acl.allows(HOST_VOLUME_READ, volume.namespace)
+            )
+
         seen = partial(host_volume_view, state, None)
-        return await answer(found, self.want, _ORDER, host_volume_item, HOST_VOLUME, seen)
+        return await answer(
+            state.host_volumes.volumes, self.want, _ORDER, host_volume_item, HOST_VOLUME, seen, only=is_listed
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,15 +23,17 @@ from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
 from volstore.http.endpoints.filter_shapes import LISTED_VOLUME, VOLUME
 from volstore.http.endpoints.filters import chosen, compiled
-from volstore.http.endpoints.paging import rendered
-from volstore.http.endpoints.views import encode
-from volstore.http.endpoints.volume_changes import RemovedView, moved
+from volstore.http.endpoints.paging import RENDERED, in_order, itself, picked, rendered
+from volstore.http.endpoints.volume_changes import left_out, moved, removed_items
 from volstore.http.endpoints.volume_views import VolumeItem, volume_item
 from volstore.http.json.replies import Json
 from volstore.http.server.slices import next_slice
 
 TAKEN = 2000
 """Volumes read from the tables before other tasks of the loop get a turn: 1 to 3 ms of work."""
+
+STORED_BYTES = 32 * 1024
+"""The most bytes of stored volumes that are rendered between two looks at the answer's size."""
 
 LONG = 10_000
 """Lists with at least this number of volumes are rendered one at a time."""
@@ -142,32 +144,33 @@ class VolumeLists:
         if page.size and len(volumes) > page.size:
             first_of_next = volumes.pop()
             next_token = f"{first_of_next.namespace}.{first_of_next.id}"
-        kept = _Kept(weakref.ref(state), index, Listed(Json(await self._items(volumes, plugins)), next_token))
+        kept = _Kept(weakref.ref(state), index, Listed(Json(await self._items(state, volumes, plugins)), next_token))
         self._keep(page, kept)
         return kept
 
     async def _changes(self, state: State, page: Page) -> _Kept:
         index = state.index
         found = await moved(state, page.query, page.visible, page.since)
-        volumes, plugins, removed = found.volumes, found.plugins, found.removed
+        volumes, plugins, removed = found.volumes, found.plugins, list(found.removed)
         if page.filter:
             volumes = await _filtered(page, found.volumes, plugins)
             # Before the change, the volume may have passed the filter.
-            removed = removed | {(volume.namespace, volume.id) for volume in found.volumes}
-            removed -= {(volume.namespace, volume.id) for volume in volumes}
-        gone = [RemovedView(id=id, namespace=namespace) for namespace, id in sorted(removed)]
-        items = await self._items(volumes, plugins)
-        kept = _Kept(
-            weakref.ref(state), index, Listed(Json(b'{"Changed":%b,"Removed":%b}' % (items, encode(gone))), "")
-        )
+            removed += await left_out(found.volumes, volumes)
+        gone = await rendered(await in_order(removed, itself), removed_items, RENDERED)
+        text = await self._items(state, volumes, plugins, (b'{"Changed":', b',"Removed":%b}' % gone))
+        kept = _Kept(weakref.ref(state), index, Listed(Json(text), ""))
         self._keep(page, kept)
         return kept
 
-    async def _items(self, volumes: list[Volume], plugins: Plugins) -> bytes:
+    async def _items(
+        self, state: State, volumes: list[Volume], plugins: Plugins, around: tuple[bytes, bytes] = (b"", b"")
+    ) -> bytes:
         if len(volumes) > LONG:
             await next_slice()  # With the lock, it must not wait for its caller's other lists, which may need the lock.
         async with self._long if len(volumes) > LONG else contextlib.nullcontext():
-            return await rendered(volumes, partial(_items, plugins))
+            return await rendered(
+                volumes, partial(_items, plugins), 1 + STORED_BYTES // state.volume_sizes.largest, around
+            )
 
     def _keep(self, page: Page, kept: _Kept) -> None:
         self._drop(page)
@@ -201,6 +204,10 @@ async def rows_of_one_moment(state: State, page: Page) -> tuple[list[Volume], Pl
     if page.reverse:
         return await _backwards(state, page)
     wanted = page.size + 1 if page.size and not page.filter else sys.maxsize
+    if page.query.node_id and page.query.plugin_id:  # No index has both, and few of the node's volumes may match.
+        of_node = replace(page, query=dataclasses.replace(page.query, plugin_id=""), size=0)
+        volumes, rows, index = await rows_of_one_moment(state, of_node)
+        return (await picked(volumes, lambda row: row.plugin_id.startswith(page.query.plugin_id)))[:wanted], rows, index
     volumes = _taken(state, page, None, min(TAKEN, wanted))
     if len(volumes) < TAKEN or len(volumes) == wanted:
         return volumes, {id: state.plugin_row(id) for id in {volume.plugin_id for volume in volumes}}, state.index

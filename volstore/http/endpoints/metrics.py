@@ -38,5 +38,6 @@ def metrics_route(families: Callable[[], Iterable[Metric]]) -> Route:
         answer=dict[str, Any],
         parameters=("format",),
         reply=reply,
+        is_costly=True,
     )
     return Route("/v1/metrics", {"GET": endpoint})

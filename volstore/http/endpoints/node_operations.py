@@ -9,6 +9,7 @@ from volstore.core.acl.check import READ_JOB, Rights
 from volstore.core.commands import Command, DeleteNode
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
+from volstore.core.model import Allocation
 from volstore.core.nodes.commands import EndDrain, SetEligibility, UpdateDrain
 from volstore.core.nodes.rows import Drain
 from volstore.core.state import State
@@ -53,12 +54,13 @@ class NodeAllocations:
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         acl = self.caller.rights(state).acl
-        found = [
-            allocation
-            for allocation in state.allocations_in_any_order()
-            if allocation.node_id == self.node_id and acl.allows_one(READ_JOB, allocation.namespace)
-        ]
-        return await answer(found, self.want, _AS_MADE, allocation_view, ALLOCATION)
+
+        def is_listed(allocation: Allocation) -> bool:
+            return allocation.node_id == self.node_id and acl.allows_one(READ_JOB, allocation.namespace)
+
+        return await answer(
+            state.allocations_in_any_order(), self.want, _AS_MADE, allocation_view, ALLOCATION, only=is_listed
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,10 +6,10 @@ removed.
 
 from __future__ import annotations
 
+import heapq
 import sys
-from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable
-from operator import attrgetter
+from itertools import islice
 from typing import Any, TypeVar, cast
 
 from msgspec import Struct
@@ -25,12 +25,12 @@ from volstore.http.server.slices import next_slice
 
 Row = TypeVar("Row")
 
-RENDERED = 500
-"""Rows rendered before other tasks of the loop get a turn: 1 to 3 ms of work."""
+RENDERED, RENDERED_BYTES = 500, 256 * 1024
+"""The most rows, and about the most bytes, rendered before other tasks of the loop get a turn: 1 to 3 ms of work."""
 COPIED = 1024 * 1024
 """Lists up to this number of bytes are copied into a buffer of the exact size."""
-SORTED = 5000
-"""Rows sorted before other tasks of the loop get a turn."""
+SORTED = 1000
+"""Rows picked, sorted or merged before other tasks of the loop get a turn."""
 _BRACKET, _COMMA = b"[,"
 
 NEXT = "X-Nomad-NextToken"
@@ -55,14 +55,14 @@ def wanted(query: Query, shape: Record) -> Asked:
 
 
 class Order(Struct, frozen=True):
-    """The order of a list. `key`: a row's key; `text`: a key as a token; `read`: a token as a key. `sort`: the first
-    part of the key, for rows that must be sorted; None: they are in order already.
+    """The order of a list. `key`: a row's key; `text`: a key as a token; `read`: a token as a key. `sort`: the rows
+    aren't in order yet.
     """
 
     key: Callable[[Any], Any]
     text: Callable[[Any], str] = str
     read: Callable[[str], Any] = str
-    sort: Callable[[Any], Any] | None = None
+    sort: bool = False
 
 
 def by_index_and(id: Callable[[Any], str]) -> Order:
@@ -71,7 +71,7 @@ def by_index_and(id: Callable[[Any], str]) -> Order:
         lambda row: (row.create_index, id(row)),
         lambda key: f"{key[0]}.{key[1]}",
         _index_and_id,
-        attrgetter("create_index"),
+        sort=True,
     )
 
 
@@ -91,22 +91,23 @@ async def answer(
     shown: Callable[[Row], Any],
     shape: Record,
     seen: Callable[[Row], Any] | None = None,
+    *,
+    only: Callable[[Row], bool] | None = None,
 ) -> Reply:
     """The page as a reply. `shown` makes a row's view; `seen` makes the value for filters (None: the same), of type
-    `shape`. Reads `rows` before it first yields. Raises ApiError 400.
+    `shape`. It copies `rows` before it first yields: pass a large table as it is, and pick rows by `only`. Raises
+    ApiError 400.
     """
     start = order.read(want.token) if want.token else None
     predicate = compiled(want.filter, shape) if want.filter else None
-    found = list(rows)
-    if order.sort is not None:
-        await _sort(found, order.sort, order.key)
-    if start is not None and want.reverse:
-        del found[bisect_right(found, start, key=order.key) :]
-    elif start is not None:
-        del found[: bisect_left(found, start, key=order.key)]
-    if want.reverse:
-        found.reverse()
     most = want.size + 1 if want.size else sys.maxsize
+    found = list(rows) if only is None else await picked(list(rows), only)
+    if start is not None:
+        found = await picked(found, lambda row: order.key(row) <= start if want.reverse else order.key(row) >= start)
+    if order.sort:
+        found = await in_order(found, order.key, most if predicate is None else sys.maxsize, reverse=want.reverse)
+    elif want.reverse:
+        found.reverse()
     if predicate is not None:
         test, view = predicate.begin(), seen or shown
         found = await chosen(found, lambda row: test(view(row)), predicate, most)
@@ -117,20 +118,31 @@ async def answer(
     return Reply(json=Json(await rendered(found, lambda some: [shown(row) for row in some])), headers=headers)
 
 
-async def _sort(rows: list[Row], first: Callable[[Row], Any], key: Callable[[Row], Any]) -> None:
-    """Sort in place by `key`, which begins with `first`. Sorting by `first` is quick; the rest is done in slices."""
-    if len(rows) > SORTED:
-        await next_slice()  # let other tasks run: reading the rows took long enough
-    rows.sort(key=first)
-    start = 0
-    while start < len(rows):
-        end = min(start + SORTED, len(rows))
-        while end < len(rows) and first(rows[end]) == first(rows[end - 1]):
-            end += 1
-        rows[start:end] = sorted(rows[start:end], key=key)
-        start = end
-        if start < len(rows):
+async def picked(rows: list[Row], test: Callable[[Row], bool]) -> list[Row]:
+    """The rows that pass a cheap test, found in slices."""
+    found: list[Row] = []
+    for start in range(0, len(rows), SORTED):
+        if start:
             await next_slice()
+        found += filter(test, rows[start : start + SORTED])
+    return found
+
+
+async def in_order(
+    rows: list[Row], key: Callable[[Row], Any], most: int = sys.maxsize, *, reverse: bool = False
+) -> list[Row]:
+    """The first `most` rows by `key`, sorted in slices."""
+    runs = []
+    for start in range(0, len(rows), SORTED):
+        if start:
+            await next_slice()
+        runs.append(sorted(rows[start : start + SORTED], key=key, reverse=reverse)[:most])
+    merged = islice(heapq.merge(*runs, key=key, reverse=reverse), most)
+    found = list(islice(merged, SORTED))
+    while len(found) < min(len(rows), most):
+        await next_slice()
+        found += islice(merged, SORTED)
+    return found
 
 
 def itself(row: Row) -> Row:
@@ -138,19 +150,26 @@ def itself(row: Row) -> Row:
     return row
 
 
-async def rendered(rows: list[Row], items: Callable[[list[Row]], list[Any]]) -> bytes:
-    """Render a list as JSON, in slices. `items` makes the views of some rows, which must be frozen."""
+async def rendered(
+    rows: list[Row], items: Callable[[list[Row]], list[Any]], at_once: int = 1, around: tuple[bytes, bytes] = (b"", b"")
+) -> bytes:
+    """Render a list as JSON, in slices. `items` makes the views of `at_once` rows, which must be frozen. `around`: the
+    text before and after the list."""
     # Use one growing buffer, as joining chunks would leave holes of tens of megabytes in the heap.
-    buffer = bytearray(b"]")
-    for start in range(0, len(rows), RENDERED):
-        if start:
-            await next_slice()
+    before, after = around
+    buffer = bytearray(before + b"]")
+    at_once, last_row, last_byte = min(at_once, RENDERED), RENDERED, RENDERED_BYTES
+    for start in range(0, len(rows), at_once):
         place = len(buffer) - 1
-        encode_into(items(rows[start : start + RENDERED]), buffer, place)
+        if start >= last_row or place >= last_byte:
+            await next_slice()
+            last_row, last_byte = start + RENDERED, place + RENDERED_BYTES
+        encode_into(items(rows[start : start + at_once]), buffer, place)
         buffer[place] = _COMMA
     if not rows:
-        return b"[]"
-    buffer[0] = _BRACKET
+        return before + b"[]" + after
+    buffer[len(before)] = _BRACKET
+    buffer += after
     # Don't copy a long list: that would take as long as ten slices. Nobody changes the buffer any more, and sending and
     # compressing accept any buffer.
     return bytes(buffer) if len(buffer) <= COPIED else cast(bytes, buffer)

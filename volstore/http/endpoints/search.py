@@ -97,11 +97,7 @@ CONTEXTS: dict[str, Context] = {
     "deployment": _NOTHING,
     "evals": _NOTHING,
     "host_volumes": Context(
-        lambda state, namespace, prefix: (
-            volume.id
-            for volume in state.host_volumes.all()
-            if namespace in (None, volume.namespace) and volume.id.startswith(prefix)
-        ),
+        lambda state, namespace, prefix: state.host_volumes.ids(namespace, prefix),
         one_of=(HOST_VOLUME_READ,),
     ),
     "jobs": _NOTHING,

@@ -6,6 +6,8 @@ may not have been in the list. Applying the same changes twice does no harm.
 
 from __future__ import annotations
 
+from collections import defaultdict
+
 from msgspec import Struct
 
 from volstore.core import departures
@@ -13,11 +15,12 @@ from volstore.core.errors import ApiError
 from volstore.core.model import Key, Plugin, Volume
 from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
+from volstore.http.endpoints.paging import SORTED, in_order, picked
 from volstore.http.endpoints.views import View
 from volstore.http.endpoints.volume_views import VolumeItem
 from volstore.http.server.slices import next_slice
 
-COMPARED = 20_000
+COMPARED = 10_000
 """Volumes checked before other tasks of the loop get a turn: about 2 ms of work."""
 
 
@@ -73,7 +76,24 @@ async def moved(state: State, query: VolumeQuery, visible: tuple[str, ...] | Non
         found += [
             volume
             for volume in volumes[start : start + COMPARED]
-            if (volume.touch_index > since or volume.plugin_id in touched) and listed(volume)
+            if volume.touch_index > since or volume.plugin_id in touched
         ]
-    found.sort(key=lambda volume: (volume.namespace, volume.id))
-    return Moved(found, {volume.plugin_id: plugins.get(volume.plugin_id) for volume in found}, removed)
+    found = await in_order(await picked(found, listed), lambda volume: (volume.namespace, volume.id))
+    return Moved(found, defaultdict(lambda: None, plugins), removed)
+
+
+async def left_out(volumes: list[Volume], passed: list[Volume]) -> list[Key]:
+    """The keys of `volumes` that aren't among `passed`. Both are in the same order."""
+    keys, place = [], 0
+    for number, volume in enumerate(volumes, 1):
+        if place < len(passed) and passed[place] is volume:
+            place += 1
+        else:
+            keys.append((volume.namespace, volume.id))
+        if not number % SORTED:
+            await next_slice()
+    return keys
+
+
+def removed_items(keys: list[Key]) -> list[RemovedView]:
+    return [RemovedView(id=id, namespace=namespace) for namespace, id in keys]

@@ -148,6 +148,8 @@ class Local(Endpoint):
 
     always: ClassVar[tuple[str, ...]] = (*EVERYWHERE, *READS)
     reply: Callable[[Call], Reply]
+    is_costly: bool = False
+    """It takes a millisecond or more, so it waits for its caller's turn."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

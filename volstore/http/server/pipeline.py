@@ -15,6 +15,7 @@ from volstore.core.errors import ApiError, NoLeader
 from volstore.core.idempotency import TOO_MANY_OF_ONE
 from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.named import named_in
+from volstore.core.room import room_refusal
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.http.json.parameters import WAIT_JITTER
@@ -63,6 +64,8 @@ class Pipeline:
         match endpoint:
             case Local():
                 await self._authorize_here(call, endpoint)
+                if endpoint.is_costly:
+                    await call.turn()
                 return endpoint.reply(call)
             case Streaming():
                 await self._authorize_here(call, endpoint)
@@ -160,6 +163,8 @@ class Pipeline:
             await self._authorize_here(call, endpoint, command)
         if idempotency is not None and caller.restricted:
             idempotency = _key_of(call, idempotency)
+        if caller.restricted and settings.namespace_bytes and _lacks_room(call, command):
+            await self._refuse_here(call, partial(room_refusal, settings.namespace_bytes), command, idempotency)
         if endpoint.foresee is not None:
             await self._refuse_here(call, endpoint.foresee, command, idempotency)
         deadline = asyncio.get_running_loop().time() + settings.deadline
@@ -257,6 +262,13 @@ def _key_of(call: Call, idempotency: Idempotency) -> Idempotency:
     if state.outcomes.has_its_share(key.caller) and state.outcomes.find(key, state.log_time) is None:
         raise ApiError(429, TOO_MANY_OF_ONE, retry_after=1)
     return key
+
+
+def _lacks_room(call: Call, command: Command) -> bool:
+    """Schedulers and management have no bound: they can make nodes without end anyway."""
+    state = call.service.registry.state
+    refusal = room_refusal(call.service.settings.namespace_bytes, state, command)
+    return refusal is not None and not call.caller.rights(state).acl.allows_area("node", "write")
 
 
 def _foreseen(state: State, foresee: Foresee, command: Command, key: Idempotency | None) -> Refusal | None:

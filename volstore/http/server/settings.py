@@ -49,6 +49,8 @@ class HttpSettings:
     data_dir: Path = Path("/")
     requests_per_second: float = 0.0
     waiters_per_token: int = 0
+    namespace_bytes: int = 0
+    """The bound of core/room.py while access control is on; 0: none."""
     members: MembersClient = field(default_factory=MembersClient)
     providers: Providers = field(default_factory=Providers)
     token_secrets: TokenSecrets | None = None

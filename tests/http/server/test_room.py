@@ -1,0 +1,75 @@
+"""A token can't make the members hold more and more: a full namespace refuses what makes it grow, and nothing else."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from tests.http.conftest import Api, stub, volume
+from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
+from volstore.core import room
+from volstore.core.state import State
+
+WRITES = 'namespace "*" { policy = "write"\ncapabilities = ["host-volume-register"] }\nplugin { policy = "read" }'
+MUCH = {"a": "x" * 2000}
+
+
+@pytest.fixture
+async def api() -> AsyncIterator[Api]:
+    async for one in served(namespace_bytes=2000):
+        yield one
+
+
+async def put(api: Api, secret: str, path: str, body: Any) -> int:
+    return (await api.do("PUT", f"/v1/{path}", json=body, **with_token(secret)))[0]
+
+
+async def test_volumes_fill_their_own_namespace_until_some_are_removed(api: Api) -> None:
+    writer = client(api, 1, WRITES)
+    assert await put(api, writer, "volumes", volume("large", Context=MUCH, Secrets={"k": "old"})) == 200
+    index = api.registry.state.index
+    status, _, text = await api.do("PUT", "/v1/volumes", json=volume("more"), **with_token(writer))
+    assert (status, "limits_namespace_bytes" in text, api.registry.state.index) == (413, True, index)
+    assert await put(api, writer, "volumes", volume("large", Secrets=MUCH)) == 413
+    assert await put(api, writer, "volumes", volume("large", Secrets={"k": "new"})) == 200
+    assert await put(api, writer, "volumes?namespace=prod", volume("more")) == 200
+    assert await put(api, MANAGEMENT, "volumes", volume("managed")) == 200
+    assert (await api.do("DELETE", "/v1/volume/csi/large", **with_token(writer)))[0] == 200
+    assert await put(api, writer, "volumes", volume("more")) == 200
+    state = api.registry.state
+    assert State.restored(state.capture().chunks()).volume_sizes.of("default") == state.volume_sizes.of("default")
+
+
+async def test_claims_go_on_for_longer_and_can_always_be_repeated_and_released(api: Api) -> None:
+    writer, claim = client(api, 1, WRITES), {"AllocationID": "alloc-default", "Mode": "write"}
+    for id in ("a", "b"):
+        assert await put(api, MANAGEMENT, "volumes", volume(id, Context=MUCH)) == 200
+        assert await put(api, writer, "volume/csi/a/claim", claim) == 200
+    assert await put(api, writer, "volume/csi/b/claim", claim) == 413
+    assert await put(api, writer, "volume/csi/a/claim", {**claim, "Mode": "release"}) == 200
+
+
+async def test_a_node_can_not_stuff_its_allocations_but_can_end_them(api: Api) -> None:
+    assert await put(api, MANAGEMENT, "allocation/a", stub("a", NodeID="n1")) == 200
+    for id, status in (("alloc-default", 200), ("a", 413)):
+        assert await put(api, NODE_SECRET, f"allocation/{id}", stub(id, NodeID="n1", Other=MUCH)) == status
+    assert await put(api, NODE_SECRET, "allocation/a", stub("a", NodeID="n1", ClientStatus="complete")) == 200
+
+
+async def test_host_volumes_have_the_bound_too(api: Api) -> None:
+    writer = client(api, 1, WRITES)
+    for name, status in (("a", 200), ("b", 413)):
+        body = {"Volume": {"Name": name, "NodeID": "n1", "HostPath": f"/{name}", "Parameters": MUCH}}
+        assert await put(api, writer, "volume/host/register", body) == status
+
+
+async def test_a_short_batch_can_not_have_many_large_volumes_rewritten(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(room, "REWRITTEN_BYTES", 5000)
+    writer = client(api, 1, WRITES)
+    assert await put(api, writer, "volumes", {"Volumes": [volume(id, Context=MUCH) for id in "abc"]}) == 200
+    assert await put(api, writer, "volumes", {"Volumes": [volume(id) for id in "abc"]}) == 413
+    assert await put(api, writer, "volumes", {"Volumes": [volume(id) for id in "ab"]}) == 200

@@ -1,0 +1,90 @@
+"""Bounds the bytes that the tokens of a namespace can make every member hold.
+
+Each table has the bound for itself, so that too many volumes don't stop allocations. A full table refuses only what
+makes it grow. The member that gets a request checks this, not `apply`: the bound is its setting, and commands keep
+their effect. So the requests under way may exceed it.
+"""
+
+from __future__ import annotations
+
+from msgspec.msgpack import encode
+
+from volstore.core.claim_rules import is_held
+from volstore.core.commands import Command, MergeVolumes, StoreAllocations, UpdateVolumes, UseVolume
+from volstore.core.host_volumes.commands import PutHostVolume
+from volstore.core.host_volumes.tables import volume_ids
+from volstore.core.model import Allocation, Volume
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
+
+WITH_CLAIMS = 2
+"""Claims are part of their volumes' rows. They are taken until those have so many times the bound."""
+SMALL_STUB_BYTES = 1024
+"""An allocation may always grow to this size, so that its node can report its end."""
+REWRITTEN_BYTES = 2 * 1024 * 1024
+"""The most bytes of stored volumes that one batch may name. `apply` encodes and hashes all of each in one turn of the
+loop, however little the request says about it."""
+
+
+def room_refusal(most_bytes: int, state: State, command: Command) -> Refusal | None:
+    """The refusal of a command that adds to a table in which its namespace has `most_bytes` already."""
+    match command:
+        case MergeVolumes() | UpdateVolumes():
+            for volume in command.volumes:
+                if state.volume_sizes.of(volume.namespace) >= most_bytes and _volume_grows(state, volume):
+                    return _full(volume.namespace, "volumes", most_bytes)
+            return _rewriting_refusal(state, command.volumes) if len(command.volumes) > 1 else None
+        case UseVolume() if state.volume_sizes.of(command.namespace) >= WITH_CLAIMS * most_bytes:
+            row = state.volume(command.namespace, command.id)
+            if row is not None and not is_held(row, command):
+                return _full(command.namespace, "volumes and claims", WITH_CLAIMS * most_bytes)
+        case StoreAllocations():
+            return next(
+                filter(None, (_allocation_refusal(most_bytes, state, one) for one in command.allocations)), None
+            )
+        case PutHostVolume() if state.host_volumes.sizes.of(command.volume.namespace) >= most_bytes:
+            return _full(command.volume.namespace, "host volumes", most_bytes)
+    return None
+
+
+def _volume_grows(state: State, given: Volume) -> bool:
+    old = state.volume(given.namespace, given.id)
+    return (
+        old is None
+        or len(given.requested_capabilities) > len(old.requested_capabilities)
+        or any(
+            len(encode(getattr(given, name))) > len(encode(getattr(old, name)))
+            for name in ("secrets", "context", "mount_options")
+        )
+    )
+
+
+def _rewriting_refusal(state: State, volumes: tuple[Volume, ...]) -> Refusal | None:
+    stored = sum(state.volume_bytes(volume.namespace, volume.id) for volume in volumes)
+    if stored <= REWRITTEN_BYTES:
+        return None
+    return Refusal(
+        413,
+        f"validation: Volumes: these volumes hold {stored} bytes, and one request may change {REWRITTEN_BYTES}: "
+        "send fewer at once",
+    )
+
+
+def _allocation_refusal(most_bytes: int, state: State, given: Allocation) -> Refusal | None:
+    if state.host_volumes.claim_sizes.of(given.namespace) >= most_bytes and volume_ids(given):
+        return _full(given.namespace, "task groups' claims", most_bytes)
+    if state.allocation_sizes.of(given.namespace) < most_bytes:
+        return None
+    old = state.allocation(given.id)
+    if old is None or old.namespace != given.namespace:
+        return _full(given.namespace, "allocations", most_bytes)
+    grows = len(encode(given.stub)) > max(len(encode(old.stub)), SMALL_STUB_BYTES)
+    return _full(given.namespace, "allocations", most_bytes) if grows else None
+
+
+def _full(namespace: str, what: str, most_bytes: int) -> Refusal:
+    return Refusal(
+        413,
+        f"validation: the {what} of namespace {short(namespace)} have reached {most_bytes} bytes: remove some, or ask "
+        "an operator to raise limits_namespace_bytes",
+    )
