@@ -55,8 +55,8 @@ SIZES = (60_000, PIECE_BYTES, FULL)
 MOST_MS = 20.0
 MOST_MEMORY = 4.0
 """Times the body."""
-FIXED_BYTES = 2**20
-"""Allowed besides, for any body: a connection's buffers, and the objects of one row, which is decoded at once."""
+FIXED_BYTES = 1536 * 1024
+"""Allowed besides, for any body: a connection's buffers, and the objects of one full row or of 1,000 empty ones."""
 _WEIGHED = 3
 """The bodies of each route and order of size whose memory is counted, which is slow."""
 _VALID = {
@@ -170,7 +170,7 @@ def main() -> None:
             above += not is_within
     if above:
         sys.exit(
-            f"{above} routes are above the budget: {MOST_MS:g} ms in one turn, {MOST_MEMORY:g} times the body and 1 MiB"
+            f"{above} routes exceed the budget: {MOST_MS:g} ms in one turn, {MOST_MEMORY:g} times the body and 1.5 MiB"
         )
 
 

@@ -95,7 +95,7 @@ async def test_a_thousand_unfinished_bodies_hold_no_more_than_the_budget(tmp_pat
                 writer.write(b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % FULL)
                 writer.write(b" " * (FULL // 16))
                 writers.append(writer)
-            body = json.dumps({"Volumes": [volume("small")]})
+            body = json.dumps({"Volumes": [volume("small")]}).encode()
             async with session.put(f"{agent.url}/v1/volume/csi/small", data=body) as response:
                 assert response.status == 200, await response.text()
             assert most_resident_mib(agent) < MOST_MIB

@@ -74,6 +74,7 @@ SHAPES: dict[str, Callable[[int], bytes]] = {
     "a long key": lambda size: _filled(b'{"Volumes":[{"', b"k", b'":1}]}', size),
     "quotes": lambda size: b'"' * size,
     "colons": lambda size: b'{"a"' + b":" * size,
+    "only closed": lambda size: b"]" * size,
     "commas": lambda size: b"[" + b"," * size,
     "backslashes": lambda size: b"\\" * size,
     "spaces": lambda size: b" " * size,

@@ -579,3 +579,7 @@ async def test_a_body_in_chunks_of_a_byte_is_taken_little_by_little_and_whole(
     assert (await _head_of_answer(guarded, head % MANAGEMENT.encode() + chunks)).startswith(b"HTTP/1.1 200 ")
     assert sum(taken) > 40_000
     assert max(taken) < 1_500
+
+
+def test_the_scan_ends_at_a_bracket_that_closes_nothing() -> None:
+    assert len(list(outline(b"{}" + b"]" * 250_000, Outline(), 10_000))) == 1

@@ -85,6 +85,9 @@ def outline(body: bytes, found: Outline, most: int, name: str = "", most_members
                     found.list_start = at
             else:
                 depth -= 1
+                if depth < 0:  # No decoder reads beyond it, and closing brackets have no weight that would stop us.
+                    start = len(body)
+                    break
                 if found.list_start < 0 or found.list_end >= 0:
                     continue
                 if depth == _LIST:
