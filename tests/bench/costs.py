@@ -57,6 +57,8 @@ MOST_MEMORY = 4.0
 """Times the body."""
 FIXED_BYTES = 1536 * 1024
 """Allowed besides, for any body: a connection's buffers, and the objects of one full row or of 1,000 empty ones."""
+FIXED_OF_REPORTS = {"/v1/allocations": 6 * 2**20, "/v1/node/{id}/attachments": 2 * 2**20}
+"""These take more. They keep all values of a body, and a short one may have as many as one at the limit."""
 _WEIGHED = 3
 """The bodies of each route and order of size whose memory is counted, which is slow."""
 _VALID = {
@@ -214,7 +216,8 @@ class _Worst:
             _send(self._address, self._path, body)
             _, peak = tracemalloc.get_traced_memory()
             tracemalloc.stop()
-            yield peak / (MOST_MEMORY * len(body) + FIXED_BYTES), peak, name
+            allowed = MOST_MEMORY * len(body) + FIXED_OF_REPORTS.get(self._path, FIXED_BYTES)
+            yield peak / min(allowed, MOST_MEMORY * FULL), peak, name
 
 
 def _search(worst: _Worst, count: int) -> None:

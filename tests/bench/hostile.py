@@ -83,7 +83,7 @@ async def _attack(given: argparse.Namespace) -> None:
 
 async def _write(session: aiohttp.ClientSession, url: str, seconds: float) -> list[float]:
     """Seconds from when each write was due until it was answered, in order of length."""
-    body = json.dumps({"Volumes": [volume("v")]})
+    body = json.dumps({"Volumes": [volume("v")]}).encode()
 
     async def write(due: float) -> float:
         async with session.put(f"{url}/v1/volume/csi/v", data=body) as response:
