@@ -100,8 +100,8 @@ class Agent:
         command += self.flags
         with self.log.open("ab") as log:
             stderr = log.fileno() if self.stderr is None else self.stderr
-            # A fork has libraries and code of its parent's.
-            if self.program or self.tree or "LD_PRELOAD" in environment:
+            # A fork has libraries and code of its parent's. Benches measure starts and memory, so they never fork.
+            if self.program or self.tree or "LD_PRELOAD" in environment or "PYTEST_CURRENT_TEST" not in environment:
                 self.process = subprocess.Popen(
                     [sys.executable, *(self.program or ["-m", "volstore"]), *command],
                     stdout=log,

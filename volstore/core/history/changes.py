@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from functools import cache
+from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -43,6 +44,7 @@ _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """Fields that aren't recorded: they follow from the others."""
 _TOLD = tuple(name for name in DatedVolume.__struct_fields__ if name not in _UNTOLD)
+_told = attrgetter(*_TOLD)
 
 
 class Who(Frozen, frozen=True):
@@ -113,7 +115,7 @@ def difference(
     if new is None:
         whole = _encode(Change(index, date, at, cause, who, row=_without_secrets(old), gone=True))
         return whole if len(whole) <= MOST_BYTES else _encode(Change(index, date, at, cause, who, gone=True, cut=True))
-    fields = tuple(_fields_moved(old, new))
+    fields = () if _told(old) == _told(new) else tuple(_fields_moved(old, new))
     claims, more = _claims_moved(old, new, claimants)
     if not fields and not claims:
         return None
@@ -136,6 +138,8 @@ def beside(context: Context) -> bytes:
 
 
 def _without_secrets(volume: Volume) -> DatedVolume:
+    if isinstance(volume, DatedVolume):
+        return replace(volume, secrets=NOTHING)
     fields = {name: getattr(volume, name) for name in volume.__struct_fields__}
     return DatedVolume(**{**fields, "secrets": NOTHING})
 
