@@ -157,6 +157,9 @@ class VolumeLists:
             # Before the change, the volume may have passed the filter.
             removed += await left_out(found.volumes, volumes)
         gone = await rendered(await in_order(removed, itself), removed_items, RENDERED)
+        while len(removed) > LONG:  # Freeing all keys at once would hold the loop.
+            await next_slice()
+            del removed[-LONG:]
         text = await self._items(state, volumes, plugins, (b'{"Changed":', b',"Removed":%b}' % gone))
         kept = _Kept(weakref.ref(state), index, Listed(Json(text), ""))
         self._keep(page, kept)
