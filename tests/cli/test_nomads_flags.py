@@ -52,8 +52,6 @@ async def test_any_request_takes_a_piped_body_and_prints_a_stream_as_it_comes(re
     [
         ("volume delete -type csi -secret k=v x", "volstore volume deregister"),
         ("volume delete -type csi x", "volstore volume deregister"),
-        ("volume status -tls-skip-verify", "-tls-server-name"),
-        ("volume status -ca-path=dir", "-ca-cert"),
         ("node status -stats x", "not their use"),
     ],
 )
@@ -85,3 +83,22 @@ async def test_a_verbose_list_has_the_disks_of_its_volumes(registry: InProcessRe
 async def test_the_log_of_an_unknown_member_is_not_taken_for_anothers(registry: InProcessRegistry, cli: Cli) -> None:
     result = await cli("monitor", "-server-id=x")
     assert (result.code, result.stderr) == (1, 'No server "x" can be reached; there are server1\n')
+
+
+@pytest.mark.parametrize(
+    ("flags", "variables", "shown"),
+    [
+        (["-tls-skip-verify"], {}, "--insecure "),
+        ([], {"NOMAD_SKIP_VERIFY": "1", "NOMAD_CAPATH": "d"}, "--capath d --insecure "),
+        (["-tls-skip-verify=false"], {"NOMAD_SKIP_VERIFY": "true"}, ""),
+        (["-ca-path=d"], {"NOMAD_CACERT": "f"}, "--capath d "),
+        (["-ca-path=d", "-ca-cert=f"], {}, "--cacert f "),
+    ],
+)
+async def test_flags_of_trust_win_over_variables(
+    cli: Cli, monkeypatch: pytest.MonkeyPatch, flags: list[str], variables: dict[str, str], shown: str
+) -> None:
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    found = await cli("operator", "api", "-dryrun", *flags, "plugins")
+    assert found.stdout.startswith(f"curl -X GET {shown}--globoff"), found.stderr

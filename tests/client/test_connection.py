@@ -210,6 +210,9 @@ async def test_a_revoked_server_is_refused_by_who_trusts_a_file_with_the_list(as
     listed, trusted = tmp_path / "crl.pem", tmp_path / "trusted.pem"
     revoke(listed, [str(stolen.certificate)], ca=ca.certificate, ca_key=ca.key, now=now)
     trusted.write_bytes(ca.certificate.read_bytes() + listed.read_bytes())
+    (folder := tmp_path / "folder/below").mkdir(parents=True)
+    for file in (ca.certificate, ca.key, listed):
+        (folder / file.name).symlink_to(file)
 
     async def answer(request: web.BaseRequest) -> web.Response:
         return web.json_response("ok")
@@ -224,6 +227,13 @@ async def test_a_revoked_server_is_refused_by_who_trusts_a_file_with_the_list(as
             await web.SockSite(runner, listening, ssl_context=context).start()
             address = f"https://127.0.0.1:{listening.getsockname()[1]}"
             assert await ask(Connection(address, cacert=str(ca.certificate)), "GET", "/v1/x") == "ok"
+            assert await ask(Connection(address, skip_verify="1"), "GET", "/v1/x") == "ok"
+            for wrong in ({"skip_verify": "false"}, {"skip_verify": "no"}, {"capath": str(tmp_path / "none")}):
+                with pytest.raises(BadAddress):
+                    await ask(Connection(address, **wrong), "GET", "/v1/x")
+            by_folder = ask(Connection(address, capath=str(folder.parent)), "GET", "/v1/x")
+            with contextlib.nullcontext() if name == "s2" else pytest.raises(BadAddress, match="was revoked"):
+                assert await by_folder == "ok"
             connection = Connection(address, cacert=str(trusted))
             if name == "s2":
                 assert await ask(connection, "GET", "/v1/x") == "ok"

@@ -388,7 +388,7 @@ DEV_DEFAULTS = {"name": "dev", "data_dir": ".volstore-dev"}
 CLIENT_VARIABLES = frozenset(
     f"VOLSTORE_{name}"
     for name in ("ADDR", "TOKEN", "NAMESPACE", "REGION", "CACERT", "CLIENT_CERT", "CLIENT_KEY", "TLS_SERVER_NAME")
-)
+) | {"VOLSTORE_CAPATH", "VOLSTORE_SKIP_VERIFY", "VOLSTORE_CONTEXT"}
 CONFIG_VARIABLE = "VOLSTORE_CONFIG"
 KEYS_VARIABLE = "VOLSTORE_ENCRYPTION_KEYS"
 """It holds keys, so it is no setting: every setting is a flag too, and everybody on a machine can read flags."""

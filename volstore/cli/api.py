@@ -99,11 +99,13 @@ def _curl(connection: Connection, asked: Request, data: str | None) -> str:
     words, server = ["curl", "-X", asked.method], urlsplit(servers_of(connection.address)[0])
     for flag, value in (
         ("--cacert", connection.cacert),
+        ("--capath", "" if connection.cacert else connection.capath),
         ("--cert", connection.client_cert),
         ("--key", connection.client_key),
         ("--data-binary", data),
     ):
         words += [flag, value] if value else []
+    words += [] if connection.verifies else ["--insecure"]
     if connection.tls_server_name and server.scheme == "https":
         words += ["--connect-to", f"::{server.netloc}"]
         server = server._replace(netloc=f"{connection.tls_server_name}:{server.port}")

@@ -95,7 +95,9 @@ def _double_dashes(args: list[str], short: set[str], switches: set[str]) -> list
         attached = arg[:2] in short and not arg[2:].partition("=")[0].replace("-", "_").isidentifier()
         word = "-" + arg if is_word and not attached else arg
         name, _, value = word.partition("=")
-        if name in switches and value in ("true", "false"):
+        if word == "--tls-skip-verify":  # it keeps its value: `=false` overrides a variable or a context
+            rewritten.append(f"{word}=true")
+        elif name in switches and value in ("true", "false"):
             rewritten += [name] if value == "true" else []
         else:
             rewritten.append(word)
@@ -152,17 +154,28 @@ _CONNECTION_OPTIONS = (
     ("namespace", "NAME", "The namespace [VOLSTORE_NAMESPACE, NOMAD_NAMESPACE; default: default]."),
     ("region", "NAME", "The region [VOLSTORE_REGION, NOMAD_REGION; default: the server's]."),
     ("ca-cert", "FILE", "PEM file of the trusted authority, for https [VOLSTORE_CACERT, NOMAD_CACERT]."),
+    ("ca-path", "DIR", "A folder of such files; -ca-cert wins [VOLSTORE_CAPATH, NOMAD_CAPATH]."),
     ("client-cert", "FILE", "PEM file of the client certificate [VOLSTORE_CLIENT_CERT, NOMAD_CLIENT_CERT]."),
     ("client-key", "FILE", "PEM file of its key [VOLSTORE_CLIENT_KEY, NOMAD_CLIENT_KEY]."),
     ("tls-server-name", "NAME", "The name in the server's certificate [VOLSTORE_TLS_SERVER_NAME, …]."),
+    ("tls-skip-verify", "", "Unsafe: accept any server's certificate [VOLSTORE_SKIP_VERIFY, NOMAD_SKIP_VERIFY]."),
 )
 
 
 def connection_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Decorator: adds the options of a connection, and passes each by its name in Connection."""
-    for (name, metavar, words), field in reversed(list(zip(_CONNECTION_OPTIONS, _FIELDS, strict=True))):
-        function = click.option(f"--{name}", field, metavar=metavar, help=words)(function)
+    for option in reversed(_CONNECTION_OPTIONS):
+        function = connection_option(*option)(function)
     return function
+
+
+def connection_option(name: str, metavar: str, words: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Decorator: adds one of them."""
+    return click.option(f"--{name}", _field(name), metavar=metavar, help=words)
+
+
+def _field(option: str) -> str:
+    return option.replace("ca-", "ca").replace("tls-skip", "skip").replace("-", "_")
 
 
 def connected(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -228,7 +241,7 @@ def polled(function: Callable[..., Any]) -> Callable[..., Any]:
 _watch = click.option("--watch", is_flag=True, help="Show it again whenever it changes.")
 
 
-_FIELDS = tuple(name.replace("ca-cert", "cacert").replace("-", "_") for name, _, _ in _CONNECTION_OPTIONS)
+_FIELDS = tuple(_field(name) for name, _, _ in _CONNECTION_OPTIONS)
 assert set(_FIELDS) == set(Connection.__dataclass_fields__)
 _GENERAL = frozenset((*_FIELDS, "context", "no_color", "force_color", "help"))
 

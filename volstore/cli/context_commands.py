@@ -79,9 +79,11 @@ def _view(contexts: Contexts, name: str) -> dict[str, Any]:
         "Namespace": found.namespace,
         "Region": found.region,
         "CACert": found.cacert,
+        "CAPath": found.capath,
         "ClientCert": found.client_cert,
         "ClientKey": found.client_key,
         "TLSServerName": found.tls_server_name,
+        "TLSSkipVerify": found.skip_verify,
     }
 
 
@@ -100,7 +102,7 @@ def set_context(name: str, **given: str | None) -> None:
     changed = contexts.named.get(name, {}) | {key: value for key, value in given.items() if value is not None}
     if given["token"] == "-":
         changed["token"] = read_file("-")[0].strip()
-    for key in ("cacert", "client_cert", "client_key"):
+    for key in ("cacert", "capath", "client_cert", "client_key"):
         if given[key]:
             # Keep links: one may later point to a new certificate.
             changed[key] = os.path.abspath(changed[key])  # noqa: PTH100

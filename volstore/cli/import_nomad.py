@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from volstore.cli.arguments import Group
+from volstore.cli.arguments import Group, connection_option
 from volstore.cli.contexts import in_use
 from volstore.cli.output import Failed, complain, echo
 from volstore.cli.progress import progress
@@ -25,9 +25,11 @@ _OPTIONS = (
     ("token", "SECRET", "The secret of a token that may read nodes, volumes and jobs. [NOMAD_TOKEN]"),
     ("region", "NAME", "Nomad's region. [NOMAD_REGION]"),
     ("ca-cert", "FILE", "PEM file of the trusted authority, for https. [NOMAD_CACERT]"),
+    ("ca-path", "DIR", "A folder of such files. [NOMAD_CAPATH]"),
     ("client-cert", "FILE", "PEM file of the client certificate. [NOMAD_CLIENT_CERT]"),
     ("client-key", "FILE", "PEM file of its key. [NOMAD_CLIENT_KEY]"),
     ("tls-server-name", "NAME", "The name in Nomad's certificate. [NOMAD_TLS_SERVER_NAME]"),
+    ("tls-skip-verify", "", "Unsafe: accept any certificate from Nomad. [NOMAD_SKIP_VERIFY]"),
 )
 _PATIENCE = 5.0
 """Seconds for which a request to volstore is repeated, at all its members."""
@@ -41,9 +43,8 @@ def imports() -> None:
 
 
 def _of_nomad(function: Callable[..., Any]) -> Callable[..., Any]:
-    for name, metavar, words in reversed(_OPTIONS):
-        field = name.replace("ca-cert", "cacert").replace("-", "_")
-        function = click.option(f"--{name}", field, metavar=metavar, help=words)(function)
+    for option in reversed(_OPTIONS):
+        function = connection_option(*option)(function)
     return function
 
 

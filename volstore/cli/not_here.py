@@ -5,8 +5,6 @@ from __future__ import annotations
 _SCHEDULED = "volstore runs nothing: a scheduler does, and reports its allocations (volstore node report)"
 
 INSTEAD_OF_FLAGS = {
-    "--ca-path": "put the folder's certificates into one file, and name it with -ca-cert",
-    "--tls-skip-verify": "a token goes only to a verified server: give -ca-cert, and -tls-server-name for another name",
     "--ui": "volstore ui opens the console",
     "monitor --log-include-location": "lines of this log don't say where in the program they are from",
     "monitor --node-id": "node agents keep their logs on their hosts",

@@ -23,7 +23,8 @@ SCHEME_PORTS = {"http": 80, "https": 443}
 @dataclass(frozen=True, slots=True)
 class Connection:
     """The servers and our identity; empty strings mean the server's defaults. `cacert`, … name PEM files. That of
-    `cacert` may have lists of revoked certificates, too.
+    `cacert` may have lists of revoked certificates, too. `capath` is a folder of such files; as in Nomad, `cacert`
+    wins. `skip_verify`: "true" accepts any server, so that anybody on the way can read the token.
 
     `address`: the URL of a member, or of several, with commas between them. A bare host means http://HOST:4646.
     """
@@ -36,6 +37,15 @@ class Connection:
     client_cert: str = ""
     client_key: str = ""
     tls_server_name: str = ""
+    capath: str = ""
+    skip_verify: str = ""
+
+    @property
+    def verifies(self) -> bool:
+        """Whether the server's certificate is checked. Raises BadAddress."""
+        if self.skip_verify.lower() not in ("", "0", "f", "false", "1", "t", "true"):
+            raise BadAddress(f"-tls-skip-verify and its variables take true or false, not {self.skip_verify!r}")
+        return self.skip_verify.lower() not in ("1", "t", "true")
 
     def __repr__(self) -> str:
         return f"Connection({self.address})"
@@ -53,7 +63,7 @@ def from_environment(
     Raises BadAddress for a value that isn't UTF-8.
     """
     found = {}
-    for field in ("address", "token", "namespace", "region", "cacert", "client_cert", "client_key", "tls_server_name"):
+    for field in Connection.__dataclass_fields__:
         variable = "ADDR" if field == "address" else field.upper()
         value = (given or {}).get(field) or environ.get(f"VOLSTORE_{variable}") or environ.get(f"NOMAD_{variable}")
         value = value or (otherwise or {}).get(field)
@@ -63,6 +73,8 @@ def from_environment(
                 value.encode()
             except UnicodeEncodeError:
                 raise BadAddress(f"the {field.replace('_', ' ')} given is not UTF-8") from None
+    if (given or {}).get("capath") and not (given or {}).get("cacert"):
+        found.pop("cacert", None)  # an argument wins over a variable
     return Connection(**found)
 
 
@@ -85,11 +97,16 @@ def _server(address: str) -> str:
 
 def tls_context(connection: Connection) -> ssl.SSLContext:
     """The TLS context for https. Raises BadAddress."""
-    from volstore.trust import trusting  # imported here, as plain HTTP doesn't need it
+    from volstore.trust import pem_files, trusting, trusting_anybody  # imported here, as plain HTTP doesn't need it
 
-    used = connection.cacert
+    used = connection.cacert or connection.capath
     try:
-        context = trusting(Path(connection.cacert) if connection.cacert else None)
+        if not connection.verifies:
+            context = trusting_anybody()
+        elif connection.cacert:
+            context = trusting(Path(connection.cacert))
+        else:
+            context = trusting(*pem_files(Path(connection.capath))) if connection.capath else trusting()
         if connection.client_cert:
             used = " with ".join(filter(None, (connection.client_cert, connection.client_key)))
             context.load_cert_chain(connection.client_cert, connection.client_key or None)

@@ -11,13 +11,12 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-import ssl
 import sys
 from collections.abc import Callable, Mapping, Sequence
 
 import aiohttp
 
-from volstore.client.connection import from_environment
+from volstore.client.connection import from_environment, tls_context
 from volstore.drill.local_node import LocalNode
 from volstore.drill.target import Fault, TargetError
 from volstore.drill.volumes import NAMESPACE
@@ -119,7 +118,7 @@ async def main(watchers: int, urls: Sequence[str]) -> None:
             sys.stdout.flush()
 
     connection = from_environment()
-    tls = ssl.create_default_context(cafile=connection.cacert or None)
+    tls = tls_context(connection)
     # Request compressed lists, as browsers do, but don't decompress them: leave the machine's time to the nodes.
     async with (
         aiohttp.ClientSession(

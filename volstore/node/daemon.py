@@ -155,7 +155,7 @@ def _raise(error: BaseException | None) -> None:
 def _tls(settings: NodeSettings) -> ssl.SSLContext | None:
     if not any(server.startswith("https://") for server in settings.servers):
         return None
-    context = trusting(settings.ca_file)
+    context = trusting(settings.ca_file) if settings.ca_file else trusting()
     if settings.cert_file is not None:
         context.load_cert_chain(settings.cert_file, settings.key_file)
     return context
