@@ -182,8 +182,9 @@ def inspect(file: str, as_json: bool) -> None:
 @click.option("--keep-tokens", is_flag=True, help="Keep the present tokens, policies, roles and ways to log in.")
 @click.option("--replace-tokens", is_flag=True, help="Take the backup's, though it has no management token.")
 @click.option("--allow-unsealed", is_flag=True, help="Take a backup that isn't encrypted where backups are.")
+@click.option("--hosts-checked", is_flag=True, help="In a new cluster: each host that the backup lacks is off or here.")
 @connected
-def restore(client: SyncClient, file: str, keep_tokens: bool, replace_tokens: bool, allow_unsealed: bool) -> None:
+def restore(client: SyncClient, file: str, **said: bool) -> None:
     """Replace the whole state of the cluster with the backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap.
 
     The restore is atomic: clients see the old state until it completes. Blocking queries return. For an encrypted
@@ -191,12 +192,11 @@ def restore(client: SyncClient, file: str, keep_tokens: bool, replace_tokens: bo
     """
     content = _read(file)
     meta = _checked(content, file)
-    said = {"keep_tokens": keep_tokens, "replace_tokens": replace_tokens, "allow_unsealed": allow_unsealed}
     query = "&".join(f"{name}=true" for name, given in said.items() if given)
     with failing("restoring the snapshot"), progress(f"Restoring {bytes_text(len(content))}"):
         _, headers = client.transfer("PUT", f"/v1/operator/snapshot?{query}".rstrip("?"), content)
     echo(f"State of index {meta.index} restored, at index {headers.get('X-Nomad-Index', '')}")
-    if not keep_tokens:
+    if not said["keep_tokens"]:
         echo("Tokens and policies are the backup's now, too: tokens that were made later are gone.")
 
 

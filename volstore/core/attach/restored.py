@@ -7,13 +7,56 @@ handed out; the rows don't change.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
+from itertools import islice
+from typing import NamedTuple
 
 from volstore.core.attach.rows import ATTACHED, DETACH, Attachment, ControllerCall
-from volstore.core.model import Node
+from volstore.core.model import Key, Node, dates
+from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
 
+_COMPARED = 100
 _SHARED = ("multi-node-multi-writer", "multi-node-reader-only")
+
+
+class Lineage(NamedTuple):
+    """A backup's nodes with agents, and the dates at which some of its volumes were registered."""
+
+    hosts: frozenset[str]
+    registered: Mapping[Key, int]
+
+
+def lineage_of(backup: State) -> Lineage:
+    some = islice(backup.volumes(VolumeQuery(namespace=None)), _COMPARED)
+    return Lineage(frozenset(backup.attachments.hosts.rows), {(one.namespace, one.id): dates(one)[0] for one in some})
+
+
+def _has_had(state: State, key: Key, date: int) -> bool:
+    volume = state.volume(*key)
+    if volume is not None and dates(volume)[0] == date:
+        return True
+    return any(change.date == date for change in state.recorder.table.changes(key))
+
+
+def unknown_hosts(state: State, backup: Lineage, *, own: bool, checked: bool) -> str:
+    """The refusal of a restore after which a host that nobody knows may still write; "" if there is none. `own`: the
+    backup has this cluster's ID and an index of its past. A cluster that was made again may have both, so it must know
+    one of the volumes, too. `checked`: the operator vouches for all hosts, as for one with a fence."""
+    if not (backup.hosts or state.attachments.used):
+        return ""
+    if own and (not backup.registered or any(_has_had(state, *one) for one in backup.registered.items())):
+        return ""
+    if not checked:
+        return (
+            "this backup seems to be from another cluster, so a host that joined after it may write to a volume "
+            "that would seem free: turn each such host off, or connect its agent to this cluster (volstore node status "
+            "lists it then). After that, say hosts_checked=true (--hosts-checked)"
+        )
+    for host in state.attachments.hosts:
+        if host.id not in backup.hosts and not (host.reported_index or host.fenced):
+            return f"node {host.id} hasn't said yet what it has: let its agent run, or fence it, then repeat"
+    return ""
 
 
 def waits(state: State, row: Attachment) -> str:

@@ -17,6 +17,7 @@ from volstore.backup.sealed import BackupKeys
 from volstore.core.acl.check import Rights
 from volstore.core.acl.rights import SNAPSHOT_SAVE
 from volstore.core.acl.rows import MANAGEMENT_TYPE
+from volstore.core.attach.restored import Lineage, lineage_of, unknown_hosts
 from volstore.core.commands import (
     RESTORE_PIECE_BYTES,
     AbandonRestore,
@@ -118,7 +119,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
         if restoring.locked():
             raise ApiError(409, "a restore is under way through this node: wait for its end")
         async with restoring:
-            return await _restore(call, keys)
+            return await _restore(call, admin, keys)
 
     endpoints = (
         Operation(
@@ -134,7 +135,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             name="restoreSnapshot",
             need=management,
             summary="Replace the state by a backup",
-            parameters=("keep_tokens", "replace_tokens", "allow_unsealed"),
+            parameters=("keep_tokens", "replace_tokens", "allow_unsealed", "hosts_checked"),
             largest_body=LARGEST_BACKUP,
             statuses=(409, 503),
             reply=restore,
@@ -185,12 +186,12 @@ def _packed(meta: BackupMeta, pieces: Iterable[bytes], keys: BackupKeys) -> tupl
     return content, backup.digest_header(content)
 
 
-async def _restore(call: Call, keys: BackupKeys) -> Reply:
+async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
     keep, replace_tokens = call.query.flag("keep_tokens"), call.query.flag("replace_tokens")
     if keep and replace_tokens:
         raise ApiError(400, "validation: keep_tokens and replace_tokens exclude each other")
     try:
-        meta, data, can_be_managed = await asyncio.to_thread(_checked, call.body, keys)
+        meta, data, can_be_managed, lineage = await asyncio.to_thread(_checked, call.body, keys)
     except BadBackup as error:
         raise ApiError(400, f"validation: {error}") from None
     if keys.seals and not meta.key and not call.query.flag("allow_unsealed"):
@@ -206,6 +207,11 @@ async def _restore(call: Call, keys: BackupKeys) -> Reply:
             "keep_tokens=true (--keep-tokens) to keep the present tokens and policies, or replace_tokens=true "
             "(--replace-tokens) to have the backup's all the same",
         )
+    registry = call.service.registry
+    await registry.barrier(stale=False, deadline=asyncio.get_running_loop().time() + call.service.settings.deadline)
+    own = meta.cluster_id == admin.node().cluster_id and meta.index <= registry.state.index
+    if why := unknown_hosts(registry.state, lineage, own=own, checked=call.query.flag("hosts_checked")):
+        raise ApiError(409, why)
     call.audited.concerns((meta.id,))
     id = os.urandom(8).hex()
     _log.info("restore_begins", restore=id, backup=meta.id, index=meta.index, bytes=len(data))
@@ -225,17 +231,18 @@ async def _restore(call: Call, keys: BackupKeys) -> Reply:
     return Reply(headers={"X-Nomad-Index": str(outcome.index)})
 
 
-def _checked(packed: bytes, keys: BackupKeys) -> tuple[BackupMeta, bytes, bool]:
-    """Check a backup before it goes through the log. Returns its header, its decrypted state, and whether it has a
-    management token that doesn't expire. Raises BadBackup.
+def _checked(packed: bytes, keys: BackupKeys) -> tuple[BackupMeta, bytes, bool, Lineage]:
+    """Check a backup before it goes through the log. Returns its header, its decrypted state, whether it has a
+    management token that doesn't expire, and its lineage. Raises BadBackup.
     """
     meta, state = backup.unpack(packed)
     data = keys.opened(meta, state)
     try:
-        tokens = State.restored([data]).access.tokens
+        restored = State.restored([data])
     except ValueError as error:
         raise BadBackup(str(error)) from None
-    return meta, data, any(one.type == MANAGEMENT_TYPE and not one.expiration_time for one in tokens)
+    managed = any(one.type == MANAGEMENT_TYPE and not one.expiration_time for one in restored.access.tokens)
+    return meta, data, managed, lineage_of(restored)
 
 
 async def _done(call: Call, command: Command) -> Outcome:

@@ -256,6 +256,7 @@ PARAMETERS: dict[str, Parameter] = {
     "global": Parameter("Only global tokens.", {"type": "boolean"}),
     "keep_tokens": Parameter("Keep the present access control.", {"type": "boolean"}),
     "replace_tokens": Parameter("Take the backup's tokens even if nobody could manage them.", {"type": "boolean"}),
+    "hosts_checked": Parameter("Each host that the backup lacks is off or reports here.", {"type": "boolean"}),
     "allow_unsealed": Parameter("Accept an unencrypted backup where backups are encrypted.", {"type": "boolean"}),
     "transient": Parameter("The caller won't keep it: it doesn't count as the last backup.", {"type": "boolean"}),
     "forget_past": Parameter("Also remove the data for backups of earlier moments.", {"type": "boolean"}),
