@@ -265,7 +265,7 @@ async def test_what_a_report_leaves_out_is_there_and_empty(api: Api) -> None:
 
 @pytest.mark.parametrize("padding", [0, 60_000], ids=["read at once", "read in turns"])
 async def test_malformed_allocations_are_refused_by_name_and_the_others_stored(api: Api, padding: int) -> None:
-    flawed = [
+    flawed: list[tuple[Any, str, str]] = [
         (stub("typed", ModifyTime="x"), "typed", "Allocations[0].ModifyTime: expected a number"),
         ({**stub("x"), "ID": 7}, "", "Allocations[1].ID: expected a string"),
         (stub(""), "", "missing allocation id, in Allocations[2]"),
@@ -275,7 +275,8 @@ async def test_malformed_allocations_are_refused_by_name_and_the_others_stored(a
         (stub("star", Namespace="*"), "star", "in one namespace"),
         *[(stub("twin"), "twin", "is given twice")] * 2,
         *[(stub(f"s{n}", ClientStatus="odd"), f"s{n}", "unknown client status") for n in range(60)],
-        (stub("lost", Namespace="none"), "lost", "nonexistent namespace"),
+        *[(odd, "", "expected an object") for odd in (None, -1.5e30, True, 'a"],{\\', [stub("inner")])],
+        *[(stub(f"lost{n}", Namespace="none"), f"lost{n}", "nonexistent namespace") for n in range(60)],
     ]
     good = [stub(f"good{n}", Name="n" * padding) for n in range(5)]
     body = {"Allocations": [*(one for one, _, _ in flawed), *good]}
@@ -292,3 +293,13 @@ async def test_an_allocation_that_is_too_large_is_refused_by_its_place(api: Api,
     status, _, answer = await api.do("PUT", "/v1/allocations", json=body)
     assert (status, answer["Stored"]) == (200, ["a1"])
     assert [one["Error"].startswith("validation: Allocations[1]: ") for one in answer["Refused"]] == [True]
+
+
+async def test_a_repeated_report_with_many_refusals_names_the_same_allocations(api: Api) -> None:
+    body = {"Allocations": [*(stub(f"a{n}", Namespace="later") for n in range(250)), stub("good")]}
+    path = "/v1/allocations?idempotency_token=k"
+    first = (await api.do("PUT", path, json=body))[2]
+    assert (await api.do("PUT", path, json=body))[2] == first
+    api.registry.apply(PutNamespace("later"))
+    for answer in (first, (await api.do("PUT", path, json=body))[2]):
+        assert (answer["Stored"], len(answer["Refused"])) == (["good"], 250)

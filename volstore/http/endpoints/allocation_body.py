@@ -253,9 +253,7 @@ class _ListedKind:
         try:
             return ALLOCATION.read(value)
         except Misshapen as error:
-            if not isinstance(value, dict):
-                raise
-            id = value.get("ID")
+            id = value.get("ID") if isinstance(value, dict) else None
             return Malformed(printable(id, IDENTIFIER.longest) if isinstance(id, str) else "", error.path, error.text)
 
     def schema(self) -> dict[str, Any]:

@@ -12,12 +12,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from volstore.core.acl.check import READ_JOB, Rights
-from volstore.core.allocation_rules import allocation_refusal
+from volstore.core.allocation_rules import MOST_REFUSED, allocation_refusal, refused_parts_of
 from volstore.core.commands import Command, DeleteAllocation, StoreAllocations
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
 from volstore.core.model import Allocation
-from volstore.core.rules import quoted, refused_parts
+from volstore.core.rules import Refusal, quoted, refused_parts
 from volstore.core.state import State
 from volstore.http.endpoints.allocation_body import MANY, ONE, Listed, Malformed, read_allocation, read_allocations
 from volstore.http.endpoints.allocation_view import allocation_view, stub_of
@@ -34,6 +34,7 @@ from volstore.http.server.call import Call, path_disagrees
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read, Write
 from volstore.http.server.rights import Need, allows_somewhere, speaks_for_nodes
+from volstore.http.server.slices import next_slice
 from volstore.http.server.watch import AllocationsTopic, AllocationTopic, Topic
 
 
@@ -53,6 +54,7 @@ _BY_ID = Order(attrgetter("id"), sort=True)
 _AS_MADE = by_index_and(attrgetter("id"))
 
 _MISSING = "missing allocation ID"
+_SIFTED_AT_ONCE = 200
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +150,26 @@ def _put_many(call: Call) -> Command:
     return StoreAllocations(tuple(sound))
 
 
+def _is_short(command: Command) -> bool:
+    """Whether the command's outcome has room for the refusals of all its allocations."""
+    return isinstance(command, StoreAllocations) and len(command.allocations) <= MOST_REFUSED
+
+
+async def _sifted(call: Call, command: Command) -> Command:
+    """Leave out the allocations that the state refuses, if they are too many for an outcome and others remain."""
+    assert isinstance(command, StoreAllocations)
+    refused: dict[str, Refusal] = {}
+    for start in range(0, len(command.allocations), _SIFTED_AT_ONCE):
+        if start:
+            await next_slice()
+        some = StoreAllocations(command.allocations[start : start + _SIFTED_AT_ONCE])
+        refused |= refused_parts_of(call.service.registry.state, some)
+    if not MOST_REFUSED < len(refused) < len(command.allocations):
+        return command
+    call.left_out.extend((id, refusal.text) for id, refusal in refused.items())
+    return StoreAllocations(tuple(one for one in command.allocations if one.id not in refused))
+
+
 def _sound(one: Listed, place: int, times: int) -> Allocation:
     """The allocation at this place of a list, which has its ID so many times. Raises ApiError if it is malformed."""
     if isinstance(one, Malformed):
@@ -175,7 +197,13 @@ def _stored(call: Call, command: Command, outcome: Outcome) -> Json:
     """The stored allocations, and the others with their refusals."""
     if not isinstance(command, StoreAllocations):
         raise TypeError(f"{type(command).__name__} reports no allocations")
-    refused = refused_parts(outcome)
+    refused, state = refused_parts(outcome), call.service.registry.state
+    # A repeated request gets the first one's outcome, which doesn't name what `_sifted` left out.
+    for one in () if _is_short(command) else command.allocations:
+        row = state.allocation(one.id)
+        if one.id not in refused and (row is None or row.modify_index < outcome.index):
+            why = refused_parts_of(state, StoreAllocations((one,))).get(one.id)
+            refused[one.id] = why.text if why else "it was refused at first, or deleted since: send a new request"
     return Json(
         encode(
             ReportedView(
@@ -232,6 +260,8 @@ PUT_MANY = Write(
     body=MANY,
     batch=MANY,
     command=_put_many,
+    complete=_sifted,
+    is_complete=_is_short,
     render=_stored,
 )
 DELETE = Write(

@@ -10,8 +10,8 @@ import msgspec
 
 from volstore.core.errors import ApiError
 from volstore.http.json.misshapen import TooLarge
-from volstore.http.json.scan import DEEPEST, Outline, outline, too_deep, weight_at_most
-from volstore.http.json.shape import INT64_MAX, INT64_MIN, Batch, Kind, Misshapen, printable
+from volstore.http.json.scan import DEEPEST, Outline, outline, places, too_deep, weight_at_most
+from volstore.http.json.shape import INT64_MAX, INT64_MIN, Batch, Kind, Misshapen, printable, too_many
 from volstore.http.json.typed import has_repeated_keys
 from volstore.text import shortened
 
@@ -100,18 +100,14 @@ def read_batch(body: bytes, kind: Batch[T]) -> Generator[None, None, tuple[T, ..
         if not isinstance(envelope, dict) or envelope.get(name) != []:
             raise Misshapen(f"expected an object with the array {name}")
         kind.names.exact(envelope)
-        before = found.list_start + 1
-        for number, (start, end) in enumerate(found.members):
+        for start, end in places(body, found, name, PIECE_BYTES):
+            if len(read) == kind.most:
+                raise too_many(f"more than {kind.most} elements", kind.most).inside(name)
             try:
-                if body[before:start].strip(_SPACE_BYTES) != (b"," if number else b""):
-                    raise Misshapen("expected objects with commas between them")
                 read.append(_member(body, start, end, kind))
             except Misshapen as error:
-                raise error.inside(number).inside(name) from None
-            before = end
+                raise error.inside(len(read)).inside(name) from None
             yield
-        if body[before : found.list_end - 1].strip(_SPACE_BYTES):
-            raise Misshapen("expected objects with commas between them").inside(len(read)).inside(name)
         return tuple(read)
     except Misshapen as error:
         raise _invalid_body(error) from None
@@ -225,7 +221,6 @@ def _read_strictly(body: bytes, kind: Kind[T]) -> T:
 
 
 _SPACE = " \t\r\n"
-_SPACE_BYTES = _SPACE.encode()
 
 
 def _parse(text: str, start: int) -> tuple[object, int]:

@@ -22,6 +22,8 @@ CHUNK = 8 * 1024
 """Bytes scanned in one turn of the loop: 2 ms in the worst case."""
 
 _BRACKET = re.compile(rb"[\[\]{}]")
+_SPACE = re.compile(rb"[ \t\r\n]*+")
+_SCALAR = re.compile(rb'"(?:[^"\\]++|\\.)*+"|[-+.\w]++')
 
 
 def too_heavy(most: int) -> Misshapen:
@@ -101,6 +103,27 @@ def outline(body: bytes, found: Outline, most: int, name: str = "", most_members
             raise too_heavy(most)
         start += len(chunk)
         yield
+
+
+def places(body: bytes, found: Outline, name: str, longest: int) -> Iterator[tuple[int, int]]:
+    """The places of all members of the list: those in `found`, and the strings, numbers and words of up to `longest`
+    bytes between them. Raises Misshapen for anything else."""
+    ends, last = dict(found.members), found.list_end - 1
+    at, number = _after_space(body, found.list_start + 1), 0
+    while at < last:
+        start = _after_space(body, at + 1) if number else at
+        end = ends.get(start)
+        if end is None and (scalar := _SCALAR.match(body, start, min(last, start + longest))):
+            end = scalar.end()
+        if end is None or (number and body[at : at + 1] != b","):
+            raise Misshapen("expected objects with commas between them").inside(number).inside(name)
+        yield start, end
+        at, number = _after_space(body, end), number + 1
+
+
+def _after_space(body: bytes, at: int) -> int:
+    space = _SPACE.match(body, at)
+    return space.end() if space else at
 
 
 _LIST, _MEMBER = 2, 3

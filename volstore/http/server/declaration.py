@@ -138,6 +138,8 @@ class Write(Endpoint):
     unchanged: Callable[[State, Command], bool] | None = None
     then: Callable[[State, Command], Command | None] | None = None
     complete: Callable[[Call, Command], Awaitable[Command]] | None = None
+    is_complete: Callable[[Command], bool] | None = None
+    """Whether a command needs no `complete`, and so no barrier."""
     settled: Callable[[Call, Command, Outcome], Awaitable[None]] | None = None
     always: ClassVar[tuple[str, ...]] = (*EVERYWHERE, *WRITING)
 

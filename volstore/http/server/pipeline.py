@@ -174,7 +174,7 @@ class Pipeline:
             if endpoint.unchanged(registry.state, command):
                 index = registry.state.index
                 return Reply(json=endpoint.render(call, command, Outcome(index)), headers=freshness(index, contact))
-        if endpoint.complete is not None:
+        if endpoint.complete is not None and not (endpoint.is_complete and endpoint.is_complete(command)):
             await registry.barrier(stale=False, deadline=deadline)
             if idempotency is None or registry.state.outcomes.find(idempotency, registry.state.log_time) is None:
                 with call.in_slices():
