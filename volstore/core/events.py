@@ -92,9 +92,10 @@ class GroupClaimChanged(Struct, frozen=True):
 
 
 class HostChanged(Struct, frozen=True):
-    """The work for a node's agent changed."""
+    """The work for a node's agent changed. `volumes`: those whose reads show another attachment now."""
 
     id: str
+    volumes: tuple[tuple[str, str], ...] = ()
 
 
 class AccessChanged(Struct, frozen=True):

@@ -471,6 +471,7 @@ class State:
         state.index, state.log_time = header.index, header.log_time
         state.departures.floor = header.departures_floor
         state.restored_at = state.attachments.restored_at = header.restored_at
+        state.attachments.moved_floor = header.index
         state.level = reader.level
         state._namespaces.remove(DEFAULT_NAMESPACE)
         names = [name for name, _ in header.tables]

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+from hashlib import sha256
 from typing import Any
+
+import pytest
 
 from tests.http.conftest import Api
 from tests.http.endpoints import test_node_agents
 from tests.http.endpoints.test_node_agents import put, work
 from tests.http.guarded import MANAGEMENT, client, waiting, with_token
+from volstore.core.attach import tables
+from volstore.core.commands import BeginRestore, RestoreBackup, RestorePiece
+from volstore.core.state import State
+from volstore.http.endpoints import claim_wait
 
 fleet = test_node_agents.fleet
 VOLUME = "/v1/volume/csi/of-default"
@@ -74,3 +81,40 @@ async def test_a_read_shows_the_volumes_own_attachments(fleet: Api) -> None:
     same_disk = found | {"ID": "twin", "Namespace": "prod"}
     assert (await put(fleet, "/v1/volumes", {"Volumes": [same_disk]}, MANAGEMENT))[0] == 200
     assert "Attachments" not in await read(fleet, "/v1/volume/csi/twin?namespace=prod")
+
+
+@pytest.mark.parametrize("remembered", [0, 10])
+async def test_a_change_of_attachments_ends_a_blocking_read(
+    fleet: Api, monkeypatch: pytest.MonkeyPatch, remembered: int
+) -> None:
+    monkeypatch.setattr(tables, "MOST_MOVED", remembered)
+    state = fleet.registry.state
+    before = state.index
+    path = f"{VOLUME}?index={before}&wait=5m"
+    task = asyncio.create_task(read(fleet, path))
+    await waiting(fleet)
+    await attach(fleet)
+    for answer in (task, asyncio.create_task(read(fleet, path))):
+        assert (await asyncio.wait_for(answer, 20))["Attachments"][0]["State"] == "attached"
+    for one in (state, State.restored(list(state.capture().chunks()))):
+        assert one.attachments.moved_since("default", "of-default", before)
+        assert not one.attachments.moved_since("default", "of-default", state.index)
+
+
+async def test_after_a_restore_another_hosts_report_ends_the_wait(fleet: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(claim_wait, "LOOK_SECONDS", 0.01)
+    await attach(fleet)
+    path = f"{VOLUME}/claim?wait=1m&idempotency_token=k"
+    assert (await put(fleet, path, CLAIM, MANAGEMENT))[0] == 200
+    data = b"".join(fleet.registry.state.capture().chunks())
+    for command in (
+        BeginRestore("r", len(data), sha256(data).digest()),
+        RestorePiece("r", 1, data),
+        RestoreBackup("r"),
+    ):
+        fleet.registry.apply(command)
+    task = asyncio.create_task(put(fleet, path, CLAIM, MANAGEMENT))
+    await asyncio.wait_for(waiting(fleet), 30)
+    report = {"BootID": "b", "WorkIndex": fleet.registry.state.index}
+    assert (await put(fleet, "/v1/node/n2/attachments", report, MANAGEMENT))[0] == 200
+    assert (await asyncio.wait_for(task, 20))[0] == 200

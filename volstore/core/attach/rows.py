@@ -81,6 +81,16 @@ class Attachment(Frozen, frozen=True, kw_only=True):
         return self.plugin_id, self.external_id, self.node_id
 
     @property
+    def volumes(self) -> set[tuple[str, str]]:
+        """The volumes whose reads show it, by namespace and ID."""
+        return {(self.namespace, self.volume_id), *((claim.namespace, claim.volume_id) for claim in self.claims)}
+
+    @property
+    def shown(self) -> tuple[str, str, bool, str]:
+        """What those reads show."""
+        return self.node_id, self.operation_id, self.staged, self.state
+
+    @property
     def live(self) -> bool:
         """Whether a claim still needs it."""
         return any(not claim.released for claim in self.claims)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
@@ -12,6 +13,8 @@ from volstore.core.tables import Table, grown
 
 LONGEST_UNEXPECTED = 1000
 """The most unexpected mounts stored for one node."""
+MOST_MOVED = 10_000
+"""The most volumes for which the last change of their attachments is remembered."""
 
 
 class Attachments:
@@ -24,11 +27,13 @@ class Attachments:
         "_by_node",
         "_by_plugin",
         "_by_volume",
+        "_moved",
         "_note",
         "_unheard",
         "_unlisted",
         "calls",
         "hosts",
+        "moved_floor",
         "restored_at",
         "rows",
     )
@@ -46,6 +51,9 @@ class Attachments:
         self._assigned: dict[str, dict[str, None]] = {}
         self._unlisted: dict[tuple[str, str], dict[str, None]] = {}
         self._unheard: dict[str, None] = {}
+        self._moved: OrderedDict[tuple[str, str], int] = OrderedDict()
+        self.moved_floor = 0
+        """Changes up to this index may be missing in `_moved`, which isn't part of the state's bytes."""
         self.restored_at = 0
         """The state's `restored_at`. Set it before hosts are loaded, or by `restored`."""
 
@@ -65,6 +73,10 @@ class Attachments:
         """The volume's attachments on all nodes."""
         keys = self._by_volume.get((plugin_id, external_id))
         return [self.rows.rows[key] for key in keys] if keys else []
+
+    def moved_since(self, namespace: str, id: str, index: int) -> bool:
+        """Whether the attachments that a volume shows may have changed after `index`."""
+        return self._moved.get((namespace, id), self.moved_floor if self.used else 0) > index
 
     def unlisted_on(self, plugin_id: str, external_id: str) -> list[str]:
         """The nodes that reported the volume although it isn't listed there, in order: refusals name one."""
@@ -131,12 +143,17 @@ class Attachments:
             self.put_host(replace(host, work_index=index))
 
     def put(self, row: Attachment, index: int) -> None:
-        self.rows.put(row)
+        old = self.rows.put(row)
+        if old is None or old.shown != row.shown:
+            self._show(row.node_id, row.volumes | (old or row).volumes, index)
+        elif old.claims is not row.claims:
+            self._show(row.node_id, row.volumes ^ old.volumes, index)
         self._index(row)
         self.touch(row.node_id, index)
 
     def remove(self, key: AttachmentKey, index: int) -> None:
         row = self.rows.remove(key)
+        self._show(row.node_id, row.volumes, index)
         _discard(self._by_node, row.node_id, key)
         _discard(self._by_volume, (row.plugin_id, row.external_id), key)
         self.touch(row.node_id, index)
@@ -155,6 +172,15 @@ class Attachments:
         if old.state == ASSIGNED:
             _discard(self._assigned, old.executor, id)
             self.touch(old.executor, index)
+
+    def _show(self, node_id: str, volumes: set[tuple[str, str]], index: int) -> None:
+        if changed := tuple(sorted(volumes)):
+            self._note(HostChanged(node_id, changed))
+        for key in changed:
+            self._moved[key] = index
+            self._moved.move_to_end(key)
+            if len(self._moved) > MOST_MOVED:
+                _, self.moved_floor = self._moved.popitem(last=False)
 
     def _index(self, row: Attachment) -> None:
         self._by_node.setdefault(row.node_id, {})[row.key] = None

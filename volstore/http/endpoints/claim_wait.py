@@ -17,6 +17,9 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import permission_denied
 from volstore.http.server.watch import WorkTopic
 
+LOOK_SECONDS = 1.0
+"""Seconds between two looks while a claim waits for other hosts after a restore: their reports don't wake it."""
+
 
 def attachment_of(state: State, command: UseVolume) -> Attachment | None:
     """None on a node without an agent. Raises ApiError 409 if the claim isn't held."""
@@ -44,6 +47,7 @@ async def until_attached(call: Call, command: Command, outcome: Outcome) -> None
                 f"the volume is claimed, but not attached yet: {why}; repeat the claim, or release it",
                 retry_after=1,
             )
-        await registry.watch.wait(WorkTopic(row.node_id), until, sources=caller.sources(registry.state))
+        end = min(until, loop.time() + LOOK_SECONDS) if why else until
+        await registry.watch.wait(WorkTopic(row.node_id), end, sources=caller.sources(registry.state))
         if caller.restricted and not may(registry.state, caller.rights(registry.state), command):
             raise permission_denied()

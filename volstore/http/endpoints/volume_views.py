@@ -252,9 +252,7 @@ def with_attachments(state: State, volume: Volume, json: bytes) -> bytes:
         return json
     key = volume.namespace, volume.id
     views = [
-        VolumeAttachmentView(row.node_id, row.operation_id, row.staged, row.state)
-        for row in sorted(rows, key=lambda row: row.node_id)
-        if (row.namespace, row.volume_id) == key or any((one.namespace, one.volume_id) == key for one in row.claims)
+        VolumeAttachmentView(*row.shown) for row in sorted(rows, key=lambda row: row.node_id) if key in row.volumes
     ]
     return b'%b,"Attachments":%b}' % (json[:-1], encode(views)) if views else json
 

@@ -103,7 +103,8 @@ class ReadVolume:
         return VolumeTopic(self.namespace, self.id), "" if volume is None else volume.plugin_id
 
     def moved_since(self, state: State, index: int) -> bool:
-        return state.volume_moved_since(self.namespace, self.id, index)
+        key = self.namespace, self.id
+        return state.volume_moved_since(*key, index) or state.attachments.moved_since(*key, index)
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         volume = state.volume(self.namespace, self.id)

@@ -277,6 +277,7 @@ class Watch:
             case VolumeTopic() if plugin_id:
                 volume = state.volume(topic.namespace, topic.id)
                 urgent = volume is None or volume.touch_index > index
+                urgent = urgent or state.attachments.moved_since(topic.namespace, topic.id, index)
             case VolumeQuery():
                 urgent = state.volumes_moved_since(topic, index, plugins=False)
             case _:
@@ -355,6 +356,7 @@ class Watch:
 
             case HostChanged():
                 yield WorkTopic(event.id)
+                yield from (VolumeTopic(*key) for key in event.volumes)
 
             case AccessChanged():
                 yield AccessTopic(event.kind)
