@@ -31,10 +31,25 @@ def test_links_stay_in_their_directory_and_the_next_agent_removes_only_its_own(t
     (tmp_path / "ns/file").write_text("precious")
     (tmp_path / "ns/other").symlink_to("/base2/p/x")
     volume = AttachmentReport(plugin_id="p", external_id="e", staged=False, targets=published)
-    assert start_with(volume) == ["%2E%2E", "..%2Fa", "file", "other"]
+    assert start_with(volume) == ["%2E%2E", "..%2Fa", "file", "other", "x" * 200 + "+0d4e2ca9e9cbced7a7a5380eb29e1a37"]
     assert str((tmp_path / "ns/..%2Fa").readlink()) == paths.target(record.key, "writes")
     assert start_with() == ["file", "other"]
     assert (tmp_path / "ns/file").read_text() == "precious"
+
+
+def test_a_link_takes_nobodys_place_and_comes_once_its_place_is_free(tmp_path: Path) -> None:
+    target = Target(allocation_id="a", namespace="ns", volume_id="v", read_only=False)
+    record = Record(plugin_id="p", external_id="e", block=True, boot_id="b", targets={"a": target})
+    published = [TargetReport(allocation_id="a", state="published")]
+    volume = AttachmentReport(plugin_id="p", external_id="e", staged=False, targets=published)
+    report = HostReport(boot_id="b", work_index=1, attachments=[volume], unexpected=[])
+    links, link = DeviceLinks(tmp_path, Paths("/base")), tmp_path / "ns/v"
+    link.parent.mkdir()
+    link.symlink_to(tmp_path)
+    for place in (tmp_path, "/base", "/base"):
+        links.follow(report, {record.key: record})
+        assert link.readlink().is_relative_to(place)
+        link.unlink()
 
 
 @needs_root

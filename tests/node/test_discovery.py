@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import os
+import socket
 import stat
 import tempfile
 from pathlib import Path
 
+import pytest
+
 from tests.csi.fleet import Fleet
 from tests.csi.world import needs_root, until
+from volstore.node.calls import CallFailed, Driver
 from volstore.node.discovery import Discovery
 from volstore.node.plugins import Plugins, PluginSettings
 from volstore.node.settings import load
@@ -47,3 +51,17 @@ def test_a_plugin_that_comes_later_is_reported(fleet: Fleet) -> None:
     until(lambda: fleet.node(host.id), host.text)
     (folder / "csi.sock").symlink_to(host.driver_settings.socket)
     until(lambda: (fleet.node(host.id)["CSINodePlugins"] or {}).get("late", {}).get("Healthy"), host.text)
+
+
+@needs_root
+@pytest.mark.parametrize("theirs", [".", "csi.sock"])
+async def test_a_user_cannot_lead_calls_to_another_driver(theirs: str) -> None:
+    with tempfile.TemporaryDirectory(prefix="vs-", dir="/tmp") as name, socket.socket(socket.AF_UNIX) as other:
+        other.bind(f"{name}/other.sock")
+        other.listen()
+        (folder := Path(name) / "nfs").mkdir()
+        folder.chmod(0o1777)
+        (folder / "csi.sock").symlink_to(f"{name}/other.sock")
+        os.lchown(folder / theirs, 65534, 65534)
+        with pytest.raises(CallFailed, match="others than root"):
+            await Driver(f"{folder}/csi.sock").call("Probe", {}, timeout_seconds=10)

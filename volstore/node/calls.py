@@ -155,8 +155,9 @@ def _check_listener(found: socket.socket, path: str) -> Process:
     if peer_uid not in (0, os.geteuid()):
         raise PermissionError(f"the process that listens at {path} runs as user {peer_uid}, not as root")
     directory = os.stat(os.path.dirname(path) or ".")  # noqa: PTH116, PTH120  # one look at a local directory
-    others_write = directory.st_uid not in (0, os.geteuid()) or directory.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
-    if others_write and not directory.st_mode & stat.S_ISVTX:
+    others_write = directory.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not directory.st_mode & stat.S_ISVTX
+    # The sticky bit stops neither the directory's owner, nor a link to another driver while the socket is away.
+    if others_write or {directory.st_uid, os.lstat(path).st_uid} - {0, os.geteuid()}:
         raise PermissionError(f"others than root may write in the directory of {path}")
     return Process(pid, _start_of(pid))
 

@@ -6,6 +6,7 @@ A link leads to the volume's target, never to a device's own name: the kernel gi
 from __future__ import annotations
 
 from collections.abc import Mapping
+from hashlib import sha256
 from pathlib import Path
 from urllib.parse import quote
 
@@ -16,6 +17,8 @@ from volstore.node.record import Record
 from volstore.node.reporting import PUBLISHED
 from volstore.node.work import HostReport
 
+_LONGEST_NAME = 255
+
 log = structlog.get_logger()
 
 
@@ -25,24 +28,34 @@ class DeviceLinks:
     def __init__(self, directory: Path, paths: Paths) -> None:
         self._directory = directory
         self._paths = paths
-        self._links: dict[Path, str] | None = None
+        self._links: set[Path] | None = None
+        self._failed: set[Path] = set()
 
     def follow(self, report: HostReport, records: Mapping[VolumeKey, Record]) -> None:
-        """Make and remove links. A failure is logged, and doesn't hold up the volume."""
-        wanted = self._wanted(report, records)
-        before = self._found() if self._links is None else self._links
-        for link in before.keys() | wanted.keys():
+        """Make and remove links. A failure doesn't hold up the volume: it is logged once, and each report tries
+        again."""
+        wanted, failed = self._wanted(report, records), set()
+        for link in (self._found() if self._links is None else self._links) | wanted.keys():
             try:
-                if link not in wanted:
+                if link in wanted:
+                    self._make(link, wanted[link])
+                else:
                     self._remove(link)
-                elif wanted[link] != before.get(link):
-                    link.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-                    if link.is_symlink():
-                        link.unlink()
-                    link.symlink_to(wanted[link])
             except OSError as error:
-                log.warning("device_link_failed", path=str(link), reason=error.strerror)
-        self._links = wanted
+                failed.add(link)
+                if link not in self._failed:
+                    log.warning("device_link_failed", path=str(link), reason=error.strerror)
+        self._links, self._failed = failed | wanted.keys(), failed
+
+    def _make(self, link: Path, target: str) -> None:
+        """Somebody else's link stays, unless it leads nowhere."""
+        if link.is_symlink():
+            if str(link.readlink()) == target:
+                return
+            if self._is_ours(link) or not link.exists():
+                link.unlink()
+        link.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+        link.symlink_to(target)
 
     def _wanted(self, report: HostReport, records: Mapping[VolumeKey, Record]) -> dict[Path, str]:
         """Of several targets of one volume, a writable one gets the link."""
@@ -57,12 +70,12 @@ class DeviceLinks:
                 wanted.setdefault(link, self._paths.target(record.key, target.allocation_id))
         return wanted
 
-    def _found(self) -> dict[Path, str]:
+    def _found(self) -> set[Path]:
         try:
-            return {link: str(link.readlink()) for link in self._directory.glob("*/*") if self._is_ours(link)}
+            return {link for link in self._directory.glob("*/*") if self._is_ours(link)}
         except OSError as error:
             log.warning("device_link_failed", path=str(self._directory), reason=error.strerror)
-            return {}
+            return set()
 
     def _is_ours(self, link: Path) -> bool:
         return link.is_symlink() and link.readlink().is_relative_to(self._paths.base)
@@ -77,4 +90,5 @@ class DeviceLinks:
 
 def _name(text: str) -> str:
     """One part of a path, whatever the text."""
-    return quote(text, safe="") if text.strip(".") else text.replace(".", "%2E")
+    name = quote(text, safe="") if text.strip(".") else text.replace(".", "%2E")
+    return name if len(name) <= _LONGEST_NAME else f"{name[:200]}+{sha256(text.encode()).hexdigest()[:32]}"
