@@ -65,6 +65,7 @@ def container(script: str) -> contextlib.AbstractContextManager[int]:
         ("umount {target}", False),
         ("cd {path}", False),
         ("mount --bind {path} {inside}; cd {inside}", True),
+        ("mount --bind {path} {inside}", True),
     ],
 )
 def test_a_volume_stays_while_a_container_can_write_to_it(world: World, script: str, force: bool) -> None:
@@ -78,6 +79,16 @@ def test_a_volume_stays_while_a_container_can_write_to_it(world: World, script: 
         assert world.mounts(path) == 1
     release(world, force=not force)
     world.gone()
+
+
+def test_a_volume_stays_while_the_host_has_a_bind_of_it(world: World) -> None:
+    world.volume()
+    (inside := world.root / "inside").mkdir()
+    syscalls.bind(str(mounted(world)), str(inside))
+    release(world)
+    until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+    assert f"also mounted at {inside}, for this host" in world.error()
+    syscalls.unmount(str(inside))
 
 
 def test_a_fenced_host_has_not_given_up_what_a_container_can_write_to(world: World) -> None:
@@ -98,6 +109,30 @@ def test_a_copy_of_the_hosts_mounts_and_a_read_only_bind_hold_nothing(world: Wor
     with container(f"mount -o bind,ro {mounted(world)} {inside}"):
         release(world)
         world.gone()
+
+
+def test_an_idle_private_copy_of_the_hosts_mounts_loses_the_volume(world: World) -> None:
+    world.driver_settings.stage_mounts = world.driver_settings.stages_below = True
+    world.volume()
+    (world.user / "db").mkdir()  # The agent removes a directory that it made, and all mounts on it end then.
+    mounted(world)
+    with running("unshare", "-m", "sh", "-c", "echo; exec cat") as pid:
+        release(world)
+        until(lambda: (found := world.report()) and not found.attachments, world.error)
+        assert mountinfo.parse(Path(f"/proc/{pid}/mountinfo").read_bytes()).below(str(world.user)) == ()
+        assert str(world.staging()) not in Path(f"/proc/{pid}/mountinfo").read_text()
+
+
+@pytest.mark.parametrize("script", ["exec 3< {path}/data", "mount -t tmpfs none {path}"])
+def test_a_private_copy_that_cannot_be_unmounted_holds_the_volume(world: World, script: str) -> None:
+    world.volume()
+    (world.user / "db").mkdir()
+    with running("unshare", "-m", "sh", "-ec", f"{script.format(path=mounted(world))}; echo; exec cat") as pid:
+        release(world)
+        until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+        assert f"[{pid}]" in world.error()
+    release(world, force=True)
+    until(lambda: world.state("a1") == "gone", world.error)
 
 
 def test_force_sees_a_writer_without_an_open_file(world: World) -> None:
@@ -125,6 +160,7 @@ def test_what_a_driver_leaves_in_the_staging_directory_holds_no_volume(world: Wo
     world.driver_settings.stage_mounts = world.driver_settings.stages_below = True
     data = world.volume() / "data"
     mounted(world)
+    (world.staging() / "note").write_text("the driver's")
     release(world)
     until(lambda: (found := world.report()) and not found.attachments, world.error)
     assert not mountinfo.read().within(str(world.staging()))
@@ -145,17 +181,18 @@ def test_a_mount_that_died_with_its_driver_is_made_again(world: World) -> None:
 
 
 def test_a_revoked_volume_is_reported_while_it_is_mounted_even_if_its_record_was_lost(world: World) -> None:
-    world.volume()
-    path = mounted(world)
+    world.volume(disk := f"lost-{os.getpid()}")
+    path = mounted(world, disk)
     world.kill_agent()
     for record in world.agent_settings.state.iterdir():
         record.unlink()
-    world.want(revoked=[Revoked(plugin_id=PLUGIN, external_id="db1")])
+    world.want(revoked=[Revoked(plugin_id=PLUGIN, external_id=disk)])
     world.start_agent()
-    assert [one.external_id for one in until(world.report, "it reports").attachments] == ["db1"]
-    for point in (path, world.target()):
-        syscalls.unmount(str(point))
+    assert [one.external_id for one in until(world.report, "it reports").attachments] == [disk]
+    until(lambda: f"also mounted at {path}" in str(world.report()), world.error)
+    syscalls.unmount(str(path))
     until(lambda: world.calls("NodeUnstageVolume"), world.error)
+    assert world.calls("NodeUnpublishVolume")
 
 
 def told(host: Host, **request: Any) -> Iterator[dict[str, Any]]:

@@ -28,7 +28,7 @@ from volstore.node.plugins import Plugins
 from volstore.node.record import ABSENT, Record, Seen
 from volstore.node.sight import look
 from volstore.node.steps import FORGET, PUBLISH, STAGE, Step, next_step, wanted
-from volstore.node.transitions import Outcome, calls_over, died, doubts_over, forced, loaded, rebuilt
+from volstore.node.transitions import Outcome, calls_over, died, doubts_over, forced, given_up, loaded, rebuilt
 from volstore.node.volume import Volume
 from volstore.node.work import LEAVING, Attachment, HostReport, RegistryUnavailable, Reports, Work, WorkSource
 from volstore.node.worker import CALL_SECONDS, NotWritten, Worker
@@ -83,7 +83,8 @@ class Agent:
         """The host's last observed state."""
         self._news = asyncio.Event()
         self._desired: dict[VolumeKey, Attachment] = {}
-        self._revoked: dict[VolumeKey, None] = {}
+        self._revoked: dict[VolumeKey, bool] = {}
+        """Whether this agent has had a record of the volume since the fence."""
         self._volumes: dict[VolumeKey, Volume] = {}
         self._to_report = asyncio.Event()
 
@@ -142,7 +143,8 @@ class Agent:
         for key in self._desired.keys() - desired.keys():
             self._volume(key).forgotten = None
         self._desired = desired
-        self._revoked = {VolumeKey(one.plugin_id, one.external_id): None for one in work.revoked}
+        taken = (VolumeKey(one.plugin_id, one.external_id) for one in work.revoked)
+        self._revoked = {key: self._revoked.get(key, False) for key in taken}
         self.work = work
         self._tell()
         self.reconcile()
@@ -198,11 +200,12 @@ class Agent:
     def _next(self, key: VolumeKey, volume: Volume, table: MountTable) -> tuple[Step | None, Record | None, Seen]:
         """The volume's next step, if there is one now, with the facts that it is based on."""
         desired, record = self._desired.get(key), self.records.get(key)
+        # After a restore, a target without a claim may belong to a claim that the backup lacks.
+        if key in self._revoked or (
+            desired and desired.state == LEAVING and self.work and not self.work.restored_index
+        ):
+            record = self._leaving_record(key, table)
         seen = look(table, self._host.paths, key, record, desired, self._host.shows_block_device)
-        if record is None and desired is None and key in self._revoked and (seen.staging or seen.foreign):
-            # Its record was lost. Without one, the next report would say that the volume was given up.
-            taken = Attachment(plugin_id=key.plugin_id, external_id=key.external_id, state=LEAVING)
-            record = self.records[key] = rebuilt(taken, seen, self._boot_id)
         if record is None:
             if desired is None or (volume.forgotten == desired.epoch and not wanted(desired)):
                 return None, None, seen
@@ -224,6 +227,19 @@ class Agent:
             self._to_report.set()
         self._wake_at_end_of_pauses(volume, now)
         return None, record, seen
+
+    def _leaving_record(self, key: VolumeKey, table: MountTable) -> Record | None:
+        """The record may have been lost. Without one, the next report would say that the volume was given up."""
+        desired, record = self._desired.get(key), self.records.get(key)
+        seen = look(table, self._host.paths, key, record, desired, self._host.shows_block_device)
+        nameless = self._host.paths.nameless(key, seen.foreign)
+        unchecked = not self._revoked.get(key) and self.plugins.get(key.plugin_id) is not None
+        if nameless or (record is None and key in self._revoked and (unchecked or seen.staging or seen.foreign)):
+            taken = desired or Attachment(plugin_id=key.plugin_id, external_id=key.external_id, state=LEAVING)
+            record = self.records[key] = given_up(record or rebuilt(taken, seen, self._boot_id), nameless)
+        if record is not None and key in self._revoked:
+            self._revoked[key] = True
+        return record
 
     def _without_ended_calls(self, key: VolumeKey, volume: Volume, record: Record) -> Record:
         """The record, without unanswered calls that have ended. Until then a driver may still mount the volume, so it

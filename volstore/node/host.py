@@ -112,9 +112,11 @@ class Host:
         return not any(one.root == "/" and (one.fs_type == "btrfs" or one.device[:2] != "0:") for one in mounts)
 
     async def unmount_tree(self, path: str) -> None:
-        """Unmount at a path and below it. Raises Refused."""
+        """Unmount at a path and below it, and remove the empty directories in it: a driver may have mounted on one,
+        and private copies of that mount end only with the directory. Raises Refused."""
         for point in (*reversed(self.table().below(path)), path):
             await self.unmount_all(point)
+        _remove_empty_directories(Path(path))
 
     async def make_read_only(self, path: str) -> None:
         mount = self.table().at(path)[-1]
@@ -162,3 +164,9 @@ class Host:
                 parent.rmdir()
             except OSError:  # it has another target in it, or is gone already
                 return
+
+
+def _remove_empty_directories(directory: Path) -> None:
+    for inner in directory.glob("*"):
+        if stat.S_ISDIR(inner.lstat().st_mode) and not any(inner.iterdir()):
+            inner.rmdir()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterable
 from typing import NamedTuple
 
 BASE = "/var/lib/volstore/csi"
@@ -16,6 +17,9 @@ _LONGEST_BASE = 64
 _HEX = 16
 """Digits of a hash in a path."""
 TARGET = "m"
+NAMELESS = "#"
+"""With the hash from a target's path, it stands for an unknown allocation. No real ID has this character."""
+_NAMELESS_ITEM = re.compile(f"{NAMELESS}[0-9a-f]{{{_HEX}}}")
 
 
 class VolumeKey(NamedTuple):
@@ -51,4 +55,10 @@ class Paths:
         return f"{self.base}/p/{key.hash}"
 
     def target(self, key: VolumeKey, allocation_id: str) -> str:
-        return f"{self.volume(key)}/{_hash(allocation_id)}/{TARGET}"
+        name = allocation_id[1:] if _NAMELESS_ITEM.fullmatch(allocation_id) else _hash(allocation_id)
+        return f"{self.volume(key)}/{name}/{TARGET}"
+
+    def nameless(self, key: VolumeKey, points: Iterable[str]) -> list[str]:
+        """The items for those mount points that are targets of the volume."""
+        items = {point: NAMELESS + point.split("/")[-2] for point in points}
+        return [item for point, item in items.items() if self.target(key, item) == point]

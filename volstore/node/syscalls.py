@@ -1,4 +1,4 @@
-"""mount(2) and umount2(2). Each may hang: call them through `children.in_child`."""
+"""mount(2), umount2(2) and setns(2). Each may hang: call them through `children.in_child`."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ _MS_SHARED: Final = 1 << 20
 _MS_STRICTATIME: Final = 1 << 24
 _MNT_DETACH: Final = 2
 _UMOUNT_NOFOLLOW: Final = 8
+_CLONE_NEWNS: Final = 1 << 17
 # Options that a remount would otherwise remove.
 _KEPT: Final = {"nosuid": 2, "nodev": 4, "noexec": 8, "noatime": 1024, "nodiratime": 2048, "relatime": 1 << 21}
 
@@ -56,3 +57,14 @@ def unmount(target: str, *, detach: bool = False) -> None:
     if _libc.umount2(os.fsencode(target), flags) != 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number), target)
+
+
+def unmount_for(process: str, target: str) -> None:
+    """Unmount a path as the process with this directory in /proc sees it. The caller stays in that namespace."""
+    namespace, root = (os.open(f"{process}/{name}", os.O_RDONLY) for name in ("ns/mnt", "root"))
+    if _libc.setns(namespace, _CLONE_NEWNS) != 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number), process)
+    os.fchdir(root)
+    os.chroot(".")
+    unmount(target)

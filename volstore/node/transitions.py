@@ -6,7 +6,7 @@ everything that may exist.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from msgspec.structs import replace
@@ -66,6 +66,16 @@ def rebuilt(desired: Attachment, seen: Seen, boot_id: str) -> Record:
         stage_mounts=bool(seen.staging),
         targets=targets,
     )
+
+
+def given_up(record: Record, nameless: Iterable[str]) -> Record:
+    """The volume must leave. Undo its staging, which no mount may show, and the targets that have lost their record
+    and their claim."""
+    undo = Progress(phase=UNDOING)
+    for item in nameless:
+        target = Target(allocation_id=item, namespace="", volume_id=record.external_id, read_only=False, progress=undo)
+        record = _with(record, target)
+    return replace(record, stage=replace(record.stage, phase=UNDOING))
 
 
 def _origin_at(claim: Claim, seen: Seen) -> tuple[str, str] | None:

@@ -5,9 +5,12 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from functools import partial
 from pathlib import Path
 
-from volstore.node import mountinfo, syscalls
+import structlog
+
+from volstore.node import mountinfo, syscalls, users
 from volstore.node.children import in_child
 from volstore.node.host import Host, Refused
 
@@ -15,6 +18,8 @@ LONGEST_PATH = 1024
 """Bytes."""
 # Directories that no volume may hide. Below them users may mount.
 _SYSTEM = frozenset({"/", "/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr"})
+
+log = structlog.get_logger()
 
 
 def check_path(path: str, base: str) -> None:
@@ -110,6 +115,18 @@ async def hide(host: Host, path: str, origin: tuple[str, str], *, detach: bool) 
     while shown and shown[-1].origin == origin:
         await host.unmount_to(path, len(shown) - 1, detach=detach)
         shown = host.table().at(path)
+
+
+async def hide_copies(host: Host, target: str, path: str, origin: tuple[str, str]) -> None:
+    """Unmount the path in private copies of the host's mounts, as the kernel does in all other copies. Raises Refused
+    if one is in use. One that stays for another reason holds the volume in the next step (`users.other_mount`)."""
+    for process, point in await users.copies(host.paths, target, path, origin):
+        try:
+            await in_child(partial(syscalls.unmount_for, str(process), point))
+        except OSError as error:
+            if error.errno == errno.EBUSY:
+                raise Refused(f"{host.busy(point)}, in the mount namespace of process {process.name}") from None
+            log.warning("copy_not_unmounted", path=point, process=process.name, reason=error.strerror)
 
 
 def _opened(path: str) -> int:

@@ -6,11 +6,12 @@ import asyncio
 import os
 import stat
 from collections.abc import Callable, Collection, Iterator
+from operator import itemgetter
 from pathlib import Path
 
 from volstore.node import mountinfo
 from volstore.node.mountinfo import Mount
-from volstore.node.paths import Paths, VolumeKey
+from volstore.node.paths import NAMELESS, Paths, VolumeKey
 
 
 def using(path: str) -> list[str]:
@@ -51,20 +52,38 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
         if start is None and any(key.hash in mount.point for mount in mounts):
             continue  # it belongs to another agent on this kernel
         for at, mount in enumerate(mounts):
-            if mount.read_only or mount.origin in others or mount.point.endswith(drivers):
+            # Without a record, any bind on this host may be the user's path.
+            harmless = mount.read_only and not (home and item.startswith(NAMELESS))
+            if harmless or mount.origin in others or mount.point.endswith(drivers):
                 continue
             ours = key.hash in mount.point or bool(path and mount.point.endswith(path))
             if ours and home:
                 continue  # the kernel refuses to unmount it while it is used
             if start is not None and at < start and not ours:
                 continue
-            if idle and not (ours and start is not None):
+            # A copy of our mount ends with it. One that has outlasted it counts as any other mount.
+            follows = ours and start is not None and (key.hash in mount.point or bool(table.at(path)))
+            if idle and not follows:
                 who = ["this host"] if home else _named(Path.exists, processes)
             else:
                 who = _writers(processes, mount.point)
             if who:
                 return f"the volume is also mounted at {mount.point}, for {', '.join(who)}"
     return ""
+
+
+async def copies(paths: Paths, target: str, path: str, origin: tuple[str, str]) -> list[tuple[Path, str]]:
+    """Copies of our mount at a user's path, in namespaces that began as copies of the host's: a process there, and the
+    mount point as it sees it. Copies that another mount covers are left out."""
+    own_end, found = target.removeprefix(paths.base), []
+    for processes in _by_namespace():
+        await asyncio.sleep(0)
+        if Path(f"/proc/{os.getpid()}") in processes:
+            continue
+        if any(mount.point.endswith(own_end) for mount in _mounts_of(processes, origin[0])):
+            visible = {mount.point: mount.origin for mount in _mounts_of(processes) if mount.point.endswith(path)}
+            found += [(processes[0], point) for point, shown in visible.items() if shown == origin]
+    return found
 
 
 def _writers(processes: Collection[Path], path: str) -> list[str]:
@@ -84,19 +103,22 @@ def _all() -> list[Path]:
 
 
 def _by_namespace() -> Collection[list[Path]]:
-    found: dict[str, list[Path]] = {}
+    """A process sees only the mounts below its root. So each list begins with the widest view: this process, or the one
+    with the shortest root. The kernel's threads, which may see nothing, are left out."""
+    found: dict[str, list[tuple[int, Path]]] = {}
+    own = str(os.getpid())
     for process in _all():
         try:
-            namespace = os.readlink(f"{process}/ns/mnt")  # noqa: PTH115  # 1,000s of these
-        except OSError:  # it has ended meanwhile
+            _, namespace, root = (os.readlink(f"{process}/{name}") for name in ("exe", "ns/mnt", "root"))  # noqa: PTH115  # 1,000s
+        except OSError:  # it has ended meanwhile, or has no program
             continue
-        found.setdefault(namespace, []).append(process)
-    return found.values()
+        found.setdefault(namespace, []).append((0 if process.name == own else len(root), process))
+    return [[process for _, process in sorted(some, key=itemgetter(0))] for some in found.values()]
 
 
-def _mounts_of(processes: list[Path], device: str) -> list[Mount]:
-    """A device's mounts in the namespace of these processes."""
-    wanted = f" {device} ".encode()
+def _mounts_of(processes: list[Path], device: str = "") -> list[Mount]:
+    """The mounts in the namespace of these processes: those of a device, or all."""
+    wanted = f" {device} ".encode() if device else b""
     for process in processes:
         try:
             lines = (process / "mountinfo").read_bytes().split(b"\n")

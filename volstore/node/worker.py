@@ -12,6 +12,7 @@ from volstore.node.calls import CallFailed
 from volstore.node.codes import DONE, UNKNOWN, WAITS, classify
 from volstore.node.host import Host, NotEmpty, Refused
 from volstore.node.journal import Journal
+from volstore.node.paths import NAMELESS
 from volstore.node.plugins import Plugin
 from volstore.node.record import ABSENT, Progress, Record, Seen
 from volstore.node.steps import (
@@ -175,11 +176,11 @@ class Worker:
     async def _must_be_last_mount(self, item: str, record: Record, desired: Attachment | None) -> None:
         """Raises Refused if somebody could write through another mount after the last writer's target is gone, and the
         next host has the volume. A fence has given it away already, but must not end while this host can write."""
-        idle = not is_forced(desired, record, item)
         taken = desired is None or desired.state == DETACHING
-        if taken and idle and self._is_with_another_agent(record):
-            return  # its mounts can't be told from a container's
-        if desired is not None and desired.access_mode == "multi-node-multi-writer":
+        idle = not (taken and self._is_with_another_agent(record))  # its mounts can't be told from a container's
+        if not idle and not is_forced(desired, record, item):
+            return
+        if desired is not None and desired.access_mode == "multi-node-multi-writer" and not item.startswith(NAMELESS):
             return
         writers = [id for id, one in record.targets.items() if not one.read_only and one.progress.phase != ABSENT]
         path = record.targets[item].path
@@ -224,6 +225,7 @@ class Worker:
         target = record.targets[item]
         assert target.bound is not None
         await user_path.hide(self.host, target.path, target.bound, detach=force and self.host.may_detach(target.path))
+        await user_path.hide_copies(self.host, self.host.paths.target(record.key, item), target.path, target.bound)
         if target.made:
             user_path.remove_made(target.path)
         return Outcome()

@@ -47,7 +47,7 @@ MISTAKES = {
         calls._succeed, "row.doubt and not call.confirmed", "False", "", 0
     ),
     "an attach without an answer may still be made": Mistake(
-        calls._succeed, "max(again, row.attach_until)", "again", "one disk, one host", 24, 1200.0
+        calls._succeed, "max(again, row.attach_until)", "again", "one disk, one host", 34, 1200.0
     ),
     "other nodes' attachments are in the way": Mistake(
         claiming._in_the_way,

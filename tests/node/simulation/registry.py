@@ -36,13 +36,12 @@ class _Request:
 
 
 class Link:
-    """One agent's way to the registry. `cut`: nothing passes. `errors`: of the volumes in its last report."""
+    """One agent's way to the registry. `cut`: nothing passes."""
 
     def __init__(self, world: World, computer: Computer) -> None:
         self._world = world
         self._computer = computer
         self.cut = False
-        self.errors: list[str] = []
 
     async def _pass(self) -> None:
         """One way of a message. Raises RegistryUnavailable after the time that it takes to notice."""
@@ -67,7 +66,6 @@ class Link:
         return work
 
     async def attachments(self, report: HostReport) -> None:
-        self.errors = [one.error for one in report.attachments]
         body = msgspec.json.encode(report)
         self._world.rules.no_secret(body, "a report")
         applied = await self._send(node_agents.REPORT.command(_Request(self._computer.name, body)))  # type: ignore[arg-type]  # as much as it reads

@@ -49,3 +49,8 @@ def test_a_missing_rule_is_noticed(rule: str) -> None:
         broken = World(mistake.seed, level=FOUND_AT).run(mistake.seconds)
     assert broken
     assert broken.startswith(mistake.found)
+
+
+@pytest.mark.parametrize("seed", [136, 138])
+def test_a_host_without_records_cleans_up_by_itself(seed: int) -> None:
+    assert World(seed, forgets=True, level=7).run(FAULTY_SECONDS) == ""

@@ -278,24 +278,12 @@ class World:
             if not self.rules.broken:
                 self._heal()
                 self.scheduler.run(seconds + QUIET_SECONDS)
-            if not self.rules.broken and self._forgets:
-                self._unmount_by_hand()
-                self.scheduler.run(seconds + 2 * QUIET_SECONDS)
             if not self.rules.broken and not self.restores:  # what is left then is an operator's to sort out
                 self.rules.quiet()
             for computer in self.computers.values():
                 self.kill_agent(computer)
         structlog.reset_defaults()
         return self.rules.broken
-
-    def _unmount_by_hand(self) -> None:
-        """An agent can't know the binds of a target without a record or a claim, so it asks an operator to unmount
-        it. This one unmounts only what the agent has named so."""
-        for computer in self.computers.values():
-            asked = " ".join(text for text in self.links[computer.name].errors if "by hand" in text)
-            if named := [one for one in computer.mounts if one.point.endswith("/m") and one.point in asked]:
-                self.note(computer.name, f"unmounted by hand: {[one.point for one in named]}")
-                computer.mounted([one for one in computer.mounts if one not in named])
 
     def _use(self) -> None:
         """People and schedulers claim volumes, and give them back."""
