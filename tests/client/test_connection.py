@@ -138,7 +138,7 @@ async def against(serve: Serve, ask: Ask, patience: float, method: str) -> None:
     """Sends one request to a server that does as `serve` says."""
     listening = await asyncio.start_server(serve, "127.0.0.1", 0)
     address = f"http://127.0.0.1:{listening.sockets[0].getsockname()[1]}"
-    async with listening:
+    with contextlib.closing(listening):  # Since Python 3.12, `async with` would wait for a silent connection.
         await ask(Connection(address), method, "/v1/volumes", patience)
 
 

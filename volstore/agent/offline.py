@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import os
 import random
 import shutil
+import stat
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -143,9 +145,10 @@ def _wipe(directory: Path) -> None:
 
 def _open(directory: Path) -> RealDisk:
     try:
-        if not directory.is_dir():
-            raise OfflineError(f"{directory} is not a directory")
-        return RealDisk(directory, create=False)
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            if stat.S_ISDIR(directory.stat().st_mode):  # Since Python 3.14, `is_dir` hides every error.
+                return RealDisk(directory, create=False)
+        raise OfflineError(f"{directory} is not a directory")
     except OSError as error:
         raise _explained(directory, error) from None
 

@@ -6,6 +6,7 @@ import os
 import secrets
 import uuid
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -34,8 +35,9 @@ def load_identity(directory: Path) -> Identity:
 
 
 def _read_or_draw(path: Path, draw: Callable[[], str]) -> str:
-    if path.exists() and (found := path.read_text().strip()):
-        return found
+    with suppress(FileNotFoundError):  # Not `exists`: since Python 3.14 it takes a disk's error for absence.
+        if found := path.read_text().strip():
+            return found
     drawn = draw()
     write_whole(path, drawn)
     return drawn
