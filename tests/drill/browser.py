@@ -14,16 +14,37 @@ import subprocess
 import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 
 START_LIMIT = 60.0
+_UNUSED = (
+    # Each window would render the popups of its address bar: a second of processor time.
+    "WebUIOmniboxPopup",
+    "WebUIOmniboxAimPopup",
+    "SpareRendererForSitePerProcess",
+    # This list replaces Playwright's, which has these.
+    "AimEnabled",
+    "AvoidUnnecessaryBeforeUnloadCheckSync",
+    "DestroyProfileOnBrowserClose",
+    "HttpsFirstBalancedModeAutoEnable",
+    "HttpsUpgrades",
+    "LensOverlay",
+    "MediaRouter",
+    "NetworkTimeServiceQuerying",
+    "OptimizationHints",
+    "PaintHolding",
+    "PreconnectToSearch",
+)
+LEAN = ("--disable-gpu", f"--disable-features={','.join(_UNUSED)}")
+"""Flags against work that no page needs."""
 _FLAGS = (
     "--headless",
     "--no-sandbox",
-    "--disable-gpu",
+    *LEAN,
     "--disable-dev-shm-usage",
     "--disable-quic",
     "--disable-sync",
@@ -38,6 +59,7 @@ _FLAGS = (
 )
 
 
+@cache
 def chromium() -> str | None:
     """The browser's program; None where there is none that runs (Ubuntu has one that only names its successor)."""
     for program in filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))):

@@ -16,7 +16,7 @@ import aiohttp
 import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 
-from tests.drill.browser import chromium
+from tests.drill.browser import LEAN, chromium
 from tests.process.agents import Agent, agents, leader
 from tests.ui.fleet import fill
 
@@ -67,6 +67,7 @@ def browser() -> Iterator[Browser]:
         started = playwright.chromium.launch(
             executable_path=program,
             args=[
+                *LEAN,
                 "--no-first-run",
                 f"--host-resolver-rules=MAP {STRANGER} 127.0.0.1",
                 *(f"--disable-{what}" for what in _QUIET),
