@@ -83,7 +83,7 @@ class Front:
         self._machine = machine
         self._by_task: dict[asyncio.Task[Any] | None, Waiting] = {}
         self._service = _service(self)
-        self._service.pace.work = _NoTurns(lambda waiting: 0)
+        self._service.pace.work = NoTurns(lambda waiting: 0)
         self._pipeline = Pipeline(random.random, WaitersOfCallers(0))
         self._looked: tuple[State | None, int] = (None, 0)
         self._next_look = 0.0
@@ -222,7 +222,7 @@ class Front:
         setattr(self.watch, "wait", watched)  # noqa: B010 (a method is replaced)
 
 
-class _NoTurns(Turns):
+class NoTurns(Turns):
     """Work takes no virtual time. Real turns go by the real clock, and a seed would no longer decide the run."""
 
     async def wait(self, caller: str, later_seconds: float = 0.0) -> None:

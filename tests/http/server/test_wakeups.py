@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.http.registry import InProcessRegistry
+from tests.simulation.front import NoTurns
 from volstore.core.commands import (
     ClaimVolume,
     Command,
@@ -130,6 +131,7 @@ async def _play(steps: list[Command | Restore]) -> None:
     registry = InProcessRegistry()
     renderer = VolumeRenderer()
     service = Service(registry, HttpSettings(), renderer, VolumeLists())
+    service.pace.work = NoTurns(lambda waiting: 0)  # On a busy machine, real turns rest longer than `_settle` waits.
     pipeline = Pipeline(lambda: 0.0, WaitersOfCallers(0))
 
     async def ask(question: tuple[Endpoint, str, tuple[str, ...]], index: int) -> Reply:
