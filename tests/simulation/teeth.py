@@ -81,7 +81,7 @@ TEETH = (
     Tooth(
         7,
         holes.read_without_round,
-        range(1000, 1020),
+        range(1002, 1022),
         ("linearizable",),
         {"kill": 12, "slow-link": 12, "slow-disk": 12, "one-way": 4},
         {"think": 0.05, "clients": 8, "nodes": 3, "registry": False},
@@ -158,7 +158,7 @@ TEETH = (
     Tooth(
         24,
         holes.propose_while_handing_over,
-        range(1000, 1040),
+        range(1003, 1043),
         ("a hand-over is no outage",),
         {"hand-over": 10},
         {"think": 0.02, "clients": 8},

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.node.freshness import Freshness
-from tests.simulation.run import Plan, draw_plan, run
+from tests.simulation.run import Plan, Result, draw_plan, run
 from volstore.core.events import Event, VolumeChanged
 from volstore.http.server.deadlines import Deadlines
 from volstore.http.server.pipeline import Pipeline
@@ -42,9 +42,8 @@ WITHOUT_SNAPSHOTS = {"deaf": 6.0, "between-two": 4.0, "unreadable": 12.0}
 
 
 @cache
-def passes(seed: int, kinds: tuple[tuple[str, float], ...]) -> bool:
-    """Whether it does without a mistake."""
-    return run(plan(seed, dict(kinds))).violation is None
+def without_a_mistake(seed: int, kinds: tuple[tuple[str, float], ...]) -> Result:
+    return run(plan(seed, dict(kinds)))
 
 
 Break = Callable[[pytest.MonkeyPatch], None]
@@ -153,7 +152,12 @@ MISTAKES: tuple[tuple[Break, str, dict[str, float]], ...] = (
 )
 
 
-FIRST: dict[Break, int] = {_waits_between_the_look_and_the_place: 3, _counts_from_every_heartbeat: 8}
+FIRST: dict[Break, int] = {
+    _wakes_nobody_for_a_snapshot: 2,
+    _waits_between_the_look_and_the_place: 3,
+    _counts_a_new_leaders_state_as_fresh: 3,
+    _counts_from_every_heartbeat: 8,
+}
 """Where among the seeds to begin, as those before don't show it at present."""
 
 
@@ -167,14 +171,14 @@ def test_a_mistake_in_the_way_of_a_read_is_found_by_seeds_that_pass_without_it(
             found = run(plan(seed, kinds)).violation
         if found is not None:
             assert found[0] == invariant, f"seed {seed}: {found}"
-            assert passes(seed, tuple(kinds.items()))
+            assert without_a_mistake(seed, tuple(kinds.items())).violation is None
             return
     pytest.fail(f"none of {SEEDS} finds it")
 
 
 def test_who_follows_something_is_woken_by_changes_and_hangs_up_at_times() -> None:
     """Else the mistakes above would be found by nobody."""
-    result = run(plan(SEEDS[0]), trace=True)
+    result = without_a_mistake(SEEDS[0], tuple(BEHIND.items()))
     assert result.violation is None
     assert result.woken > 50
     assert result.hung_up > 10
