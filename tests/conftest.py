@@ -37,6 +37,7 @@ def pytest_collection(session: pytest.Session) -> Iterator[None]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(20_000)  # With the default of 700, collections take a twentieth of the tests' time.
         gc.enable()
 
 

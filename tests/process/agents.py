@@ -21,7 +21,7 @@ import aiohttp
 from tests import forked
 from tests.forked import Forked
 
-_LIBRARIES = ("volstore.agent.agent", "volstore.agent.offline", "volstore.agent.process")
+_LIBRARIES = ("volstore.cli.agent", "volstore.agent.offline", "volstore.agent.process")
 START_LIMIT = 120.0
 """Seconds: a process that starts in one may take forty on a machine that has much else to do."""
 PLUGIN = "plugin-id1"
@@ -111,9 +111,7 @@ class Agent:
                 )
             else:
                 # A name each, so that the members of a cluster order their sets differently.
-                program = forked.Program(
-                    "volstore", ("volstore.agent.agent", "volstore.agent.offline", "volstore.agent.process"), self.name
-                )
+                program = forked.Program("volstore", _LIBRARIES, self.name)
                 self.process = forked.start(program, command, log.fileno(), stderr, environment)
 
     def send(self, number: signal.Signals) -> None:

@@ -65,7 +65,8 @@ def next_build(folder: Path) -> Path:
 
 def _copy(target: Path, *changes: dict[str, list[tuple[str, str]]]) -> Path:
     for package in ("cluster", "volstore"):
-        shutil.copytree(HERE / package, target / package, ignore=shutil.ignore_patterns("__pycache__"))
+        # With the bytecode, except for files that another process is writing: otherwise each node compiles all of it.
+        shutil.copytree(HERE / package, target / package, ignore=shutil.ignore_patterns("*.pyc.*"))
     for change in changes:
         for name, replacements in change.items():
             text = (target / name).read_text()
