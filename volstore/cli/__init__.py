@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 from collections.abc import Sequence
@@ -108,6 +109,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     We don't use click's own `main`: it prints on an interrupt, and fails when a pipe is closed.
     """
+    if arguments is None:
+        gc.freeze()  # Imports leave no garbage, but the collections at the exit would search all of them.
     given = list(sys.argv[1:] if arguments is None else arguments)
     if instruction := os.environ.get(COMPLETION_VARIABLE):
         return shell_complete(volstore, {}, PROGRAM, COMPLETION_VARIABLE, instruction)
