@@ -1,9 +1,10 @@
-"""Saves memory at imports, for processes that run for months."""
+"""Saves time and memory at imports."""
 
 from __future__ import annotations
 
 import ctypes
 import importlib
+import os
 import sys
 
 
@@ -18,6 +19,20 @@ def import_structlog_alone() -> None:
     finally:
         for name in absent:
             del sys.modules[name]
+
+
+def import_aiohttp_without_authorities() -> None:
+    """Import aiohttp without the system's file of certificate authorities: it reads that twice, in a seventh of a
+    start. Afterwards each HTTPS request must bring its own context instead of `ssl=True`."""
+    before = os.environ.get("SSL_CERT_FILE")
+    os.environ["SSL_CERT_FILE"] = os.devnull
+    try:
+        importlib.import_module("aiohttp")
+    finally:
+        if before is None:
+            del os.environ["SSL_CERT_FILE"]
+        else:
+            os.environ["SSL_CERT_FILE"] = before
 
 
 def give_memory_back() -> None:

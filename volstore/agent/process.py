@@ -88,7 +88,7 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
     # A full collection of a large state would pause the node for tens of milliseconds. So objects from the start are
     # frozen, rows are mostly untracked (frozen.py), young objects are collected while they are few (1 to 2 ms), and old
     # ones rarely.
-    gc.collect()
+    gc.freeze()
     gc.set_threshold(10_000, 100, 100)
     stopping = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -14,7 +14,7 @@ from volstore.agent.config import AgentConfig, ConfigError, load
 from volstore.agent.settings import CONFIG_VARIABLE, DEV_DEFAULTS, SETTINGS
 from volstore.cli.arguments import SingleDash
 from volstore.cli.output import complain
-from volstore.lean import import_structlog_alone
+from volstore.lean import import_aiohttp_without_authorities, import_structlog_alone
 
 
 class BadConfiguration(click.ClickException):
@@ -67,6 +67,7 @@ def agent(
     # Collect rarely: nothing that the server imports is garbage, and collections take a tenth of the import time.
     gc.set_threshold(50_000, 20, 100)
     import_structlog_alone()
+    import_aiohttp_without_authorities()
     from volstore.agent.offline import OfflineError, prepare_dev_directory
 
     def read() -> tuple[AgentConfig, list[str]]:

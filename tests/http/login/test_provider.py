@@ -2,17 +2,58 @@
 
 from __future__ import annotations
 
+import asyncio
 import ssl
+import sys
+import threading
+from functools import cache
 
 import pytest
+import trustme
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from volstore.http.login.provider import ProviderError, ask
 
 
 async def test_the_systems_authorities_arent_read_for_each_login(monkeypatch: pytest.MonkeyPatch) -> None:
-    def read(*_: object) -> None:
-        raise AssertionError("that takes 80 ms of the loop")
+    readers: list[int] = []
+    monkeypatch.setattr(ssl.SSLContext, "load_default_certs", lambda *_: readers.append(threading.get_ident()))
+    monkeypatch.setattr("volstore.http.login.provider._default_context", cache(ssl.create_default_context))
 
-    monkeypatch.setattr(ssl.SSLContext, "load_default_certs", read)
-    with pytest.raises(ProviderError, match="can't be asked"):
-        await ask("https://127.0.0.1:1/token")
+    async def log_in() -> None:
+        with pytest.raises(ProviderError, match="can't be asked"):
+            await ask("https://127.0.0.1:1/token")
+
+    await asyncio.gather(*(log_in() for _ in range(5)))
+    await log_in()
+    assert len(readers) == 1
+    assert threading.get_ident() not in readers, "that takes 40 ms of the loop"
+
+
+_AS_AN_AGENT = """
+import asyncio, sys
+from volstore.lean import import_aiohttp_without_authorities
+import_aiohttp_without_authorities()
+from volstore.http.login.provider import ask
+print(asyncio.run(ask(sys.argv[1])))
+"""
+
+
+async def test_an_agent_trusts_the_systems_authorities_and_no_others() -> None:
+    async def answer(request: web.BaseRequest) -> web.Response:
+        return web.json_response({})
+
+    authority, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(tls)
+    server = RawTestServer(answer)
+    await server.start_server(ssl=tls)
+    async with server:
+        url = str(server.make_url("/"))
+        with pytest.raises(ProviderError, match="certificate verify failed"):
+            await ask(url)
+        with authority.cert_pem.tempfile() as file:
+            agent = await asyncio.create_subprocess_exec(
+                sys.executable, "-c", _AS_AN_AGENT, url, env={"SSL_CERT_FILE": file}, stdout=asyncio.subprocess.PIPE
+            )
+            assert (await agent.communicate())[0] == b"{}\n"

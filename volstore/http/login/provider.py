@@ -10,8 +10,10 @@ import asyncio
 import ipaddress
 import json
 import ssl
+import threading
 import time
 from collections.abc import Mapping
+from functools import cache
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -87,14 +89,23 @@ def _is_loopback(host: str) -> bool:
         return False
 
 
+_reading = threading.Lock()
+_default_context = cache(ssl.create_default_context)
+
+
+def _system_authorities() -> ssl.SSLContext:
+    """Reads them once: that takes 40 ms, and anybody may try to log in. An agent's aiohttp lacks them (lean.py)."""
+    with _reading:
+        return _default_context()
+
+
 async def ask(
     url: str, ca: str = "", form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
 ) -> dict[str, Any]:
     """Send GET, or POST with `form`, to the provider. Returns its JSON object. Raises ProviderError."""
     check_url(url)
     try:
-        # Use aiohttp's context for the system's authorities: reading them takes 80 ms, and anybody may try to log in.
-        tls = ssl.create_default_context(cadata=ca) if ca else True
+        tls = ssl.create_default_context(cadata=ca) if ca else await asyncio.to_thread(_system_authorities)
         timeout = aiohttp.ClientTimeout(total=SECONDS)
         async with (
             aiohttp.ClientSession(timeout=timeout) as session,
