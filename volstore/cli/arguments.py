@@ -16,7 +16,6 @@ from click.shell_completion import CompletionItem
 from volstore.cli import contexts
 from volstore.cli.output import FORMS, Failed, read_form
 from volstore.client import ClientError, Connection, SyncClient, from_environment
-from volstore.units import parse_duration
 
 _LONGEST_SENTENCE = 10_000
 HELP_OPTIONS = {"help_option_names": ["-h", "--help"]}
@@ -32,6 +31,8 @@ class Duration(click.ParamType[float]):
     def convert(self, value: Any, parameter: click.Parameter | None, ctx: click.Context | None) -> float:
         if isinstance(value, float):
             return value
+        from volstore.units import parse_duration  # imported here, as most commands need no `decimal`
+
         try:
             return parse_duration(str(value))
         except ValueError as error:

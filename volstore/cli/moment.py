@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from datetime import datetime, time, timedelta
 
-from volstore.units import parse_duration
-
 MOMENT = "AGE|TIME|INDEX"
 
 
@@ -18,6 +16,8 @@ def read_moment(text: str) -> str:
     """
     if text.isdigit():
         return text
+    from volstore.units import parse_duration  # imported here, as most commands need no `decimal`
+
     now = datetime.now().astimezone()
     try:
         return (now - timedelta(seconds=parse_duration(text))).isoformat()

@@ -9,14 +9,16 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from volstore.cli.template import Template, TemplateError
 from volstore.client import ClientError
 from volstore.private_files import replace_private
 from volstore.text import printable
+
+if TYPE_CHECKING:
+    from volstore.cli.template import Template
 
 NONE = "<none>"
 _BAD = ("false", "failed", "down", "lost", "left")
@@ -182,6 +184,8 @@ class Form:
                 echo(to_yaml(value))
             case "template":
                 assert self.template is not None
+                from volstore.cli.template import TemplateError
+
                 try:
                     echo(self.template.render(value))
                 except TemplateError as error:
@@ -197,6 +201,8 @@ def read_form(name: str | None, as_json: bool, template: str | None) -> Form:
     if asked == {"template"}:
         if template is None:
             raise click.UsageError("--output template needs a template: -t TEMPLATE")
+        from volstore.cli.template import Template, TemplateError
+
         try:
             return Form("template", Template(template))
         except TemplateError as error:
