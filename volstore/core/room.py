@@ -20,7 +20,7 @@ from volstore.core.state import State
 WITH_CLAIMS = 2
 """Claims are part of their volumes' rows. They are taken until those have so many times the bound."""
 SMALL_STUB_BYTES = 1024
-"""An allocation may always grow to this size, so that its node can report its end."""
+"""An allocation may always grow to this size, and double when it ends: its end releases its claims."""
 REWRITTEN_BYTES = 2 * 1024 * 1024
 """The most bytes of stored volumes that one batch may name. `apply` encodes and hashes all of each in one turn of the
 loop, however little the request says about it."""
@@ -43,7 +43,9 @@ def room_refusal(most_bytes: int, state: State, command: Command) -> Refusal | N
                 filter(None, (_allocation_refusal(most_bytes, state, one) for one in command.allocations)), None
             )
         case PutHostVolume() if state.host_volumes.sizes.of(command.volume.namespace) >= most_bytes:
-            return _full(command.volume.namespace, "host volumes", most_bytes)
+            old = state.host_volumes.get(command.volume.id)
+            if old is None or _any_grows(old, command.volume, "capabilities", "parameters"):
+                return _full(command.volume.namespace, "host volumes", most_bytes)
     return None
 
 
@@ -52,11 +54,12 @@ def _volume_grows(state: State, given: Volume) -> bool:
     return (
         old is None
         or len(given.requested_capabilities) > len(old.requested_capabilities)
-        or any(
-            len(encode(getattr(given, name))) > len(encode(getattr(old, name)))
-            for name in ("secrets", "context", "mount_options")
-        )
+        or _any_grows(old, given, "secrets", "context", "mount_options")
     )
+
+
+def _any_grows(old: object, given: object, *fields: str) -> bool:
+    return any(len(encode(getattr(given, name))) > len(encode(getattr(old, name))) for name in fields)
 
 
 def _rewriting_refusal(state: State, volumes: tuple[Volume, ...]) -> Refusal | None:
@@ -71,15 +74,25 @@ def _rewriting_refusal(state: State, volumes: tuple[Volume, ...]) -> Refusal | N
 
 
 def _allocation_refusal(most_bytes: int, state: State, given: Allocation) -> Refusal | None:
-    if state.host_volumes.claim_sizes.of(given.namespace) >= most_bytes and volume_ids(given):
+    old = state.allocation(given.id)
+    if state.host_volumes.claim_sizes.of(given.namespace) >= most_bytes and _may_claim_more(old, given):
         return _full(given.namespace, "task groups' claims", most_bytes)
     if state.allocation_sizes.of(given.namespace) < most_bytes:
         return None
-    old = state.allocation(given.id)
-    if old is None or old.namespace != given.namespace:
+    if old is None or old.namespace != given.namespace or (old.ended and not given.ended):
         return _full(given.namespace, "allocations", most_bytes)
-    grows = len(encode(given.stub)) > max(len(encode(old.stub)), SMALL_STUB_BYTES)
+    times = 2 if given.ended and not old.ended else 1
+    grows = len(encode(given.stub)) > max(times * len(encode(old.stub)), SMALL_STUB_BYTES)
     return _full(given.namespace, "allocations", most_bytes) if grows else None
+
+
+def _may_claim_more(old: Allocation | None, given: Allocation) -> bool:
+    """Whether a report may bind a task group to more host volumes than the last one did."""
+
+    def asked(one: Allocation) -> tuple[object, ...]:
+        return one.namespace, one.job_id, one.stub.get("TaskGroup"), one.stub.get("Job"), volume_ids(one)
+
+    return bool(volume_ids(given)) and (old is None or asked(old) != asked(given))
 
 
 def _full(namespace: str, what: str, most_bytes: int) -> Refusal:

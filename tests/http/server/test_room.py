@@ -10,6 +10,7 @@ import pytest
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
 from volstore.core import room
+from volstore.core.commands import StoreAllocations
 from volstore.core.state import State
 
 WRITES = 'namespace "*" { policy = "write"\ncapabilities = ["host-volume-register"] }\nplugin { policy = "read" }'
@@ -73,3 +74,34 @@ async def test_a_short_batch_can_not_have_many_large_volumes_rewritten(
     assert await put(api, writer, "volumes", {"Volumes": [volume(id, Context=MUCH) for id in "abc"]}) == 200
     assert await put(api, writer, "volumes", {"Volumes": [volume(id) for id in "abc"]}) == 413
     assert await put(api, writer, "volumes", {"Volumes": [volume(id) for id in "ab"]}) == 200
+
+
+async def test_a_large_allocation_can_end_but_not_grow_by_ending_again(api: Api) -> None:
+    """Its end releases its claims, and "complete" is longer than "running"."""
+    assert await put(api, MANAGEMENT, "allocation/a", stub("a", NodeID="n1", Other=MUCH)) == 200
+    state = api.registry.state
+    running = state.allocation("a")
+    for more, status in ((5000, 413), (500, 200), (500, 200), (600, 413)):
+        ended = stub("a", NodeID="n1", Other=MUCH, ClientStatus="complete", Last="x" * more)
+        assert await put(api, NODE_SECRET, "allocation/a", ended) == status
+    assert running is not None
+    assert room.room_refusal(2000, state, StoreAllocations((running,))) is not None
+
+
+async def test_a_host_volume_in_a_full_namespace_can_change_unless_it_grows(api: Api) -> None:
+    writer = client(api, 1, WRITES)
+    made = {"Name": "a", "NodeID": "n1", "HostPath": "/a", "Parameters": MUCH}
+    assert await put(api, writer, "volume/host/register", {"Volume": made}) == 200
+    (row,) = api.registry.state.host_volumes.volumes
+    for parameters, status in (({**MUCH, "b": "c"}, 413), (MUCH, 200), ({}, 200)):
+        body = {"Volume": {**made, "ID": row.id, "Parameters": parameters}}
+        assert await put(api, writer, "volume/host/register", body) == status
+
+
+async def test_full_claims_of_task_groups_stop_no_report_that_makes_none(api: Api) -> None:
+    placed = stub("a", NodeID="n1", HostVolumeIDs=["v"], TaskGroup="g")
+    assert await put(api, MANAGEMENT, "allocation/a", {**placed, "ClientStatus": "pending"}) == 200
+    state = api.registry.state
+    state.host_volumes.claim_sizes.add(state.allocation("a"), 2000)
+    assert await put(api, NODE_SECRET, "allocation/a", placed) == 200
+    assert await put(api, NODE_SECRET, "allocation/a", {**placed, "TaskGroup": "h"}) == 413
