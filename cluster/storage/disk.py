@@ -202,8 +202,11 @@ class RealDisk:
         """Raises FileNotFoundError if somebody else removed a file of the log, or one of `others`. Writes to a removed
         file still succeed. Call this through `run`."""
         for name in (*sorted(self._logs), *others):
-            if not self._path(name).exists():
-                raise FileNotFoundError(errno.ENOENT, "a file of this running node was removed", str(self._path(name)))
+            path = self._path(name)
+            try:
+                path.stat()
+            except FileNotFoundError:
+                raise FileNotFoundError(errno.ENOENT, "a file of this running node was removed", str(path)) from None
 
     def unlock(self) -> None:
         if self._lock_descriptor is not None:

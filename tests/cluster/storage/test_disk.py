@@ -230,3 +230,12 @@ async def test_closing_finishes_the_work_that_was_given(tmp_path: Path) -> None:
     await last
     with pytest.raises(RuntimeError):
         await disk.run(lambda: None)
+
+
+def test_a_file_that_can_not_be_looked_at_does_not_count_as_removed(tmp_path: Path) -> None:
+    """That would end the node. `Path.exists` hides this error, and since Python 3.14 those of a failing disk, too."""
+    (tmp_path / "member").symlink_to("member")
+    disk = RealDisk(tmp_path)
+    with pytest.raises(OSError, match=os.strerror(errno.ELOOP)):
+        disk.check_files("member")
+    disk.close()
