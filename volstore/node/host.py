@@ -167,6 +167,8 @@ class Host:
 
 
 def _remove_empty_directories(directory: Path) -> None:
+    if directory.is_symlink():
+        return  # a driver's link may lead to the volume's data
     for inner in directory.glob("*"):
         if stat.S_ISDIR(inner.lstat().st_mode) and not any(inner.iterdir()):
             inner.rmdir()
