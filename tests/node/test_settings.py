@@ -69,3 +69,8 @@ def test_an_idle_agent_is_small(short_path: Path) -> None:
                 syscalls.unmount(str(short_path / "csi"), detach=True)
     (resident,) = re.findall(r"VmRSS:\s+(\d+) kB", status)
     assert int(resident) < 42 * 1024  # 40 MiB are promised; how much of the libraries' files is mapped differs
+
+
+def test_a_bare_host_has_the_usual_port_as_for_the_command_line() -> None:
+    settings = load({"servers": ["s1", "s2:5646", "https://s3/"]}, {}, None)
+    assert settings.servers == ("http://s1:4646", "http://s2:5646", "https://s3:443")

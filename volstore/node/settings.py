@@ -118,10 +118,8 @@ def _checked(given: Mapping[str, Any]) -> NodeSettings:
         directory = PluginDirectory(Path(given["plugin_dir"]).absolute(), frozenset(trusted), frozenset(unverified))
     elif unknown := (trusted | unverified) - plugins.keys():
         raise SettingsError(f"no plugin {', '.join(sorted(unknown))} is given: give it, as ID=/path/of/csi.sock")
-    servers = tuple(str(server).rstrip("/") for server in given.get("servers", ())) or (DEFAULT_SERVER,)
-    servers = tuple(server if "://" in server else f"http://{server}" for server in servers)
     try:
-        servers_of(",".join(servers))
+        servers = servers_of(",".join(map(str, given.get("servers") or (DEFAULT_SERVER,))))
     except BadAddress as error:
         raise SettingsError(str(error)) from None
     paths = {name: Path(given[name]) for name in _PATHS if given.get(name)}
