@@ -137,3 +137,14 @@ def test_a_page_behind_a_tunnel_goes_on_after_the_network_was_cut(page: Page, no
     page.unroute(f"{tunnel}/v1/**")
     expect(page.locator("tbody tr")).to_have_count(30)
     expect(page.locator(".banner")).to_have_count(0)
+
+
+def test_the_strip_says_that_its_own_server_is_silent_before_the_page_gives_it_up(page: Page) -> None:
+    page.add_init_script("AbortSignal.timeout = () => new AbortController().signal")
+    page.goto("#/nowhere")
+    own = page.locator(".strip li").first
+    expect(own).to_be_visible()
+    page.route("**/v1/operator/node", lambda route: None)
+    expect(own).to_have_text("s1silent")
+    page.unroute("**/v1/operator/node")  # This lets the held request go.
+    expect(own).not_to_contain_text("silent")

@@ -14,7 +14,8 @@ ROWS = "tbody tr"
 LOOK = "**/v1/operator/node"
 """The request that a page repeats twice a second."""
 COUNT_CHANGES = """window.changes = 0
-new MutationObserver((all) => (changes += all.filter(({ target }) => target.nodeName !== 'TIME').length))
+const isAge = (node) => (node instanceof Text ? node.parentNode : node)?.nodeName === 'TIME'
+new MutationObserver((all) => (changes += all.filter(({ target }) => !isAge(target)).length))
   .observe(document, { subtree: true, childList: true, characterData: true, attributes: true })"""
 
 
@@ -94,6 +95,8 @@ def test_a_page_that_nobody_touches_is_not_drawn_again(page: Page) -> None:
         route.fulfill(response=first[0])
 
     page.route(LOOK, nothing_new)
+    # On a busy machine an answer may be late, which is news.
+    page.add_init_script("{ const real = setTimeout; setTimeout = (f, ms) => f.name === 'fallSilent' || real(f, ms) }")
     page.goto("#/volumes")
     expect(page.locator(ROWS)).to_have_count(30)
     expect(page.locator(".strip")).to_be_visible()

@@ -18,6 +18,8 @@ import { clock } from './time_ago.js'
 const EVERY = 500
 const YIELD = 120
 /** A tab that was told the state waits one to two times as many milliseconds longer. So the same tab goes on asking. */
+const LATE = 300
+/** The asked member counts as silent if its state takes so many milliseconds longer than the last one did. */
 const CUT_OFF = 1000
 const SOON = 200
 /** Milliseconds without an answer until another member is asked. */
@@ -38,6 +40,7 @@ const members = new Map(
 /** The member that is asked. */
 let asked = location.host
 let index = -1
+let silent = false
 
 /** The newest known index of the state. */
 export const lastIndex = () => index
@@ -50,13 +53,22 @@ export async function watchCluster(tell) {
   let words = ''
   /** @type {Member | undefined} */
   let told
+  let [heard, overdue] = [Date.now(), 0]
+  function fallSilent() {
+    silent = !document.hidden
+    words = ''
+    tell({ changed: false, reworded: silent })
+  }
   for (;;) {
     let pause = told ? EVERY + YIELD * (1 + Math.random()) : EVERY
     if (document.visibilityState === 'visible') {
-      const [before, were, said] = [index, memberWords(), words]
+      const [before, were] = [index, memberWords()]
       try {
         node = told ?? (await askForAll(AbortSignal.timeout(3000)))
         Object.assign(contact, { last: Date.now(), lostSince: 0 })
+        clearTimeout(overdue)
+        overdue = setTimeout(fallSilent, Math.max(contact.last - heard, EVERY) + LATE)
+        ;[heard, silent] = [contact.last, false]
         index = node.fsm_index
         contact.led = node.leader !== ''
         for (const { server } of node.peers) if (server.http_address) members.set(server.name, server.http_address)
@@ -70,6 +82,7 @@ export async function watchCluster(tell) {
           pause = Math.min(Date.now() - contact.lostSince, SOON)
         }
       }
+      const said = words
       words = memberWords() + amiss()
       tell({ changed: before !== -1 && (before !== index || were !== memberWords()), reworded: said !== words })
     }
@@ -120,7 +133,8 @@ export function clusterStrip() {
       'ul',
       {},
       node.peers.map((peer) => {
-        const { tone, word } = cutOff() ? { tone: 'idle', word: 'unknown' } : memberState(peer)
+        const known = silent && peer.server.name === node?.name ? { tone: 'warn', word: 'silent' } : memberState(peer)
+        const { tone, word } = cutOff() ? { tone: 'idle', word: 'unknown' } : known
         return h(
           'li',
           { key: peer.server.name, class: tone },
