@@ -25,6 +25,7 @@ from pathlib import Path
 from select import POLLIN, poll
 
 from volstore.lean import import_structlog_alone
+from volstore.node.children import pidfd_open
 
 _MOST = 1 << 18
 """Bytes of arguments and environment."""
@@ -37,7 +38,7 @@ class Forked:
     def __init__(self, pid: int) -> None:
         self.pid = pid
         self.returncode: int | None = None
-        self._ended = os.pidfd_open(pid)
+        self._ended = pidfd_open(pid)
 
     def poll(self) -> int | None:
         if self.returncode is None:

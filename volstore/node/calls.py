@@ -19,6 +19,7 @@ from grpclib.exceptions import GRPCError, ProtocolError, StreamTerminatedError
 from grpclib.protocol import H2Protocol
 
 from volstore.node import csi
+from volstore.node.children import pidfd_open
 from volstore.node.codes import NOT_SENT
 from volstore.node.protobuf import Message, WireError
 from volstore.text import shortened
@@ -122,7 +123,7 @@ class Process(NamedTuple):
         if not self.start or self.is_gone():  # without a start time the process isn't visible from here
             return bool(self.start)
         try:
-            watched = os.pidfd_open(self.pid)
+            watched = pidfd_open(self.pid)
         except OSError:
             return self.is_gone()
         loop, over = asyncio.get_running_loop(), asyncio.Event()

@@ -3,16 +3,29 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import errno
 import os
 import signal
 from collections.abc import Callable
 
 TIMEOUT_SECONDS = 5.0
+_PIDFD_OPEN = 434
 
 
 class TookTooLong(OSError):
     """The call hasn't returned. It may still take effect."""
+
+
+def pidfd_open(pid: int) -> int:
+    """A descriptor that becomes readable when the process ends. Raises OSError. A Python that was built for old
+    kernels, as conda's, lacks `os.pidfd_open`."""
+    if hasattr(os, "pidfd_open"):
+        return os.pidfd_open(pid)
+    descriptor: int = ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_OPEN, pid, 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor
 
 
 async def in_child(call: Callable[[], object], *, timeout_seconds: float = TIMEOUT_SECONDS) -> None:
@@ -33,7 +46,7 @@ async def in_child(call: Callable[[], object], *, timeout_seconds: float = TIMEO
     loop = asyncio.get_running_loop()
     ended = asyncio.Event()
     status: list[int] = []
-    descriptor = os.pidfd_open(pid)
+    descriptor = pidfd_open(pid)
 
     def reap() -> None:
         loop.remove_reader(descriptor)

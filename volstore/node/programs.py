@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from tempfile import TemporaryFile
 
+from volstore.node.children import pidfd_open
+
 LARGEST_OUTPUT = 64 * 1024
 """The most bytes read of a program's output."""
 
@@ -35,7 +37,7 @@ async def run(arguments: list[str], environment: Mapping[str, str], *, seconds: 
             start_new_session=True,
         )
         ended, loop = asyncio.Event(), asyncio.get_running_loop()
-        descriptor = os.pidfd_open(process.pid)
+        descriptor = pidfd_open(process.pid)
         loop.add_reader(descriptor, ended.set)
         try:
             async with asyncio.timeout(seconds):
