@@ -17,6 +17,7 @@ import structlog
 from volstore.http.server.admission import Admission, Ticket, TurnedAway
 from volstore.http.server.connection import FAREWELL, last_words
 from volstore.http.server.deadlines import wake
+from volstore.http.server.handshakes import bounded
 from volstore.http.server.pace import Pace
 
 _ACCEPT_PAUSE = 1.0
@@ -147,10 +148,11 @@ class HttpListener:
                 ticket.give_back()
                 await self._turn_away(connection, _NO_TLS)
             else:
+                await self._pace.handshake(ticket.client)
                 await self._loop.connect_accepted_socket(
                     lambda: self._make(ticket),
                     connection,
-                    ssl=self.tls,
+                    ssl=bounded(self.tls),
                     ssl_handshake_timeout=self._handshake_timeout,
                     ssl_shutdown_timeout=FAREWELL,
                 )

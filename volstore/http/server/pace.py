@@ -11,6 +11,8 @@ LIGHT_QUERY = 256
 """Nor does a query up to this length. A longer one may have a filter that is costly to compile."""
 _WELCOME_SECONDS = 0.0002
 """About what a new connection costs after its turn, with its first read."""
+_HANDSHAKE_SECONDS = 0.0015
+"""About what the first step of a TLS handshake costs."""
 _BUSY = 8
 """With so many writes in flight, the loop's turns are long anyway."""
 
@@ -25,6 +27,7 @@ class Pace:
         """For lists, new connections, and requests that aren't light. They rest only for writes."""
         self.bulk = Turns(lambda waiting: min(waiting + 1 if self.writes else waiting - 1, 8))
         """For receiving and parsing large bodies. The more there are, the less of the loop they get together."""
+        self._handshakes = Turns(lambda waiting: 2 if self.writes else 0)
         self.slices = Slices(self.work)
 
     @property
@@ -36,3 +39,7 @@ class Pace:
         """Wait for a new connection's turn. On a busy node it would wait for many writes, and spare them little."""
         if self.writes < _BUSY:
             await self.work.wait(client, _WELCOME_SECONDS)
+
+    async def handshake(self, client: str) -> None:
+        """Wait for a TLS handshake's turn."""
+        await self._handshakes.wait(client, _HANDSHAKE_SECONDS)
