@@ -71,8 +71,9 @@ async def test_what_the_browser_brings_back_is_given_to_the_server(
         back = f"http://127.0.0.1:{port}/oidc/callback?error=access_denied&state="
         with socket.create_connection(("127.0.0.1", port)), socket.create_connection(("127.0.0.1", port)) as hasty:
             for stray in (f"http://127.0.0.1:{port}/favicon.ico", f"{back}of-an-older-page"):
-                with pytest.raises(urllib.error.HTTPError):
+                with pytest.raises(urllib.error.HTTPError) as refused:
                     urllib.request.urlopen(stray, timeout=10)
+                refused.value.close()
             hasty.sendall(f"GET {back}{parse_qs(urlsplit(url).query)['state'][0]} HTTP/1.1\r\n\r\n".encode())
             hasty.shutdown(socket.SHUT_RDWR)
         closed.wait(60)

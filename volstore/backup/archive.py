@@ -118,10 +118,14 @@ def unpack(packed: bytes) -> tuple[BackupMeta, bytes]:
 
 
 class _Unpacked(gzip.GzipFile):
-    """Refuses long reads: tarfile reads an extended header at once, however long it claims to be."""
+    """Refuses long reads: tarfile holds an extended header, however long it claims to be. Older versions read it at
+    once, newer ones in pieces."""
+
+    end = _LARGEST_TEXT
+    """No read begins after this place."""
 
     def read(self, size: int | None = -1) -> bytes:
-        if size is None or not 0 <= size <= _LARGEST_TEXT:
+        if size is None or not 0 <= size <= _LARGEST_TEXT or self.tell() > self.end:
             raise BadBackup(_FOREIGN)
         return super().read(size)
 
@@ -161,6 +165,7 @@ def _entries(unpacked: _Unpacked) -> dict[str, _Entry]:
                 raise BadBackup(_FOREIGN)
             if entry.size > limit:
                 raise BadBackup(f"{entry.name} has {entry.size} bytes, more than the {limit} that are read")
+            unpacked.end = entry.offset_data + entry.size + _LARGEST_TEXT
             content = archive.extractfile(entry)
             assert content is not None
             digest = sha256(head := content.read(_LARGEST_TEXT))
