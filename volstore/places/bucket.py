@@ -33,6 +33,7 @@ _WHY = {
 _USER = re.compile(r"//[^/\s]*@")
 """Name and password in an endpoint's address."""
 _NO_STORAGE = "what answers there is no S3-compatible storage"
+_REDIRECTS = f"{_NO_STORAGE}: it redirects (AWS_ENDPOINT_URL)"
 
 
 def _check(answer: dict[str, Any], field: str) -> None:
@@ -122,10 +123,12 @@ class Bucket:
         except ResponseParserError:
             why = _NO_STORAGE
         except RecursionError:  # botocore asks a redirection that names no region where the bucket is, without an end.
-            why = f"{_NO_STORAGE}: it redirects (AWS_ENDPOINT_URL)"
+            why = _REDIRECTS
         except (BotoCoreError, ValueError) as error:  # ValueError: an endpoint that is no URL
             why = _USER.sub("//", str(error))
-            if type(error) is HTTPClientError:  # It quotes the headers that can't be sent.
+            if isinstance(error.__context__, RecursionError):
+                why = _REDIRECTS
+            elif type(error) is HTTPClientError:  # It quotes the headers that can't be sent.
                 why = "the request can't be sent: is there a line break in a key (AWS_*)?"
         else:
             return
