@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import fcntl
 import os
 import shutil
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -264,15 +267,15 @@ class Faulty(DirPlugin):
         raise AssertionError(f"no such fault: {fault.kind}")
 
     def _next_fault(self, name: str) -> Fault | None:
-        try:
-            faults = msgspec.json.decode(self._settings.faults.read_bytes(), type=list[Fault])
-        except FileNotFoundError:
+        if not self._settings.faults.exists():
             return None
-        for fault in faults:
-            if fault.call == name and fault.times > 0:
-                fault.times -= 1
-                write_whole(self._settings.faults, msgspec.json.encode(faults))
-                return fault
+        with alone_with(self._settings.faults):
+            faults = msgspec.json.decode(self._settings.faults.read_bytes(), type=list[Fault])
+            for fault in faults:
+                if fault.call == name and fault.times > 0:
+                    fault.times -= 1
+                    write_whole(self._settings.faults, msgspec.json.encode(faults))
+                    return fault
         return None
 
     def _read(self) -> State:
@@ -295,6 +298,14 @@ def _mount_fuse(target: str) -> None:
     Path(target).mkdir()
     options = f"fd={os.open('/dev/fuse', os.O_RDWR)},rootmode=40000,user_id=0,group_id=0"
     assert ctypes.CDLL(None).mount(b"test", target.encode(), b"fuse", 0, options.encode()) == 0
+
+
+@contextmanager
+def alone_with(path: Path) -> Iterator[None]:
+    """Lock a file that tests and drivers change."""
+    with path.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 def write_whole(path: Path, data: bytes) -> None:

@@ -16,7 +16,7 @@ import msgspec
 import pytest
 
 from tests import forked
-from tests.csi.driver import SECRET, Fault, Settings, write_whole
+from tests.csi.driver import SECRET, Fault, Settings, alone_with, write_whole
 from tests.csi.world import DRIVER, PLUGIN, until
 from tests.forked import Forked, Program
 from tests.process.agents import Agent, agents
@@ -225,7 +225,8 @@ class Fleet:
         return until(lambda: self.ask("GET", f"/v1/volume/csi/{name}"), "the volume is shown")  # type: ignore[no-any-return]
 
     def faults(self, *faults: Fault) -> None:
-        write_whole(self.driver_settings.faults, msgspec.json.encode(list(faults)))
+        with alone_with(self.driver_settings.faults):
+            write_whole(self.driver_settings.faults, msgspec.json.encode(list(faults)))
 
     def calls(self, name: str) -> list[dict[str, Any]]:
         try:

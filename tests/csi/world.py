@@ -19,7 +19,7 @@ import pytest
 
 from tests import forked
 from tests.csi.agent_process import AgentSettings
-from tests.csi.driver import Fault, Settings, write_whole
+from tests.csi.driver import Fault, Settings, alone_with, write_whole
 from tests.forked import Forked, Program
 from volstore.node import mountinfo, syscalls
 from volstore.node.paths import Paths, VolumeKey
@@ -91,7 +91,8 @@ class World:
             self._driver = forked.start(DRIVER, [str(file)])
 
     def faults(self, *faults: Fault) -> None:
-        write_whole(self.driver_settings.faults, msgspec.json.encode(list(faults)))
+        with alone_with(self.driver_settings.faults):
+            write_whole(self.driver_settings.faults, msgspec.json.encode(list(faults)))
 
     def faults_left(self) -> int:
         try:

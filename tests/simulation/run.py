@@ -219,6 +219,8 @@ async def _calm(world: World) -> None:
         # A cluster that never formed waits for each of its first disks; it has nothing to lose by a new beginning.
         for server in world.servers.values():
             server.kill()
+            if server.state == "broken":
+                server.wipe()
             server.state, server.wiped, server.damaged = "down", False, False
             server.start()
     # A supervisor may still wait before it starts one again, and the disk's owner before it tries again.
