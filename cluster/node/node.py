@@ -285,6 +285,7 @@ class Node:
         connected = self.engine.connected
         self._log_start.reread()
         self.engine = self._make_engine(Configurations(self.engine.configurations.at(self.applier.index)))
+        self.engine.may_have_led()
         self.step(lambda: self.engine.peers_changed(self.loop.time(), connected))
 
     def _tick(self) -> None:

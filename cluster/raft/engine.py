@@ -208,6 +208,10 @@ class Engine:
         if peer == self.leader and not self.leads:
             self._election.leader_gone()
 
+    def may_have_led(self) -> None:
+        """This engine replaces one that may have led until now. So it waits a full time-out before it stands."""
+        self._election.led_until = self.now
+
     def step_down(self, now: float) -> None:
         self.now = now
         if self.leads:

@@ -37,6 +37,7 @@ FOUND = {
     12250055: "a stopping leader chose a dead heir, and then acknowledged a removal that it never made",
     228341578535: "a leader whose disk held up its stop said that it knew of all, long after another one led",
     12270558: "the operator gave a cluster that never formed a new beginning, but kept a damaged disk",
+    12271331: "a member whose disk had failed forgot that it had just stepped down, and stood again too soon",
     135833328276: "the operator started a founder without a log again, but with the old address of one that had moved",
 }
 """What each seed caught when it was first run (a seed is another run once the simulator draws differently)."""
