@@ -11,6 +11,11 @@ from tests.process.agents import agents, leader, ready, until
 from tests.replay import Replay, Step
 
 
+async def _knows_its_leader(session: aiohttp.ClientSession, url: str) -> bool:
+    async with session.get(f"{url}/v1/volumes?type=csi&stale") as response:
+        return response.headers.get("X-Nomad-KnownLeader") == "true"
+
+
 async def test_the_cluster_story_goes_as_recorded(tmp_path: Path) -> None:
     with agents(tmp_path, 3) as nodes:
 
@@ -30,6 +35,9 @@ async def test_the_cluster_story_goes_as_recorded(tmp_path: Path) -> None:
             url = f"{nodes[0].url}/v1/operator/raft/transfer-leadership?id={chosen.name}"
             async with session.put(url) as response:
                 assert response.status == 200, await response.text()
+            # A member that has only led so far knows the age of its state once the new leader has told it.
+            for node in nodes:
+                await until(partial(_knows_its_leader, session, node.url), what=f"{node.name}'s new leader")
 
         async with aiohttp.ClientSession() as session:
             for node in nodes:
