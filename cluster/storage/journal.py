@@ -9,14 +9,15 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable
+from functools import partial
 
 from cluster.ports import Disk
-from cluster.raft.storage import Entry
-from cluster.storage.records import MAX_DATA_BYTES, JournalDamaged, JournalError, Kind, encode_vote
+from cluster.storage.buffered_log import BufferedLog
+from cluster.storage.records import JournalDamaged, JournalError, Kind
 from cluster.storage.replay import Recovered, SegmentState
 from cluster.storage.sealing import Keyring, Seals
 from cluster.storage.segments import FULL, SegmentWriter
-from cluster.storage.write_queue import Pending
+from cluster.storage.write_queue import WriteQueue
 
 __all__ = ["Journal", "JournalDamaged", "JournalError", "JournalFailed"]
 
@@ -33,13 +34,12 @@ Synced = Callable[[BaseException | None], None]
 """Sync callback: None on success, otherwise the exception."""
 
 
-class Journal:
+class Journal(BufferedLog):
     """One member's journal; made by `open`. All methods belong to one event loop, which none of them blocks.
 
-    Log, term and vote include all calls so far, on disk or not. `recovered_bytes_cut`: bytes of an incomplete write
-    that were cut off at the start. `durable_index` is the highest entry of this log that is known to be on disk; 0
-    after a reset until that is synced. `last_sync_seconds` is how long the latest sync took; `sync_started_at` (the
-    loop's time) is set while one runs. `failed` is the error after which the journal can't be used until `reopen`.
+    `recovered_bytes_cut`: bytes of an incomplete write that were cut off at the start. `last_sync_seconds` is how long
+    the latest sync took; `sync_started_at` (the loop's time) is set while one runs. `failed` is the error after which
+    the journal can't be used until `reopen`.
     """
 
     recovered_bytes_cut: int
@@ -58,7 +58,6 @@ class Journal:
         self._waiting: list[tuple[int, Synced]] = []
         self._cleaning: asyncio.Task[None] | None = None
         self._closed = False
-        self.durable_index = self._writing_up_to = 0
         self.last_sync_seconds = 0.0
         self.sync_started_at: float | None = None
         self.failed: OSError | None = None
@@ -99,130 +98,14 @@ class Journal:
         return journal
 
     @property
-    def base_index(self) -> int:
-        """The last entry that a snapshot covers: the log's entries start after it."""
-        return self._entries.base_index
-
-    @property
-    def base_term(self) -> int:
-        return self._entries.base_term
-
-    @property
-    def last_index(self) -> int:
-        return self._entries.last_index
-
-    @property
-    def last_term(self) -> int:
-        return self._entries.last_term
-
-    @property
-    def term(self) -> int:
-        return self._view.term
-
-    @property
-    def voted_for(self) -> str | None:
-        return self._view.voted_for
-
-    @property
-    def committed_index(self) -> int:
-        """The last entry that this disk says is committed. Later ones may be, too."""
-        return max(min(self._view.committed, self.last_index), self.base_index)
-
-    @property
     def unsynced(self) -> bool:
         """Whether anything (entries, vote, truncation, base) isn't known to be on disk."""
         return self._pending.changes != self._synced_changes
 
     @property
-    def changes(self) -> int:
-        """How many changes (entries, votes, truncations, bases) were made since it was opened or reopened."""
-        return self._pending.changes
-
-    @property
     def has_reserve(self) -> bool:
         """Whether the reserve file, which keeps room on the disk, exists. If not, the disk is nearly full."""
         return self._writer.has_reserve
-
-    def data(self, index: int) -> bytes:
-        """The data of the entry at `index`. Raises IndexError as `entry` does."""
-        return self._entries.data(index)
-
-    def entry(self, index: int) -> Entry:
-        """IndexError outside base_index + 1 .. last_index."""
-        return self._entries.entry(index)
-
-    def slice(self, start: int, stop: int, max_bytes: int) -> list[Entry]:
-        """Entries `start` .. `stop` - 1 that exist: as many as fit `max_bytes`, but at least one. Raises IndexError if
-        `start` isn't in base_index + 1 .. last_index + 1.
-        """
-        return self._entries.slice(start, stop, max_bytes)
-
-    def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`, also at base_index; None outside the log."""
-        return self._entries.term_at(index)
-
-    def append(self, data: bytes, term: int) -> int:
-        """Add an entry; returns its index. Raises ValueError if it is too large, or if its term is below the last
-        entry's."""
-        if len(data) > MAX_DATA_BYTES:
-            raise ValueError(f"an entry has at most {MAX_DATA_BYTES} bytes, this one {len(data)}")
-        entries = self._entries
-        if term < entries.last_term:
-            raise ValueError(f"an entry of term {term} can't follow one of term {entries.last_term}")
-        self._pending.entry(entries.last_index + 1, term, data)
-        return entries.append(data, term)
-
-    def truncate_from(self, index: int) -> None:
-        """Drop the entries from `index` on, if there are any. Raises ValueError if a snapshot covers `index`."""
-        if index > self.last_index:
-            return
-        if index <= self.base_index:
-            raise ValueError(f"entry {index} is covered by the snapshot at {self.base_index} and can't be dropped")
-        self._pending.record(Kind.TRUNCATE, index, 0, b"")
-        self._entries.truncate_from(index)
-        self.durable_index = min(self.durable_index, index - 1)
-        self._writing_up_to = min(self._writing_up_to, index - 1)
-
-    def set_vote(self, term: int, voted_for: str | None) -> None:
-        """Raises ValueError if the term would go back, or a vote given in this term would change (Raft §5.2)."""
-        if (term, voted_for) == (self.term, self.voted_for):
-            return
-        if term < self.term or (term == self.term and self.voted_for is not None):
-            raise ValueError(
-                f"term {term} with a vote for {voted_for} can't follow term {self.term} with one for {self.voted_for}"
-            )
-        self._pending.record(Kind.VOTE, 0, term, encode_vote(voted_for))
-        self._view.term, self._view.voted_for = term, voted_for
-
-    def note_committed(self, index: int) -> None:
-        """Remember that the entries up to `index` are committed, also after a restart without the other members."""
-        if index > self.committed_index:
-            self._pending.record(Kind.MARK, index, 0, b"")
-            self._view.committed = index
-
-    def reset(self, base_index: int, base_term: int) -> None:
-        """Start an empty log after an installed, durable snapshot; term and vote stay. It is one record, so that a
-        crash leaves the old log or the new one. Raises ValueError if the base would go back.
-        """
-        if base_index < self.base_index:
-            raise ValueError(f"the log's base is {self.base_index} and can't go back to {base_index}")
-        self._pending.reset(base_index, base_term)
-        self._entries.reset(base_index, base_term)
-        self._view.base_index, self._view.base_term = base_index, base_term
-        self.durable_index = self._writing_up_to = 0
-
-    def drop_to(self, index: int) -> None:
-        """Make `index`, which a durable snapshot must cover, the new base. Does nothing if it is before the base. Files
-        are removed after the next sync. Raises ValueError beyond last_index: use `reset` for that.
-        """
-        if index <= self.base_index:
-            return
-        term = self.term_at(index)
-        if term is None:
-            raise ValueError(f"the log ends at {self.last_index}: it can't be dropped up to {index}")
-        self._pending.record(Kind.BASE, index, term, b"")
-        self._entries.drop_to(index)
-        self._view.base_index, self._view.base_term = index, term
 
     async def rewrite(self) -> None:
         """Write the whole log again. Returns once it is on disk and the earlier files are removed. Raises
@@ -243,7 +126,7 @@ class Journal:
             return
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-        def told(error: BaseException | None) -> None:
+        def callback(error: BaseException | None) -> None:
             if future.done():  # This caller was cancelled; the write goes on for the others.
                 return
             if error is None:
@@ -251,11 +134,11 @@ class Journal:
             else:
                 future.set_exception(error)
 
-        self.when_synced(told)
+        self.when_synced(callback)
         await future
 
-    def when_synced(self, told: Synced) -> None:
-        """As `sync`, with a callback: begins at once, and calls `told` in a later turn of the loop."""
+    def when_synced(self, callback: Synced) -> None:
+        """As `sync`, without waiting: begins at once, and calls `callback` in a later turn of the loop."""
         refusal: JournalError | None = None
         unsynced = self.unsynced
         if self.failed is not None:
@@ -263,9 +146,9 @@ class Journal:
         elif self._closed and unsynced:
             refusal = JournalError("the journal is closed")
         if refusal is not None or not unsynced:
-            asyncio.get_running_loop().call_soon(told, refusal)
+            asyncio.get_running_loop().call_soon(callback, refusal)
             return
-        self._waiting.append((self._pending.changes, told))
+        self._waiting.append((self._pending.changes, callback))
         if not self._running:
             self._begin()
 
@@ -321,13 +204,11 @@ class Journal:
             await self._disk.run(self._writer.close)
 
     def _adopt(self, recovered: Recovered, size: int) -> None:
-        self._view = recovered.view
-        self._entries = recovered.view.entries
+        view = recovered.view
+        segments = [*recovered.segments, SegmentState(recovered.restart.number, view.entries.last_index)]
+        self._start_from(view, WriteQueue(view, segments, size, self._segment_bytes, self._seals))
         self.recovered_bytes_cut = recovered.cut
-        segments = [*recovered.segments, SegmentState(recovered.restart.number, self.last_index)]
-        self._pending = Pending(self._view, segments, size, self._segment_bytes, self._seals)
         self._retired: list[SegmentState] = []
-        self.durable_index = self._writing_up_to = self.last_index
         self._synced_changes = 0
 
     def _begin(self) -> None:
@@ -360,11 +241,11 @@ class Journal:
             self.durable_index = self._writing_up_to
             self._retire(retired)
         waiting, self._waiting = self._waiting, []
-        for wanted, told in waiting:
+        for wanted, callback in waiting:
             if error is not None or wanted <= changes:
-                told(error)
+                callback(error)
             else:
-                self._waiting.append((wanted, told))
+                self._waiting.append((wanted, callback))
         if self._waiting and not self._running:
             self._begin()
         ended, self._ended = self._ended, []
@@ -383,9 +264,7 @@ class Journal:
         """Remove retired segments, one file at a time, so that a sync never waits for more than one."""
         try:
             while self._retired:
-                number = self._retired[0].number
-                # Bound by a default, which mypy gives no type.
-                await self._disk.run(lambda number=number: self._writer.remove(number))  # type: ignore[misc]
+                await self._disk.run(partial(self._writer.remove, self._retired[0].number))
                 del self._retired[0]
         except OSError as error:
             self.failed = error

@@ -10,7 +10,7 @@ from cluster.storage.sealing import Seals
 from cluster.storage.segments import Batch, encode_sealed, start_of_segment
 
 
-class Pending:
+class WriteQueue:
     """Encodes records for the end of the last segment, and plans another one when that is full.
 
     `segments` are all segments of the journal, planned ones included. `view` is the journal as of the last record.
