@@ -142,7 +142,7 @@ class ReplicatedLog:
         """Name the other members to a started member without a log (name → incarnation, b"" for any). It listens to
         these alone until its log names members. Otherwise any node could lead it, and use it against the cluster that
         adds it."""
-        self._node.peers.vouched.introduce(dict(members))
+        self._node.peers.outside.vouched.introduce(dict(members))
 
     async def add_member(self, member: Member, deadline: float) -> None:
         await self._node.changes.add_member(member, deadline)

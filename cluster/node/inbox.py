@@ -56,8 +56,8 @@ class Inbox:
             "told": lambda _peer, frame: questions.answered(frame[1], frame[2]),
             "snap": self._on_piece,
             "snapack": lambda peer, frame: snapshotting.acknowledged(peer, *frame[1:]),
-            "known?": lambda peer, frame: peers.asked_about(peer, frame[1], frame[2]),
-            "known": lambda _peer, frame: peers.told_of(frame[1], frame[2], frame[3]),
+            "known?": lambda peer, frame: peers.outside.asked_about(peer, frame[1], frame[2]),
+            "known": lambda _peer, frame: peers.outside.told_of(frame[1], frame[2], frame[3]),
             "gone": self._on_gone,
         }
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from typing import Protocol
 
@@ -10,12 +10,11 @@ from cluster.api import LogError, Member
 from cluster.net import outsiders
 from cluster.net.greeting import Admit
 from cluster.net.handshake import Identity
-from cluster.net.outsiders import MOST_OUTSIDERS, Outsider, claimed, is_disk_of
-from cluster.net.transport import Transport
+from cluster.net.outsiders import claimed, is_disk_of
 from cluster.node import lost_logs
-from cluster.node.host import Host
 from cluster.node.lost_logs import Known
 from cluster.node.moves import Moves, second_copy
+from cluster.node.outside_peers import OutsidePeers, TransportHost
 from cluster.raft.engine import CONFIGURATION
 from cluster.raft.membership import Configuration
 from cluster.storage.identity import Refusal
@@ -26,19 +25,11 @@ OTHER_DISK = "comes with another disk than the one that this cluster knows"
 ECHOES = "echoes"
 """Announced by members that send and accept "seen" (`freshness.py`). Older versions do neither."""
 
-_COMES_WITHIN = 4
-"""Election time-outs within which an accepted outsider must be connected in both directions."""
 
-
-class PeersHost(Host, Protocol):
+class PeersHost(TransportHost, Protocol):
     """`incarnation`: of this node's own disk."""
 
-    transport: Transport
     incarnation: bytes
-
-    def later(self, seconds: float, work: Callable[[], None]) -> None:
-        """Run `work` after so many seconds; an exception in it ends the node."""
-        ...
 
     def note_refusal(self, refusal: Refusal | None) -> None:
         """Store on the disk that it went back in time, or that a leader accepted it again (None)."""
@@ -71,8 +62,7 @@ class Peers:
         self._connected_at: dict[str, float] = {}
         self._staying: dict[str, str] = {}
         """Names and addresses of members whose removal is in this node's log but isn't committed."""
-        self._outsiders: dict[str, Outsider] = {}
-        self.vouched = outsiders.Vouched()
+        self.outside = OutsidePeers(host, self._set_peers)
         self._lost_logs = lost_logs.LostLogs()
         self.refused: dict[str, str] = {}
         """Members whose disks went back in time, with the proof, until they are accepted again."""
@@ -146,9 +136,9 @@ class Peers:
     def _set_peers(self) -> None:
         host = self._host
         members = host.engine.configuration.members
-        self.inside = frozenset(member.name for member in members if member.name not in self._outsiders)
+        self.inside = frozenset(member.name for member in members if member.name not in self.outside.admitted)
         peers = self._staying | {member.name: member.address for member in (*members, *self.leaving)}
-        peers |= {name: outsider.address for name, outsider in self._outsiders.items()}
+        peers |= {name: outsider.address for name, outsider in self.outside.admitted.items()}
         peers.pop(host.options.name, None)
         host.transport.set_peers(peers)
 
@@ -156,7 +146,7 @@ class Peers:
         """A peer connected before its incarnation was in our log may have a different disk: recheck (hole 23)."""
         host = self._host
         member = host.engine.configuration.member(name)
-        if name in self._outsiders:
+        if name in self.outside.admitted:
             return  # It has a later configuration: this one can't tell its disk.
         if member is not None and member.incarnation:
             host.transport.keep_only(name, member.incarnation)
@@ -216,7 +206,7 @@ class Peers:
                 self._set_peers()
             return None
         if claimed(meta) > configuration.index:
-            return self._admit_outsider(name, incarnation, meta)
+            return self.outside.admit(name, incarnation, meta, self.inside)
         if staying is not None:
             reason = f"{name!r} {OTHER_DISK} (was it wiped?): remove the old {name!r} first, then add it again"
             if member is not None and name not in engine.connected:
@@ -234,84 +224,16 @@ class Peers:
         self.moves.heard(name, meta)
         self.refused.pop(name, None)
         self.wiped.pop(name, None)
-        if self._outsiders.pop(name, None) is not None:
+        if self.outside.admitted.pop(name, None) is not None:
             # From now on, no message of the outsider may count as the member's.
             self._host.transport.keep_only(name, incarnation)
             self._set_peers()
 
-    def _admit_outsider(self, name: str, incarnation: bytes, meta: Mapping[str, str]) -> str | None:
-        host = self._host
-        # No reason here may contain OTHER_DISK: it would stop members of older versions, which may be right.
-        if (name, incarnation) in host.engine.configuration.removed:
-            return f"{name!r} was removed from this cluster: empty its data directory, and add it again"
-        if not self._has_no_leader() and name not in self._outsiders:
-            return f"{name!r} is none of the members that this node knows, which has a leader among them"
-        there = host.transport.peer_info(name)
-        if there is not None and there.incarnation != incarnation:
-            return f"another {name!r} is connected to this node"
-        outsider = outsiders.read_outsider(incarnation, meta)
-        if isinstance(outsider, str):
-            return outsider
-        if name not in self._outsiders and len(self._outsiders) >= MOST_OUTSIDERS:
-            return f"{MOST_OUTSIDERS} that this node doesn't know are connected already"
-        if name not in self._outsiders and not self.vouched.covers(name, incarnation, host.engine.configuration.voters):
-            for peer in sorted((self.inside | self._outsiders.keys()) & host.transport.connected()):
-                host.send(peer, ["known?", name, incarnation])
-            return (
-                f"{name!r} is none of the members that this node knows, and none of these has vouched for it so far "
-                "(are all of them gone? Then remove this node, empty its data directory, and add it again)"
-            )
-        self._outsiders[name] = outsider
-        host.transport.keep_only(name, incarnation)
-        self._set_peers()
-        # The log may name this peer at an earlier address, so add the one that it gives. This is for outsiders alone:
-        # otherwise a removed member could give any address to members that don't know of its removal yet.
-        host.transport.also_at(name, [outsider.address])
-        self._expect(name)
-        return None
-
-    def _expect(self, name: str) -> None:
-        """Drop the outsider unless it connects soon: it must not occupy the name and address of a member."""
-        host, outsider = self._host, self._outsiders[name]
-
-        def let_go() -> None:
-            if self._outsiders.get(name) is outsider and name not in host.transport.connected() and host.running:
-                del self._outsiders[name]
-                self._set_peers()
-
-        host.later(_COMES_WITHIN * host.options.timing.election_max, let_go)
-
-    def asked_about(self, peer: str, name: str, incarnation: bytes) -> None:
-        """A lagging member asks whether a peer of it is a member. Answer if it is one."""
-        configuration = self._host.engine.configuration
-        member = configuration.member(name)
-        if member is not None and member.incarnation == incarnation:
-            self._host.send(peer, ["known", configuration.index, name, incarnation])
-
-    def told_of(self, index: int, name: str, incarnation: bytes) -> None:
-        """A member says that configuration `index` names this disk: accept it when it connects again."""
-        if index > self._host.engine.configuration.index:
-            self.vouched.add(index, name, incarnation)
-
-    def _has_no_leader(self) -> bool:
-        """Whether this node has heard no leader for an election time-out. Its start counts as hearing one."""
-        host, engine = self._host, self._host.engine
-        if engine.leader is not None or engine.leads:
-            return False
-        if not engine.configuration.members:
-            return True  # It waits to be added and knows no members.
-        return host.loop.time() >= engine.last_contact + host.options.timing.election_max
-
     def _recheck_outsiders(self, configuration: Configuration) -> None:
-        """Outsiders that the new configuration names become members. Drop those without a later configuration."""
-        self.vouched.follow(configuration.index)
-        for name, outsider in list(self._outsiders.items()):
-            if is_disk_of(configuration.member(name), outsider.incarnation):
-                del self._outsiders[name]
-                self._incarnations[name] = outsider.incarnation
-                self._metas[name] = outsider.meta
-            elif outsider.configuration <= configuration.index:
-                del self._outsiders[name]
+        """Outsiders that the new configuration names become members."""
+        for name, outsider in self.outside.follow(configuration).items():
+            self._incarnations[name] = outsider.incarnation
+            self._metas[name] = outsider.meta
 
     def leader_changed(self) -> None:
         """Once a member leads, drop all outsiders. A leader that accepts this disk completes its log."""
@@ -322,8 +244,8 @@ class Peers:
             self.lost_log = engine.votes_only_for = None
             del self.card[lost_logs.VOTES_ONLY_FOR]
             self._host.note_refusal(None)
-        if self._outsiders and engine.leader is not None and engine.leader not in self._outsiders:
-            self._outsiders.clear()
+        if self.outside.admitted and engine.leader is not None and engine.leader not in self.outside.admitted:
+            self.outside.admitted.clear()
             self._set_peers()
             for member in engine.configuration.members:
                 self._keep_pinned(member.name)
@@ -333,11 +255,8 @@ class Peers:
         if peer in self.inside:
             return True
         engine = self._host.engine
-        if peer in self._outsiders:
-            follows = peer == engine.leader
-            return (kind in outsiders.HEARD and (follows or self._has_no_leader())) or (
-                kind in outsiders.ANSWERS and follows
-            )
+        if peer in self.outside.admitted:
+            return self.outside.listens(peer, kind)
         # Until its removal is committed, it is a member.
         return engine.configurations.at(engine.commit_index).member(peer) is not None
 
@@ -367,8 +286,8 @@ class Peers:
             self._keep_pinned(peer)
         else:
             host.connection_lost(peer)
-            if peer in self._outsiders:
-                self._expect(peer)
+            if peer in self.outside.admitted:
+                self.outside.expect(peer)
         if peer == host.engine.leader:
             host.leader_reconnected()
         host.step(lambda: host.engine.peers_changed(host.loop.time(), host.transport.connected()))

@@ -270,7 +270,7 @@ class Observer:
 
     def _check_outsiders(self, server: Server, node: Node) -> None:
         """Beside a leader that is a member, nobody from outside is connected."""
-        engine, outside = node.engine, node.peers._outsiders
+        engine, outside = node.engine, node.peers.outside.admitted
         if outside and node.running and (engine.leads or engine.leader in node.peers.inside):
             self._violated("nobody from outside", f"{server.name}, led by {engine.leader}, lets in {sorted(outside)}")
 

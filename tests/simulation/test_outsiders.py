@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from cluster.net import outsiders
+from cluster.node.outside_peers import OutsidePeers
 from cluster.node.peers import OTHER_DISK, Peers
 from tests.simulation.run import Plan, draw_plan, run
 
@@ -39,20 +40,20 @@ def _believes_any_removal(patch: pytest.MonkeyPatch) -> None:
 
 def _lets_anybody_in(patch: pytest.MonkeyPatch) -> None:
     _takes_whoever_claims_to_know_more(patch)
-    patch.setattr(Peers, "_has_no_leader", lambda _peers: True)
+    patch.setattr(OutsidePeers, "_has_no_leader", lambda _peers: True)
     patch.setattr(Peers, "leader_changed", lambda _peers: None)
 
 
 def _refuses_by_its_old_view(patch: pytest.MonkeyPatch) -> None:
     """As commit a31797f did: whoever is named with another disk is told so, whatever it knows."""
-    admit = Peers._admit_outsider
+    admit = OutsidePeers.admit
 
-    def told(peers: Peers, name: str, incarnation: bytes, meta: Mapping[str, str]) -> str | None:
+    def told(peers: OutsidePeers, name: str, *rest: Any) -> str | None:
         if peers._host.engine.configuration.member(name) is not None:
             return f"{name!r} {OTHER_DISK} (was it wiped?)"
-        return admit(peers, name, incarnation, meta)
+        return admit(peers, name, *rest)
 
-    patch.setattr(Peers, "_admit_outsider", told)
+    patch.setattr(OutsidePeers, "admit", told)
 
 
 def _believes_any_refusal(patch: pytest.MonkeyPatch) -> None:
@@ -65,7 +66,7 @@ def _cuts_its_leader_by_its_old_view(patch: pytest.MonkeyPatch) -> None:
 
     def forgets(peers: Peers, configuration: Any) -> None:
         judge(peers, configuration)
-        peers._outsiders.clear()
+        peers.outside.admitted.clear()
 
     patch.setattr(Peers, "_recheck_outsiders", forgets)
     _believes_any_refusal(patch)

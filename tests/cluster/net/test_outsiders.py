@@ -222,7 +222,7 @@ async def test_nobody_who_has_a_leader_lets_a_stranger_in_or_dials_it(
     assert not stranger.transport.connected()
     assert stranger.dialled >= len(others)  # it was answered, and looked at who answered; nobody called it
     for log in three.logs.values():
-        assert not log._node.peers._outsiders
+        assert not log._node.peers.outside.admitted
         assert log._node.running
     assert "comes with another disk" not in " ".join(stranger.refused)
 
@@ -233,7 +233,7 @@ async def test_a_node_without_a_leader_hears_no_stranger_that_no_member_vouches_
     await three.fill("s1", 5)
     alone = three["s1"]
     await three.stop("s2", "s3")
-    await until(lambda: alone._node.peers._has_no_leader())
+    await until(lambda: alone._node.peers.outside._has_no_leader())
     before = (alone.status().term, alone.status().last_index)
     stranger = strange("s9")
     await stranger.transport.start()
@@ -255,7 +255,7 @@ async def test_of_one_that_a_member_vouched_for_nothing_is_taken_but_raft_and_it
     alone = three["s1"]
     await three.stop("s2", "s3")
     stranger = strange("s9")
-    alone._node.peers.told_of(10**6, "s9", stranger.incarnation)
+    alone._node.peers.outside.told_of(10**6, "s9", stranger.incarnation)
     await stranger.transport.start()
     await stranger.call(alone)
     await until(lambda: "s1" in stranger.transport.connected())
@@ -270,7 +270,7 @@ async def test_of_one_that_a_member_vouched_for_nothing_is_taken_but_raft_and_it
     await three.start("s2", "s3")
     await three.led()
     await until(lambda: "s1" not in stranger.transport.connected())
-    assert not alone._node.peers._outsiders
+    assert not alone._node.peers.outside.admitted
     await until(lambda: stranger.refused)
     await three.agree()
     assert all(b"a stranger's command" not in machine.items for machine in three.machines.values())
@@ -336,16 +336,16 @@ def test_a_majority_of_the_voters_names_vouches_for_each_of_them() -> None:
 async def test_one_that_names_no_address_or_comes_in_a_crowd_is_refused(three: Members) -> None:
     alone = three["s1"]
     await three.stop("s2", "s3")
-    await until(lambda: alone._node.peers._has_no_leader())
+    await until(lambda: alone._node.peers.outside._has_no_leader())
     admit = alone._node.peers.admission()
     reason = admit("s9", b"disk", {"configuration": "99", "raft": "nowhere"})
     assert reason is not None
     assert "HOST:PORT" in reason
     ports = free_ports(1)
-    alone._node.peers.told_of(alone._node.engine.configuration.index, "x0", b"disk")
+    alone._node.peers.outside.told_of(alone._node.engine.configuration.index, "x0", b"disk")
     assert admit("x0", b"disk", {"configuration": "99", "raft": f"127.0.0.1:{ports[0]}"}) is not None
     for number in range(MOST_OUTSIDERS):
-        alone._node.peers.told_of(99, f"x{number}", b"disk")
+        alone._node.peers.outside.told_of(99, f"x{number}", b"disk")
         assert admit(f"x{number}", b"disk", {"configuration": "99", "raft": f"127.0.0.1:{ports[0]}"}) is None
     reason = admit("one more", b"disk", {"configuration": "99", "raft": f"127.0.0.1:{ports[0]}"})
     assert reason is not None
@@ -368,7 +368,7 @@ async def test_a_removed_member_stays_refused_by_name_and_disk_also_after_a_snap
     await three.stop()
     await three.start(other)
     alone = three[other]
-    await until(lambda: alone._node.peers._has_no_leader())
+    await until(lambda: alone._node.peers.outside._has_no_leader())
     back = strange(gone, disk)
     await back.transport.start()
     await back.call(alone)
@@ -466,14 +466,14 @@ async def test_however_many_come_under_names_of_their_own_none_is_heard_and_each
         await members.start(away)
         await members.stop(*(name for name in members.logs if name != away))
         alone = members[away]
-        await until(lambda: alone._node.peers._has_no_leader())
+        await until(lambda: alone._node.peers.outside._has_no_leader())
         strangers = [strange("n1"), strange("n2", b"another")]
         for one in strangers:
             await one.transport.start()
             await one.call(alone)
         await until(lambda: all(len(one.refused) >= 3 for one in strangers))
         assert "empty its data directory, and add it again" in strangers[0].refused[-1]
-        assert not alone._node.peers._outsiders
+        assert not alone._node.peers.outside.admitted
     finally:
         await members.stop()
 
@@ -484,19 +484,19 @@ async def test_who_returns_when_all_disks_were_replaced_hears_a_majority_of_the_
     await three.fill("s1", 5)
     await three.stop("s2", "s3")
     alone = three["s1"]
-    await until(lambda: alone._node.peers._has_no_leader())
+    await until(lambda: alone._node.peers.outside._has_no_leader())
     one, other = strange("s2"), strange("s3", b"another")
     for each in (one, other):
         await each.transport.start()
     await one.call(alone)
     await until(lambda: len(one.refused) >= 3)
-    assert not alone._node.peers._outsiders
+    assert not alone._node.peers.outside.admitted
     await other.call(alone)
-    await until(lambda: {"s2", "s3"} <= alone._node.peers._outsiders.keys())
+    await until(lambda: {"s2", "s3"} <= alone._node.peers.outside.admitted.keys())
     # Outsiders that are gone don't occupy the members' places.
     await one.transport.stop()
     await other.transport.stop()
-    await until(lambda: not alone._node.peers._outsiders)
+    await until(lambda: not alone._node.peers.outside.admitted)
     await three.start("s2", "s3")
     await three.led()
     await three.agree()
