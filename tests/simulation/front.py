@@ -28,7 +28,7 @@ from volstore.http.server.limits import WaitersOfCallers
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.settings import HttpSettings
 from volstore.http.server.turns import Turns
-from volstore.http.server.watch import Topic
+from volstore.http.server.watch_topics import Topic
 
 if TYPE_CHECKING:
     from tests.simulation.server import Server

@@ -7,31 +7,28 @@ import os
 import random
 import time
 from collections.abc import Callable, Iterable
-from importlib.metadata import version
 from itertools import chain
 
 import structlog
 
 from cluster.api import Applied, LogError, NotApplied, ReadMode, Role
-from cluster.api import Member as LogMember
 from cluster.api import NoLeader as LogHasNoLeader
 from cluster.log import ReplicatedLog
 from cluster.net.tcp import TcpNetwork, cannot_listen
-from cluster.options import Options
 from cluster.ports import Disk
-from cluster.raft.engine import Timing
 from cluster.storage.disk import RealDisk
 from cluster.storage.disk_decorators import TimedDisk
 from cluster.storage.kept import KeepingDisk
 from volstore.agent import logs
 from volstore.agent.cluster_admin import LogAdmin, cluster_view
 from volstore.agent.cluster_keys import KeySharing
-from volstore.agent.config import AgentConfig, Server
+from volstore.agent.config import AgentConfig
 from volstore.agent.directory import keep_snapshot, watch_directory
 from volstore.agent.heartbeats import Heartbeats, HeartbeatSettings, since_boot
 from volstore.agent.keys import KeysError, backup_keyring, backup_keys, node_keyring, node_keys
 from volstore.agent.leading import Leading, hear
 from volstore.agent.logs import CountedLog
+from volstore.agent.options import VERSION, http_settings, log_options
 from volstore.agent.retention import Retention
 from volstore.agent.sample import PLUGIN_ID, sample_nodes
 from volstore.agent.scheduled_backups import ScheduledBackups
@@ -45,7 +42,7 @@ from volstore.core.acl.commands import Caller
 from volstore.core.commands import Command
 from volstore.core.errors import NoLeader, NotKnownToAll, Overloaded
 from volstore.core.events import Event
-from volstore.core.levels import LEVEL, META, Known, lacking
+from volstore.core.levels import Known, lacking
 from volstore.core.log_format import Idempotency, Outcome, Stamped
 from volstore.core.state import State
 from volstore.http import host_health
@@ -57,22 +54,15 @@ from volstore.http.endpoints.monitor import monitor_route
 from volstore.http.endpoints.operator import operator_routes
 from volstore.http.registry import ClusterView, Contact, Heard
 from volstore.http.server.audit import AuditLog
-from volstore.http.server.members import MembersClient
 from volstore.http.server.metrics import Figures, Metric, families
 from volstore.http.server.request_metrics import Histogram, sample_delays
 from volstore.http.server.server import HttpServer
-from volstore.http.server.settings import HttpSettings
 from volstore.http.server.watch import Watch
 from volstore.http.stream.buffer import EventBuffer
 from volstore.text import host_and_port
 
-VERSION = version("volstore")
 SEEDING_DEADLINE = 30.0
 """Seconds that a --dev node may take to write its sample nodes."""
-
-BOOTSTRAP_RESET_FILE = "acl-bootstrap-reset"
-"""A file in the data directory. It holds the index that a refused bootstrap names, and allows one more bootstrap, as
-Nomad's file of this name does."""
 
 _DAY = 86_400.0
 
@@ -83,7 +73,7 @@ class Agent:
     """One node; a `volstore.http.registry.Registry`."""
 
     def __init__(self, config: AgentConfig, cluster_id: str, tls: Tls | None) -> None:
-        """A joining node has no first members: it waits until the cluster's log reaches it. Raises KeysError."""
+        """Raises KeysError."""
         self.config = config
         self._tls = tls
         self._daily: asyncio.TimerHandle | None = None
@@ -98,7 +88,6 @@ class Agent:
         self._flapping = host_health.Flapping()
         self.events = EventBuffer(config.event_buffer_indexes, config.event_buffer_bytes)
         self._machine = WatchedFsm(self.watch, self._clock, self.events)
-        first: tuple[Server, ...] = () if config.join else config.servers
         self._disk = disk = RealDisk(config.data_dir)
         syncs, log = Histogram(), CountedLog(structlog.get_logger("cluster"))
         self._network = TcpNetwork(log, tls.raft if tls else None)
@@ -113,18 +102,7 @@ class Agent:
         self._in_background: list[asyncio.Task[None]] = []
         keeping: Callable[[Disk], Disk] = KeepingDisk if config.log_retention else lambda disk: disk
         self.log = ReplicatedLog(
-            Options(
-                cluster_id=cluster_id,
-                name=config.name,
-                bind=config.raft_addr,
-                advertise=config.raft_advertise,
-                members=tuple(LogMember(server.name, server.address) for server in first),
-                meta={"http": config.http_advertise, "version": VERSION, META: str(LEVEL)},
-                timing=Timing(config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max),
-                snapshot_entries=config.snapshot_threshold,
-                trailing_entries=config.snapshot_trailing_entries,
-                keys=self._keys,
-            ),
+            log_options(config, cluster_id, self._keys),
             self._machine,
             disk=keeping(TimedDisk(disk, syncs.observe)),
             snapshot_disk=keeping(RealDisk(config.data_dir)),
@@ -164,7 +142,7 @@ class Agent:
             compact_route(self.admin.compact),
             monitor_route(logs.tails.open, lambda: (logs.least, config.log_format)),
         )
-        self.http = HttpServer(self, _http_settings(config, self._members, self._secrets), more)
+        self.http = HttpServer(self, http_settings(config, self._members, self._secrets), more)
         self._figures = Figures(
             self.http.requests,
             syncs,
@@ -352,7 +330,7 @@ class Agent:
             if config.tls_http:
                 self.http.use_tls(tls.https)
                 self._members.use(tls.client, tls.members_host)
-        self.http.use(_http_settings(config, self._members, self._secrets))
+        self.http.use(http_settings(config, self._members, self._secrets))
         if self.http.audit is not None:
             self.http.audit.reopen()
 
@@ -391,32 +369,3 @@ class Agent:
         await self._leading.stop()
         await self._timekeeper.stop()
         await self.log.stop()
-
-
-def _http_settings(config: AgentConfig, members: MembersClient, secrets: TokenSecrets) -> HttpSettings:
-    return HttpSettings(
-        region=config.region,
-        datacenter=config.datacenter,
-        version=VERSION,
-        ui=config.ui,
-        names=frozenset(name.lower() for name in (*config.http_names, host_and_port(config.http_advertise)[0])),
-        max_body_bytes=config.max_body_bytes,
-        max_bodies_bytes=config.max_bodies_bytes,
-        max_url_bytes=config.max_url_bytes,
-        max_header_bytes=config.max_header_bytes,
-        max_connections=config.max_connections,
-        max_connections_per_client=config.max_connections_per_client,
-        head_deadline=config.http_head_timeout,
-        body_deadline=config.http_body_timeout,
-        send_deadline=config.http_send_timeout,
-        idle_timeout=config.http_idle_timeout,
-        members=members,
-        acl_enabled=config.acl_enabled,
-        token_secrets=secrets if config.acl_readable_secrets else None,
-        metrics_require_token=config.metrics_require_token,
-        bootstrap_reset=config.data_dir / BOOTSTRAP_RESET_FILE,
-        data_dir=config.data_dir.absolute(),
-        requests_per_second=config.limits_requests_per_second,
-        namespace_bytes=config.limits_namespace_bytes,
-        waiters_per_token=config.limits_waiters_per_token,
-    )

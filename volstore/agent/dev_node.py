@@ -13,7 +13,7 @@ import structlog
 from volstore.core.commands import RegisterVolumes
 from volstore.core.model import Volume
 from volstore.http.registry import Registry
-from volstore.http.server.watch import PluginTopic
+from volstore.http.server.watch_topics import PluginTopic
 
 PLUGIN_ID = "dir"
 VOLUME_ID = "hello"

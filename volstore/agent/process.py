@@ -21,11 +21,12 @@ import uvloop
 
 from cluster.api import LogError
 from volstore.agent import logs
-from volstore.agent.agent import VERSION, Agent
+from volstore.agent.agent import Agent
 from volstore.agent.cluster_admin import cluster_to_serve
 from volstore.agent.config import AgentConfig, ConfigError
 from volstore.agent.dev_node import DevNode, try_mounting
 from volstore.agent.keys import KeysError
+from volstore.agent.options import VERSION
 from volstore.agent.sample import try_next
 from volstore.agent.tls import TlsError, members_client, tls_of
 from volstore.core.errors import NoLeader

@@ -7,9 +7,10 @@ from typing import get_args
 
 import pytest
 
+from tests.core.acl.management import MANAGEMENT_ALONE
 from tests.core.machine import SECOND, Machine, allocation, node, volume
 from volstore.core.acl.apply import EXPIRED_REMOVED_AT_ONCE
-from volstore.core.acl.check import ALLOWED, MANAGEMENT_ALONE
+from volstore.core.acl.check import ALLOWED
 from volstore.core.acl.commands import (
     BootstrapAcl,
     Caller,
@@ -33,9 +34,10 @@ from volstore.core.acl.commands import (
     PutNamespace,
     StoreNamespace,
 )
+from volstore.core.acl.credentials import TOKEN
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import JobAcl, MethodConfig
-from volstore.core.acl.tables import POLICY, TOKEN
+from volstore.core.acl.tables import POLICY
 from volstore.core.attach.commands import (
     CancelOperation,
     CloseAttempt,

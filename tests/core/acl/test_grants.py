@@ -21,11 +21,11 @@ from volstore.core.acl.commands import (
     RoleName,
     StoreNamespace,
 )
+from volstore.core.acl.credentials import ONE_FAMILY
 from volstore.core.acl.grants import ONE_TIME_LIFE, ttl_of
 from volstore.core.acl.methods import SECRET_MOVES, SECRET_UNKNOWN, with_kept_secret
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import AclPolicy, AclToken, JobAcl, JobPolicy, MethodConfig
-from volstore.core.acl.tables import ONE_FAMILY
 from volstore.core.command_levels import older_form
 from volstore.core.commands import Command
 from volstore.core.log_format import Outcome

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from tests.http.registry import InProcessRegistry
 from tests.http.server.test_wakeups import BEGINNING, STEPS, VOLUMES, Restore
-from volstore.core.acl.check import UNRESTRICTED
+from volstore.core.acl.callers import UNRESTRICTED
 from volstore.core.acl.commands import PutNamespace
 from volstore.core.commands import (
     ClaimVolume,

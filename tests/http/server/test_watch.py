@@ -7,12 +7,14 @@ import sys
 
 import pytest
 
-from volstore.core.acl.tables import POLICY, TOKEN
+from volstore.core.acl.credentials import TOKEN
+from volstore.core.acl.tables import POLICY
 from volstore.core.errors import Overloaded
 from volstore.core.events import AccessChanged, AllocationChanged, Event, NodeChanged, PluginChanged, VolumeChanged
 from volstore.core.model import Allocation, Claim, Node, Plugin, Volume
 from volstore.core.queries import VolumeQuery
-from volstore.http.server.watch import (
+from volstore.http.server.watch import Watch
+from volstore.http.server.watch_topics import (
     ALL_PLUGINS,
     AllocationsTopic,
     NamespacesTopic,
@@ -21,7 +23,6 @@ from volstore.http.server.watch import (
     PluginTopic,
     Topic,
     VolumeTopic,
-    Watch,
 )
 
 CLAIM = Claim(allocation_id="a", node_id="n1", mode=0)

@@ -6,41 +6,27 @@ A table maps commands to the rights that they need. Pure functions of the state.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 
+from volstore.core.acl.callers import (
+    HOST_VOLUME_CREATE,
+    HOST_VOLUME_DELETE,
+    HOST_VOLUME_REGISTER,
+    MOUNT,
+    WRITE_VOLUME,
+    Rights,
+    may_join,
+    rights_of,
+)
 from volstore.core.acl.commands import (
     BootstrapAcl,
     Caller,
-    DeleteAclPolicy,
-    DeleteAclRole,
-    DeleteAclToken,
-    DeleteAuthMethod,
-    DeleteBindingRule,
-    DeleteNamespace,
-    GrantAclToken,
-    LogIn,
     OfferSession,
     OpenSession,
-    PutAclPolicy,
-    PutAclRole,
-    PutAclToken,
-    PutAuthMethod,
-    PutBindingRule,
-    PutClusterKeys,
-    PutJobPolicy,
-    PutNamespace,
-    StoreNamespace,
 )
-from volstore.core.acl.rights import MANAGEMENT, Acl
-from volstore.core.acl.rows import AclToken, GrantedToken
 from volstore.core.attach.commands import (
-    CancelOperation,
     CloseAttempt,
-    DrainNode,
     EndAttempt,
-    FenceHost,
-    FenceNode,
     PutManagedNode,
     ReportAttachments,
     ReportHost,
@@ -49,10 +35,7 @@ from volstore.core.attach.commands import (
 )
 from volstore.core.commands import (
     AbandonRestore,
-    AdoptRestore,
-    AdvanceTime,
     BeginRestore,
-    BoundHistory,
     ClaimVolume,
     Command,
     CommitRestore,
@@ -60,22 +43,15 @@ from volstore.core.commands import (
     DeleteNode,
     DeregisterVolume,
     DetachVolume,
-    FreeClaims,
     MergeVolumes,
-    NoteLeader,
     PutAllocations,
     PutNode,
     RegisterVolumes,
     ReleaseClaim,
-    ReplaceRegistry,
-    ReplaceState,
     ReportAllocations,
-    RestoreBackup,
     RestorePiece,
     SetNodeStatus,
     StoreAllocations,
-    SweepClaims,
-    SweepNode,
     TakeClaim,
     UpdateVolumes,
     UseVolume,
@@ -85,10 +61,7 @@ from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolu
 from volstore.core.merging import moves_kept_secrets
 from volstore.core.model import Allocation
 from volstore.core.nodes.commands import (
-    DeleteNodePool,
     DescribeNode,
-    EndDrain,
-    PutNodePool,
     ReportNode,
     SetEligibility,
     UpdateDrain,
@@ -98,36 +71,6 @@ from volstore.core.state import State
 
 TOKEN_NOT_FOUND = Refusal(403, "ACL token not found")
 PERMISSION_DENIED = Refusal(403, "Permission denied")
-
-READ_JOB = ("read-job",)
-MOUNT, WRITE_VOLUME = "csi-mount-volume", "csi-write-volume"
-HOST_VOLUME_READ, HOST_VOLUME_CREATE = "host-volume-read", "host-volume-create"
-HOST_VOLUME_REGISTER, HOST_VOLUME_DELETE = "host-volume-register", "host-volume-delete"
-
-
-@dataclass(frozen=True, slots=True)
-class Rights:
-    """A caller's rights at one moment: by policies, and as the node whose secret hashes to `node_secret_hash`. `token`
-    is None for nodes and callers without a token.
-    """
-
-    acl: Acl
-    token: AclToken | None = None
-    node_secret_hash: bytes = b""
-
-
-UNRESTRICTED = Rights(MANAGEMENT)
-"""The rights of every caller while access control is off, and of the cluster itself."""
-
-
-def rights_of(state: State, caller: Caller | None, now: int) -> Rights | None:
-    """The caller's rights; None if its token is gone or has expired at `now` (log time)."""
-    if caller is None:
-        return UNRESTRICTED
-    if not caller.accessor_id:
-        return Rights(state.access.acl(None), node_secret_hash=caller.node_secret_hash)
-    token = state.access.token(caller.accessor_id, now)
-    return None if token is None else Rights(state.access.acl(token), token)
 
 
 def check_caller(state: State, caller: Caller | None, command: Command) -> Refusal | None:
@@ -204,27 +147,6 @@ def _put_node(state: State, rights: Rights, command: PutNode | PutManagedNode | 
     if known is None or not known.secret_hash:
         return False
     return known.secret_hash in (rights.node_secret_hash, command.node.secret_hash)
-
-
-def may_join(state: State, rights: Rights, node_id: str) -> bool:
-    """Whether the caller's token may register this node. It may until the registry knows the node's secret. After that,
-    a stolen token can't impersonate the node."""
-    token = rights.token
-    if not isinstance(token, GrantedToken) or not token.node_id or token.node_id != node_id:
-        return False
-    known = state.node(node_id)
-    return known is None or not known.secret_hash
-
-
-def may_control(state: State, rights: Rights, node_id: str, *, agent: bool) -> bool:
-    """Whether a node may have controllers that attach volumes. They get the volumes' secrets, from all namespaces. So
-    the node needs `plugin { policy = "write" }` in its own policy. `agent`: the report is of a node's agent. Without
-    one the registry never asks the node, so node write is enough.
-
-    `apply` doesn't check this: commands of level 3 keep their effect. The member that gets the report does.
-    """
-    own = state.access.acl_of_node(node_id).allows_area("plugin", "write")
-    return own or (rights.acl.allows_area("node", "write") and not agent)
 
 
 def _change_node(state: State, rights: Rights, command: SetNodeStatus | DeleteNode) -> bool:
@@ -319,14 +241,6 @@ def _is_node_of_all(state: State, rights: Rights, node_ids: set[str]) -> bool:
     return all(node is not None and node.secret_hash == rights.node_secret_hash for node in nodes)
 
 
-def sees_allocation(state: State, rights: Rights, allocation: Allocation) -> bool:
-    """Whether the caller may see the allocation's stub: it has the right to read it, or is the allocation's node."""
-    if rights.acl.allows_one(READ_JOB, allocation.namespace):
-        return True
-    node = state.node(allocation.node_id)
-    return bool(rights.node_secret_hash) and node is not None and node.secret_hash == rights.node_secret_hash
-
-
 def _report_attachments(state: State, rights: Rights, command: ReportAttachments) -> bool:
     return _is_node_of_all(state, rights, {command.node_id})
 
@@ -380,43 +294,3 @@ ALLOWED: dict[type, Callable[[State, Rights, Any], bool]] = {
     OfferSession: _own_token,
     **dict.fromkeys((BeginRestore, RestorePiece, CommitRestore, AbandonRestore), _operate),
 }
-
-MANAGEMENT_ALONE: frozenset[type] = frozenset(
-    (
-        PutAclPolicy,
-        DeleteAclPolicy,
-        PutAclToken,
-        DeleteAclToken,
-        PutNamespace,
-        DeleteNamespace,
-        PutJobPolicy,
-        PutAclRole,
-        DeleteAclRole,
-        GrantAclToken,
-        StoreNamespace,
-        PutAuthMethod,
-        DeleteAuthMethod,
-        PutBindingRule,
-        DeleteBindingRule,
-        LogIn,
-        PutClusterKeys,
-        SweepClaims,
-        FreeClaims,
-        AdoptRestore,
-        ReplaceRegistry,
-        RestoreBackup,
-        ReplaceState,
-        NoteLeader,
-        BoundHistory,
-        SweepNode,
-        AdvanceTime,
-        FenceNode,
-        FenceHost,
-        DrainNode,
-        CancelOperation,
-        EndDrain,
-        PutNodePool,
-        DeleteNodePool,
-    )
-)
-"""Commands that need management on purpose. A test uses this list to find forgotten commands."""

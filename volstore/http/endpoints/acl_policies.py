@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from operator import attrgetter
 
 from volstore.core.acl.apply import job_refusal, policy_refusal
-from volstore.core.acl.check import Rights
+from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import DeleteAclPolicy, PutAclPolicy, PutJobPolicy
 from volstore.core.acl.policy import PolicyError, parse_policy
 from volstore.core.acl.tables import POLICY
@@ -27,7 +27,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Question, Read, Write
 from volstore.http.server.rights import must_be_on, nothing
-from volstore.http.server.watch import AccessTopic, Topic
+from volstore.http.server.watch_topics import AccessTopic, Topic
 
 _ORDER = Order(attrgetter("name"))
 

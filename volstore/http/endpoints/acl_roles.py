@@ -6,7 +6,7 @@ import uuid
 from dataclasses import dataclass
 from operator import attrgetter
 
-from volstore.core.acl.check import Rights
+from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import DeleteAclRole, PutAclRole
 from volstore.core.acl.grants import ROLE_NOT_FOUND, role_refusal
 from volstore.core.acl.rows import AclRole
@@ -31,7 +31,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read, Write
 from volstore.http.server.rights import must_be_on, nothing
-from volstore.http.server.watch import AccessTopic, Topic
+from volstore.http.server.watch_topics import AccessTopic, Topic
 
 _ORDER = Order(attrgetter("id"))
 _MISSING = "Missing Role ID"

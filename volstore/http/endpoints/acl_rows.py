@@ -15,7 +15,7 @@ from volstore.http.endpoints.views import encode
 from volstore.http.json.replies import Json, Reply
 from volstore.http.registry import Contact
 from volstore.http.server.declaration import Absent
-from volstore.http.server.watch import AccessTopic, Topic
+from volstore.http.server.watch_topics import AccessTopic, Topic
 
 
 class _Made(Protocol):

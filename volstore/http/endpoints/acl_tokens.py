@@ -10,11 +10,12 @@ from functools import partial
 from operator import attrgetter
 
 from volstore.backup.token_secrets import SecretUnreadable, TokenSecrets
-from volstore.core.acl.check import TOKEN_NOT_FOUND, Rights
+from volstore.core.acl.callers import Rights
+from volstore.core.acl.check import TOKEN_NOT_FOUND
 from volstore.core.acl.commands import BootstrapAcl, DeleteAclToken, GrantAclToken
+from volstore.core.acl.credentials import TOKEN
 from volstore.core.acl.grants import grant_refusal
 from volstore.core.acl.rows import AclToken, GrantedToken
-from volstore.core.acl.tables import TOKEN
 from volstore.core.commands import Command
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
@@ -35,7 +36,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import Denied, HttpCaller, hash_secret
 from volstore.http.server.declaration import Absent, Question, Read, Write
 from volstore.http.server.rights import management, must_be_on, nothing
-from volstore.http.server.watch import AccessTopic, Topic
+from volstore.http.server.watch_topics import AccessTopic, Topic
 
 SHOWN_ONCE = "The secret is in this answer and in no other."
 READ_BACK = " Tools that read it back, as Terraform's nomad_acl_token does, need acl_readable_secrets on the servers."

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from volstore.core.acl.check import MOUNT, PERMISSION_DENIED, WRITE_VOLUME
+from volstore.core.acl.callers import MOUNT, WRITE_VOLUME
+from volstore.core.acl.check import PERMISSION_DENIED
+from volstore.core.acl.credentials import TOKEN
 from volstore.core.acl.rights import AREAS, CAPABILITIES, OPERATOR_CAPABILITIES
-from volstore.core.acl.tables import TOKEN
 from volstore.core.acl.why import Verdict, askable, explain
 from volstore.core.errors import ApiError
 from volstore.core.state import State
@@ -20,7 +21,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import Denied, HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read
 from volstore.http.server.rights import READ_VOLUME, must_be_on, nothing
-from volstore.http.server.watch import AccessTopic, Topic
+from volstore.http.server.watch_topics import AccessTopic, Topic
 from volstore.text import did_you_mean
 
 BESIDES = {MOUNT: ("to claim and to detach", "plugin:read"), WRITE_VOLUME: ("to register", "plugin:read")}

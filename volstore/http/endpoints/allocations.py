@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from volstore.core.acl.check import READ_JOB, Rights
+from volstore.core.acl.callers import READ_JOB, Rights
 from volstore.core.allocation_rules import MOST_REFUSED, allocation_refusal, refused_parts_of
 from volstore.core.commands import Command, DeleteAllocation, StoreAllocations
 from volstore.core.errors import ApiError
@@ -35,7 +35,7 @@ from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read, Write
 from volstore.http.server.rights import Need, allows_somewhere, speaks_for_nodes
 from volstore.http.server.slices import next_slice
-from volstore.http.server.watch import AllocationsTopic, AllocationTopic, Topic
+from volstore.http.server.watch_topics import AllocationsTopic, AllocationTopic, Topic
 
 
 class RefusedView(View):

@@ -14,7 +14,7 @@ import structlog
 from volstore.backup import archive as backup
 from volstore.backup.archive import BackupMeta, BadBackup
 from volstore.backup.sealed import BackupKeys
-from volstore.core.acl.check import Rights
+from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import SNAPSHOT_SAVE
 from volstore.core.acl.rows import MANAGEMENT_TYPE
 from volstore.core.attach.restored import Lineage, lineage_of, unknown_hosts

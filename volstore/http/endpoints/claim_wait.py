@@ -15,7 +15,7 @@ from volstore.core.model import READ
 from volstore.core.state import State
 from volstore.http.server.call import Call
 from volstore.http.server.caller import permission_denied
-from volstore.http.server.watch import WorkTopic
+from volstore.http.server.watch_topics import WorkTopic
 
 LOOK_SECONDS = 1.0
 """Seconds between two looks while a claim waits for other hosts after a restore: their reports don't wake it."""

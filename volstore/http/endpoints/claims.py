@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from volstore.core.acl.check import MOUNT, Rights, sees_allocation
+from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
 from volstore.core.claim_rules import foreseen_refusal, is_held, nothing_to_detach
 from volstore.core.commands import Command, DetachVolume, ReleaseClaim, UseVolume
 from volstore.core.errors import ApiError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from volstore.core.acl.check import Rights
+from volstore.core.acl.callers import Rights
 from volstore.core.errors import ApiError
 from volstore.core.state import State
 from volstore.http.json.replies import Reply

@@ -22,7 +22,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read
 from volstore.http.server.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
-from volstore.http.server.watch import Topic, WorkTopic
+from volstore.http.server.watch_topics import Topic, WorkTopic
 
 
 class ExternalVolumeView(View):

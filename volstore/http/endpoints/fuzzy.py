@@ -9,7 +9,7 @@ from itertools import compress
 from operator import attrgetter
 from typing import Any
 
-from volstore.core.acl.check import HOST_VOLUME_READ, READ_JOB
+from volstore.core.acl.callers import HOST_VOLUME_READ, READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.errors import ApiError
 from volstore.core.state import State

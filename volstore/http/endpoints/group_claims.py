@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from volstore.core.acl.check import HOST_VOLUME_READ
+from volstore.core.acl.callers import HOST_VOLUME_READ
 from volstore.core.commands import Command
 from volstore.core.errors import ApiError
 from volstore.core.host_volumes.commands import DeleteGroupClaim
@@ -22,7 +22,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Question, Read, Write
 from volstore.http.server.rights import EVERY, nothing
-from volstore.http.server.watch import GroupClaimsTopic, Topic
+from volstore.http.server.watch_topics import GroupClaimsTopic, Topic
 
 
 class GroupClaimView(View):

@@ -29,7 +29,7 @@ from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read
 from volstore.http.server.rights import EVERY, READ_VOLUME, Need, visible_namespaces
 from volstore.http.server.slices import next_slice
-from volstore.http.server.watch import Topic, VolumeTopic
+from volstore.http.server.watch_topics import Topic, VolumeTopic
 from volstore.http.stream.history_words import change_words, shown, who_words
 
 LOOKED_AT = 20_000

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec import UNSET, UnsetType
 
-from volstore.core.acl.check import Rights, sees_allocation
+from volstore.core.acl.callers import Rights, sees_allocation
 from volstore.core.host_volumes.apply import users
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.state import State

@@ -17,7 +17,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from volstore.core.acl.check import HOST_VOLUME_CREATE, HOST_VOLUME_READ, HOST_VOLUME_REGISTER, Rights
+from volstore.core.acl.callers import HOST_VOLUME_CREATE, HOST_VOLUME_READ, HOST_VOLUME_REGISTER, Rights
 from volstore.core.commands import Command
 from volstore.core.errors import ApiError
 from volstore.core.host_volumes.apply import refusal_anywhere
@@ -47,7 +47,7 @@ from volstore.http.server.declaration import Absent, Question, Read, Write
 from volstore.http.server.rights import EVERY, allows_somewhere
 from volstore.http.server.slices import next_slice
 from volstore.http.server.turns import SLICE
-from volstore.http.server.watch import HostVolumesTopic, HostVolumeTopic, Topic
+from volstore.http.server.watch_topics import HostVolumesTopic, HostVolumeTopic, Topic
 
 T = TypeVar("T")
 MISSING = "missing volume ID"

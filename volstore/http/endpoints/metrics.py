@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from volstore.core.acl.check import Rights
+from volstore.core.acl.callers import Rights
 from volstore.core.errors import ApiError
 from volstore.core.state import State
 from volstore.http.endpoints.views import encode

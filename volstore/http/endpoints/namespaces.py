@@ -9,7 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from volstore.core.acl.apply import namespace_refusal
-from volstore.core.acl.check import Rights
+from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import DeleteNamespace, StoreNamespace
 from volstore.core.commands import Command
 from volstore.core.errors import ApiError
@@ -31,7 +31,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read, Write
 from volstore.http.server.rights import nothing, sees_namespace
-from volstore.http.server.watch import NamespacesTopic, Topic
+from volstore.http.server.watch_topics import NamespacesTopic, Topic
 
 _ORDER = Order(attrgetter("name"))
 

@@ -32,7 +32,7 @@ from volstore.http.server.audited import NOT_AUDITED, AuditedRequest
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Absent
 from volstore.http.server.rights import READ_VOLUME
-from volstore.http.server.watch import Topic, WorkTopic
+from volstore.http.server.watch_topics import Topic, WorkTopic
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from collections.abc import Generator
 
 from msgspec.structs import replace
 
-from volstore.core.acl.check import Rights
+from volstore.core.acl.callers import Rights
 from volstore.core.attach.commands import (
     CancelOperation,
     CloseAttempt,

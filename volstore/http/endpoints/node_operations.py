@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from volstore.core.acl.check import READ_JOB, Rights
+from volstore.core.acl.callers import READ_JOB, Rights
 from volstore.core.commands import Command, DeleteNode
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
@@ -30,7 +30,7 @@ from volstore.http.server.call import Call, path_disagrees
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Question, Read, Write
 from volstore.http.server.rights import Need
-from volstore.http.server.watch import AllocationsTopic, Topic
+from volstore.http.server.watch_topics import AllocationsTopic, Topic
 
 _MISSING = "missing node ID"
 _AS_MADE = by_index_and(lambda allocation: str(allocation.id))

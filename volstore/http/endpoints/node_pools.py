@@ -34,7 +34,7 @@ from volstore.http.registry import Contact
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Absent, Question, Read, Write
 from volstore.http.server.rights import Need
-from volstore.http.server.watch import NodesTopic, PoolsTopic, Topic
+from volstore.http.server.watch_topics import NodesTopic, PoolsTopic, Topic
 
 
 class NodePoolView(View):

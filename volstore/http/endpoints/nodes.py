@@ -10,7 +10,7 @@ from operator import attrgetter
 import structlog
 from msgspec.structs import replace
 
-from volstore.core.acl.check import Rights, may_control, may_join
+from volstore.core.acl.callers import Rights, may_control, may_join
 from volstore.core.commands import Command, DeleteNode, SetNodeStatus
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
@@ -31,7 +31,7 @@ from volstore.http.registry import Contact
 from volstore.http.server.call import Call, path_disagrees
 from volstore.http.server.declaration import Absent, Operation, Question, Read, Write
 from volstore.http.server.rights import Need, speaks_for_nodes
-from volstore.http.server.watch import NodesTopic, NodeTopic, Topic
+from volstore.http.server.watch_topics import NodesTopic, NodeTopic, Topic
 
 _ORDER = Order(attrgetter("id"))
 

@@ -16,7 +16,7 @@ from volstore.http.registry import Contact
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Question, Read
 from volstore.http.server.rights import nothing
-from volstore.http.server.watch import Topic, WorkTopic
+from volstore.http.server.watch_topics import Topic, WorkTopic
 
 _NOBODY = WorkTopic("")
 """The topic of a node that doesn't exist, so nothing wakes its waiters."""

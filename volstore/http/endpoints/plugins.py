@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from operator import attrgetter
 
-from volstore.core.acl.check import READ_JOB
+from volstore.core.acl.callers import READ_JOB
 from volstore.core.errors import ApiError
 from volstore.core.state import State
 from volstore.http.endpoints.filter_shapes import PLUGIN
@@ -19,7 +19,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read
 from volstore.http.server.rights import Need
-from volstore.http.server.watch import ALL_PLUGINS, PluginTopic, Topic
+from volstore.http.server.watch_topics import ALL_PLUGINS, PluginTopic, Topic
 
 _ORDER = Order(attrgetter("id"))
 

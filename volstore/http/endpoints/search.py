@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from itertools import chain, islice
 
-from volstore.core.acl.check import HOST_VOLUME_READ, READ_JOB
+from volstore.core.acl.callers import HOST_VOLUME_READ, READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.errors import ApiError
 from volstore.core.queries import VolumeQuery

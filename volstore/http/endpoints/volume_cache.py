@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import NamedTuple
 
-from volstore.core.acl.check import READ_JOB, Rights, sees_allocation
+from volstore.core.acl.callers import READ_JOB, Rights, sees_allocation
 from volstore.core.model import Allocation, Key, Plugin, Volume
 from volstore.core.state import State
 from volstore.http.endpoints.views import encode

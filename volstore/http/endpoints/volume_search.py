@@ -34,7 +34,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Read
 from volstore.http.server.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
-from volstore.http.server.watch import Topic
+from volstore.http.server.watch_topics import Topic
 
 LARGEST_PAGE = 500
 """The most volumes in one answer."""

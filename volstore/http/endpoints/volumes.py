@@ -8,7 +8,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from volstore.core.acl.check import WRITE_VOLUME, Rights, sees_allocation
+from volstore.core.acl.callers import WRITE_VOLUME, Rights, sees_allocation
 from volstore.core.attach.claiming import listed_refusal
 from volstore.core.commands import Command, DeregisterVolume, MergeVolumes, UpdateVolumes
 from volstore.core.errors import ApiError
@@ -53,7 +53,7 @@ from volstore.http.server.rights import (
     nothing,
     visible_namespaces,
 )
-from volstore.http.server.watch import Topic, VolumeTopic
+from volstore.http.server.watch_topics import Topic, VolumeTopic
 
 _EMPTY_LIST = b"[]"
 MISSING_ID = "missing volume ID"

@@ -18,7 +18,7 @@ from volstore.http.json.shape import Batch, Kind
 from volstore.http.registry import Contact
 from volstore.http.server.call import Call
 from volstore.http.server.rights import Rule, management
-from volstore.http.server.watch import Topic
+from volstore.http.server.watch_topics import Topic
 
 
 class Absent(ApiError):

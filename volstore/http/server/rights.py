@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from volstore.core.acl.check import Rights
+from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import Acl
 from volstore.core.errors import ApiError
 from volstore.core.state import State

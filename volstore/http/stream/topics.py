@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from volstore.core.acl.check import HOST_VOLUME_READ, READ_JOB
+from volstore.core.acl.callers import HOST_VOLUME_READ, READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.errors import ApiError
 from volstore.core.state import State

@@ -1,0 +1,83 @@
+"""The commands that need management on purpose. A command that is neither here nor in `ALLOWED` was forgotten."""
+
+from volstore.core.acl.commands import (
+    DeleteAclPolicy,
+    DeleteAclRole,
+    DeleteAclToken,
+    DeleteAuthMethod,
+    DeleteBindingRule,
+    DeleteNamespace,
+    GrantAclToken,
+    LogIn,
+    PutAclPolicy,
+    PutAclRole,
+    PutAclToken,
+    PutAuthMethod,
+    PutBindingRule,
+    PutClusterKeys,
+    PutJobPolicy,
+    PutNamespace,
+    StoreNamespace,
+)
+from volstore.core.attach.commands import (
+    CancelOperation,
+    DrainNode,
+    FenceHost,
+    FenceNode,
+)
+from volstore.core.commands import (
+    AdoptRestore,
+    AdvanceTime,
+    BoundHistory,
+    FreeClaims,
+    NoteLeader,
+    ReplaceRegistry,
+    ReplaceState,
+    RestoreBackup,
+    SweepClaims,
+    SweepNode,
+)
+from volstore.core.nodes.commands import (
+    DeleteNodePool,
+    EndDrain,
+    PutNodePool,
+)
+
+MANAGEMENT_ALONE: frozenset[type] = frozenset(
+    (
+        PutAclPolicy,
+        DeleteAclPolicy,
+        PutAclToken,
+        DeleteAclToken,
+        PutNamespace,
+        DeleteNamespace,
+        PutJobPolicy,
+        PutAclRole,
+        DeleteAclRole,
+        GrantAclToken,
+        StoreNamespace,
+        PutAuthMethod,
+        DeleteAuthMethod,
+        PutBindingRule,
+        DeleteBindingRule,
+        LogIn,
+        PutClusterKeys,
+        SweepClaims,
+        FreeClaims,
+        AdoptRestore,
+        ReplaceRegistry,
+        RestoreBackup,
+        ReplaceState,
+        NoteLeader,
+        BoundHistory,
+        SweepNode,
+        AdvanceTime,
+        FenceNode,
+        FenceHost,
+        DrainNode,
+        CancelOperation,
+        EndDrain,
+        PutNodePool,
+        DeleteNodePool,
+    )
+)

@@ -1,0 +1,72 @@
+"""The rights of one caller, by its token or its node's secret. Reads and commands (`check.py`) both use them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from volstore.core.acl.commands import (
+    Caller,
+)
+from volstore.core.acl.rights import MANAGEMENT, Acl
+from volstore.core.acl.rows import AclToken, GrantedToken
+from volstore.core.model import Allocation
+from volstore.core.state import State
+
+READ_JOB = ("read-job",)
+MOUNT, WRITE_VOLUME = "csi-mount-volume", "csi-write-volume"
+HOST_VOLUME_READ, HOST_VOLUME_CREATE = "host-volume-read", "host-volume-create"
+HOST_VOLUME_REGISTER, HOST_VOLUME_DELETE = "host-volume-register", "host-volume-delete"
+
+
+@dataclass(frozen=True, slots=True)
+class Rights:
+    """A caller's rights at one moment: by policies, and as the node whose secret hashes to `node_secret_hash`. `token`
+    is None for nodes and callers without a token.
+    """
+
+    acl: Acl
+    token: AclToken | None = None
+    node_secret_hash: bytes = b""
+
+
+UNRESTRICTED = Rights(MANAGEMENT)
+"""The rights of every caller while access control is off, and of the cluster itself."""
+
+
+def rights_of(state: State, caller: Caller | None, now: int) -> Rights | None:
+    """The caller's rights; None if its token is gone or has expired at `now` (log time)."""
+    if caller is None:
+        return UNRESTRICTED
+    if not caller.accessor_id:
+        return Rights(state.access.acl(None), node_secret_hash=caller.node_secret_hash)
+    token = state.access.token(caller.accessor_id, now)
+    return None if token is None else Rights(state.access.acl(token), token)
+
+
+def may_join(state: State, rights: Rights, node_id: str) -> bool:
+    """Whether the caller's token may register this node. It may until the registry knows the node's secret. After that,
+    a stolen token can't impersonate the node."""
+    token = rights.token
+    if not isinstance(token, GrantedToken) or not token.node_id or token.node_id != node_id:
+        return False
+    known = state.node(node_id)
+    return known is None or not known.secret_hash
+
+
+def may_control(state: State, rights: Rights, node_id: str, *, agent: bool) -> bool:
+    """Whether a node may have controllers that attach volumes. They get the volumes' secrets, from all namespaces. So
+    the node needs `plugin { policy = "write" }` in its own policy. `agent`: the report is of a node's agent. Without
+    one the registry never asks the node, so node write is enough.
+
+    `apply` doesn't check this: commands of level 3 keep their effect. The member that gets the report does.
+    """
+    own = state.access.acl_of_node(node_id).allows_area("plugin", "write")
+    return own or (rights.acl.allows_area("node", "write") and not agent)
+
+
+def sees_allocation(state: State, rights: Rights, allocation: Allocation) -> bool:
+    """Whether the caller may see the allocation's stub: it has the right to read it, or is the allocation's node."""
+    if rights.acl.allows_one(READ_JOB, allocation.namespace):
+        return True
+    node = state.node(allocation.node_id)
+    return bool(rights.node_secret_hash) and node is not None and node.secret_hash == rights.node_secret_hash
