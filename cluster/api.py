@@ -15,7 +15,7 @@ from typing import NamedTuple, Protocol
 class Applied(NamedTuple):
     """The command is on the disks of a majority and was applied, once.
 
-    `log_index` is Raft's position, `result` what `StateMachine.apply` returned for it, the first time.
+    `log_index` is Raft's position, and `result` is the value that `StateMachine.apply` returned for it, the first time.
     """
 
     log_index: int
@@ -114,7 +114,7 @@ class MemberStatus:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """What this node knows of itself and of the cluster. `leader` is a member's name, None when none is known."""
+    """This node's view of itself and of the cluster. `leader` is a member's name, None when none is known."""
 
     cluster_id: str
     name: str

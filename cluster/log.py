@@ -157,6 +157,7 @@ class ReplicatedLog:
         return await self._node.changes.remove_member(name, deadline)
 
     async def snapshot_now(self) -> int:
+        """Write a snapshot without waiting for the threshold. Returns its log index."""
         return await self._node.snapshotting.write()
 
     async def compact(self) -> int:

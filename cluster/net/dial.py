@@ -32,7 +32,7 @@ class Backoff:
     def after(self, lived: float | None) -> float:
         """The delay after a connection that lived for so many seconds (None: dialling failed).
 
-        It is 0, and the backoff begins anew, if the connection outlived the longest delay or was the first to a new
+        It is 0, and the backoff restarts, if the connection outlived the longest delay or was the first to a new
         process: the next attempt shows whether that process has ended. Other connections don't count. Otherwise a peer
         that accepts and hangs up at once would be dialled without a pause for ever.
         """
@@ -116,7 +116,7 @@ class Dialler:
             if not delay:
                 continue
             if now - hurried < self._limits.reconnect_max:
-                # Otherwise two members whose connections break at once would hurry each other without end.
+                # Otherwise two members whose connections break at once would hurry each other for ever.
                 await asyncio.sleep(delay)
             elif await self._hurried_within(delay):
                 hurried = loop.time()

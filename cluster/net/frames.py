@@ -30,7 +30,7 @@ class FrameError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class FrameLimits:
-    """What a reader accepts: bytes of a frame's body, and elements of any array or map in it.
+    """A reader's limits: bytes of a frame's body, and elements of any array or map in it.
 
     An array's header alone makes msgpack allocate its list, at up to 1,024 levels of nesting: `max_items` bounds that.
     """

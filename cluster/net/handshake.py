@@ -43,7 +43,7 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class Card:
-    """What each side sends: its identity, this run of its process (16 random bytes), and its protocol versions."""
+    """Each side sends its identity, this run of its process (16 random bytes), and its protocol versions."""
 
     identity: Identity
     run: bytes
@@ -66,7 +66,8 @@ class Hello:
 
 @dataclass(frozen=True, slots=True)
 class Expectation:
-    """What a side compares the peer's frame with. `names` are those in the peer's certificate (empty: no TLS)."""
+    """The values with which a side compares the peer's frame. `names` are those in the peer's certificate (empty: no
+    TLS)."""
 
     me: Identity
     names: frozenset[str] = frozenset()

@@ -89,7 +89,7 @@ class Vouched:
         if name not in voters:
             return False
         self._claimants.add(name)
-        return len(self._claimants) > len(voters) // 2
+        return len(self._claimants) >= majority(len(voters))
 
     def follow(self, index: int) -> None:
         """The node has configuration `index` now, which decides about all disks of earlier ones."""

@@ -151,7 +151,7 @@ class Transport:
         self._pairs.keep_only(peer, incarnation)
 
     def disconnect(self, peer: str) -> None:
-        """End the connections of `peer`. Whoever dialled dials again, and is judged again."""
+        """End the connections of `peer`. The dialling side connects again, and is checked again."""
         self._pairs.disconnect(peer)
 
     def send(self, peer: str, frame: Frame, *, at_once: bool = False) -> bool:

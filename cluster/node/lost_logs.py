@@ -1,23 +1,23 @@
 """Finds members whose disks went back in time: a virtual machine's snapshot, a restored volume, a journal cut short.
 
 Such a disk lacks entries that it acknowledged, and votes that it gave. If it voted now, a leader could be elected that
-lacks committed entries. So it is refused. Until it has a leader, it doesn't stand for election, and votes for nobody
-but the member that refused it: what was committed since then is on disks without it. While there is no leader, that
+lacks committed entries. So it is refused. Until it has a leader, it doesn't stand for election, and votes only for the
+member that refused it. Entries committed since the refusal didn't count on this disk. While there is no leader, that
 member lets it in, for it may need this vote.
 
 Each member says in its handshakes how far its log goes. Two things prove that a disk went back:
 
-- Its log ends before what it acknowledged to this node, when that led. What was committed counts for good. The rest
+- Its log ends before an entry that it acknowledged while this node led. A committed entry counts for ever. Any other
   counts until a later term, in which another leader may have replaced it.
 - So many voters lacked a committed entry after it was committed that the others are no majority. A committed entry is
   on the disks of a majority and stays there, so at least one of those disks lost it. The last one to come is refused.
-  A disk that says that it was refused before explains what is missing: then the others only lag.
+  If a disk admits an earlier refusal, that explains the loss: the others only lag.
 
-What a member says may take seconds to arrive, and its log goes on meanwhile. So only what this node knew when the
-handshake began proves anything (`Known`).
+A handshake may take seconds to arrive, and the member's log grows meanwhile. So the proof uses only this node's
+knowledge from before the handshake (`Known`).
 
-Each member knows what was acknowledged to itself alone, since it started, and from its disk what was committed before.
-So a new leader may take such a disk back. It sends it what it lacks.
+A member knows only the acknowledgements that it received since its start, and the commit index on its disk.
+So a new leader may take such a disk back. It then sends the missing entries.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ it."""
 _KEY = "log"
 
 
-class Said(Mapping[str, str]):
-    """What this member sends in a handshake: `card`, and how far its log goes at that moment."""
+class HandshakeMeta(Mapping[str, str]):
+    """This member's `meta` in a handshake: `card`, and how far its log goes at that moment."""
 
     def __init__(self, card: Mapping[str, str], extent: Callable[[], Extent]) -> None:
         self._card = card
@@ -79,7 +79,7 @@ def read(meta: Mapping[str, str]) -> Extent | None:
 
 
 class Known(NamedTuple):
-    """What this node knew when a handshake began.
+    """This node's knowledge at the start of a handshake.
 
     `acknowledged`: up to where each member's log goes, if this node led, in `term`; `held`: as LostLogs has it.
     """
@@ -91,7 +91,7 @@ class Known(NamedTuple):
 
 
 class LostLogs:
-    """What this node knows of the other members' disks since it started."""
+    """The evidence about the other members' disks that this node has collected since it started."""
 
     def __init__(self) -> None:
         self._held: dict[str, tuple[bytes, int]] = {}
@@ -106,7 +106,7 @@ class LostLogs:
             self._held[name] = (disk, max(index, before if disk == known else 0))
 
     def known(self, engine: Engine) -> Known:
-        """What this node knows now. Call this before the peer says how far its log goes."""
+        """Capture the present knowledge. Call this before the peer says how far its log goes."""
         members = engine.configuration.members if engine.leads else ()
         acknowledged = {member.name: engine.match_index(member.name) for member in members}
         return Known(engine.term, engine.commit_index, acknowledged, dict(self._held))

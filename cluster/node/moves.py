@@ -22,8 +22,8 @@ def second_copy(name: str, meta: Mapping[str, str], connected: Mapping[str, str]
 class Moves:
     """The moves that members ask for, this node included. `card` is its meta for handshakes; it is changed in place.
 
-    A node asks only until the log has named its address once since its start. A later change is an operator's, who is
-    about to restart the node there: it must not be undone.
+    A node asks only until the log has named its address once since its start. A later change must not be undone: an
+    operator made it, and is about to restart the node there.
     """
 
     def __init__(self, name: str, advertised: str, card: dict[str, str]) -> None:

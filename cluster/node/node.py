@@ -24,7 +24,7 @@ from cluster.node.freshness import Freshness
 from cluster.node.inbox import Inbox
 from cluster.node.intake import Intake
 from cluster.node.log_start import LogStart
-from cluster.node.lost_logs import Extent, Said
+from cluster.node.lost_logs import Extent, HandshakeMeta
 from cluster.node.peers import Peers
 from cluster.node.persistence import Persistence
 from cluster.node.reads import Answer, LeaderQuestions, LinearizableReads
@@ -88,8 +88,8 @@ class Node:
         if booted.sealed_now:
             self.log.warning(
                 "data_sealed",
-                reason="it wasn't yet, or by an older build: whatever was there was believed; to believe no such "
-                "directory again, add the line sealed-only to the key file",
+                reason="it was unsealed, or sealed by an older build, so nothing verified it; to refuse such a "
+                "directory in future, add the line sealed-only to the key file",
             )
         try:
             await self._begin(booted)
@@ -162,7 +162,7 @@ class Node:
                 self.options.name,
                 self.incarnation,
                 self.options.cluster_id,
-                Said(self.peers.card, lambda: Extent(self.engine.term, self.journal.last_index)),
+                HandshakeMeta(self.peers.card, lambda: Extent(self.engine.term, self.journal.last_index)),
             ),
             bind=self.options.bind,
             log=self.log,

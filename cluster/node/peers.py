@@ -45,7 +45,7 @@ class PeersHost(TransportHost, Protocol):
 
 
 class Peers:
-    """`card` is what this node sends of itself in handshakes. `adopted` is the last configuration passed to `adopt`.
+    """`card` describes this node in handshakes. `adopted` is the last configuration passed to `adopt`.
     `leaving` are members whose removal isn't known to be committed. `recognised`: see `Engine.recognised`."""
 
     def __init__(self, host: PeersHost, lost_log: Refusal | None) -> None:

@@ -122,7 +122,7 @@ class Persistence:
             host.spawn(self._keep_reserve)
 
     def note_commit(self, now: float) -> None:
-        """Write the commit index now and then. From it this disk knows after a start what no leader may lack."""
+        """Write the commit index now and then. After a restart, it shows which entries every leader must have."""
         if now >= self._next_note and self._journal.failed is None:
             self._next_note = now + _NOTED_EVERY
             self._journal.note_committed(self._host.engine.commit_index)

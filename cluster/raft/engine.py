@@ -72,20 +72,21 @@ class Engine:
         self.unable = False
         """This node can't write now: it doesn't stand for election, vote or lead."""
         self.votes_only_for: str | None = None
-        """The one member that this node votes for, as its disk has lost a part of its log; None: whoever may lead."""
+        """The one member that this node votes for, as its disk has lost a part of its log; None allows any
+        candidate."""
         self.recognised = False
         """A member that knows the configuration accepted this node: its disk is the one named there."""
         self.last_contact = now
         """When this node last heard its leader (seconds)."""
         self.mark: Callable[[], Any] = lambda: None
-        """Gives what append_entries carries besides entries: the leader's state digest, for members to compare."""
+        """Returns the leader's state digest. append_entries carries it, and members compare it with theirs."""
         self.acknowledged: Mapping[str, tuple[bytes, int]] = {}
         """The disks of the other members, and the last committed entry that each acknowledged, at the end of this
         node's last leadership. Entries after that may have been replaced since."""
         self.sent = 0
         """Messages made so far."""
         self.outbox: list[Message] = []
-        """What `take_messages` returns next."""
+        """The next result of `take_messages`."""
         self._answer: tuple[int, int] | None = None
         self._verified = (0, 0)
         """The term, and how far its leader has shown this log to be its own."""
@@ -130,7 +131,8 @@ class Engine:
 
     @property
     def takes_proposals(self) -> bool:
-        """Whether this node leads, isn't handing over, and knows what was committed (its own no-op is)."""
+        """Whether this node leads, isn't handing over, and has committed its no-op, so that it knows the commit
+        index."""
         leadership = self._leadership
         return self.leads and leadership.transfer_to is None and self.commit_index >= leadership.first_index > 0
 
@@ -224,7 +226,7 @@ class Engine:
         self.tick(now)
 
     def transfer(self, now: float, to: str) -> None:
-        """Hand leadership to `to`: proposals stop, and once it has the whole log it is told to stand."""
+        """Hand leadership to `to`: stop proposals, send it the whole log, then ask it to stand for election."""
         self.now = now
         self._leadership.transfer(to)
 
@@ -247,7 +249,7 @@ class Engine:
         return True
 
     def heard_leader(self, now: float) -> None:
-        """The leader is alive: it sent something else than append_entries (a piece of a snapshot)."""
+        """The leader is alive: it sent a message other than append_entries (a piece of a snapshot)."""
         self.now = self.last_contact = now
         self._election.restart_timer()
 

@@ -147,11 +147,11 @@ class Leadership:
             if not progress.needs_snapshot:
                 progress.rejected(index, match)
             if index <= match:
-                # A late answer, or a disk that lost what it acknowledged. Such a disk would refuse the same again,
-                # without end. So leave it to the next heartbeat.
+                # A late answer, or a disk that lost what it acknowledged. Such a disk would refuse the same entries for
+                # ever. So leave it to the next heartbeat.
                 return
         if engine.leads:
-            # Send entries only: a heartbeat after each answer would cause another answer, without end.
+            # Send entries only: a heartbeat after each answer would cause another answer, for ever.
             if progress.next <= engine.journal.last_index and progress.may_send_entries(WINDOW):
                 self.send_to(peer)
             self.advanced()

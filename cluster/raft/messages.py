@@ -16,14 +16,14 @@ _MOST = 1 << 62
 """Upper bound of terms and other counters in messages. Members count up from them, and the result must fit in 64
 bits."""
 _ITEMS: dict[Any, tuple[type, ...]] = {"p": (bytes, int, int, bytes), "o": (str, bytes, bytes)}
-"""Kind of an item (`cluster.node.sessions`) → the types of what follows."""
+"""Kind of an item (`cluster.node.sessions`) → the types of its fields."""
 
 
 class Kind(NamedTuple):
     """`fields` follow the kind in a frame, in this order. `forms` has each allowed combination of their types.
 
-    Types are compared as they are: what a frame is decoded to has no subclasses, and True must not pass for a number.
-    `contents` looks into the lists among the fields: what is wrong with them, None if nothing is.
+    Types must match exactly: a decoded frame has no subclasses, and True must not pass for a number.
+    `contents` checks the lists among the fields. It returns the error, or None.
     """
 
     fields: tuple[str, ...]

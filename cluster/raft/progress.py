@@ -37,7 +37,7 @@ class Progress:
     `match`, the last entry that it acknowledged, is kept by pysyncobj (`Engine.match_index`). Invariants:
 
     - 0 <= match < next.
-    - `next` never goes back to or behind `match`: what was acknowledged isn't sent again (hole 1).
+    - `next` never goes back to or behind `match`: acknowledged entries aren't sent again (hole 1).
     - `unacknowledged` holds the last index of each message with entries in flight, in rising order: at most one
       message in PROBE, at most a window of them in REPLICATE, no new ones in SNAPSHOT (hole 24).
     - `round` and `contact` never decrease. `contact` is never later than the time when `round` was sent (hole 22).

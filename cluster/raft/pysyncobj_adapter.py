@@ -125,7 +125,7 @@ class JournalView:
         return self._journal.voted_for
 
     def getRaftCommitIndex(self) -> int:
-        """What the disk knows. About later entries, only the leader knows (hole 17)."""
+        """The commit index on the disk. About later entries, only the leader knows (hole 17)."""
         return self._journal.committed_index
 
     def setRaftCommitIndex(self, index: int) -> None:
@@ -381,10 +381,10 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         """`peer` has the log up to `index`, and was in contact at `contact`. Returns its match index. AssertionError
         when this node doesn't lead.
 
-        What pysyncobj makes of its message 'next_node_idx', without the message.
+        This has the effect of pysyncobj's message 'next_node_idx'.
         """
         if self._SyncObj__raftState != LEADER:
-            raise AssertionError("only a leader is told what others have")
+            raise AssertionError("only a leader takes acknowledgements")
         _clock[0] = now
         node, match = self._peer(peer), self._SyncObj__raftMatchIndex
         index = match[node] = max(index, match[node])

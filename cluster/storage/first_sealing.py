@@ -20,8 +20,8 @@ _PIECE_BYTES = 1 << 20
 
 
 def seal_snapshots(disk: Disk, keys: Keyring, owner: bytes) -> bool:
-    """Before `Journal.open`: whether there was a journal to seal, and with it snapshots. Blocking. Raises as that, and
-    JournalError where only what is sealed may be believed."""
+    """Seal the snapshots if the journal isn't sealed yet, and return whether it did. Blocks; call it before
+    `Journal.open`. Raises the same errors, and JournalError if the key file says sealed-only."""
     if not keys.current or not _is_clear(disk):
         return False
     if keys.sealed_only:

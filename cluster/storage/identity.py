@@ -38,7 +38,7 @@ def held(disk: Disk) -> DataIdentity | None:
 
 
 def owner(disk: Disk) -> bytes:
-    """What the directory's files are sealed for; empty where it belongs to nobody yet. LogError as `held`."""
+    """The owner to which seals bind the directory's files; empty if it has none yet. LogError as `held`."""
     found = held(disk)
     return found.incarnation if found is not None else b""
 
@@ -119,7 +119,7 @@ def _read(disk: Disk) -> DataIdentity:
         format_, cluster_id, name, incarnation = _unpack(data)
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise LogError(
-            f"file {FILE!r} of the data directory can't be read ({error}); restore it or start afresh"
+            f"file {FILE!r} of the data directory can't be read ({error}); restore it or empty the directory"
         ) from None
     if format_ != _FORMAT:
         raise LogError(f"the data directory has format {format_}, this version knows {_FORMAT}: upgrade this node")

@@ -93,7 +93,7 @@ class Journal(BufferedLog):
                 raise JournalError(f"the journal can't be opened: {error}") from error
             journal._adopt(recovered, 0)
             journal.failed = error
-            # Nothing may be acknowledged: the end of what was read may not be on the disk.
+            # Nothing may be acknowledged: the end of the log just read may not be on the disk.
             journal.durable_index, journal._synced_changes = 0, -1
         return journal
 

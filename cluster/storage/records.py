@@ -10,7 +10,7 @@ A segment file is a preamble (magic, format version, CRC32C of both) and records
   before the `synced` of any good record was once on the disk: it is damage. One after all of them is treated as an
   incomplete write: nothing was acknowledged because of it.
 - `key id` other than 0 says that the record is sealed under that key (`sealing.py`): an entry's data is encrypted, and
-  its seal is the nonce; all else stays readable, and its seal is a nonce and the tag that vouches for it.
+  its seal is the nonce. Other records stay readable, and their seal is a nonce and an authentication tag.
 - In a segment of format 2 every record is sealed, in one of format 1 none, or, by older builds, only entries.
 """
 

@@ -30,7 +30,7 @@ class SealedDisk(WrappedDisk):
     """A `cluster.ports.Disk` that uses the folders, lock and thread of another one."""
 
     def __init__(self, disk: Disk, keys: Keyring, owner: bytes = b"", *, takes_old: bool = False) -> None:
-        """`takes_old`: believe also what isn't sealed, or in format 1."""
+        """`takes_old`: also accept files that aren't sealed, or are in format 1."""
         super().__init__(disk)
         self._keys = keys
         self._owner = owner

@@ -6,8 +6,8 @@ anything themselves: each file has a key of its own, derived by HKDF-SHA256 from
 more than a few hundred thousand messages. A chance repetition is then less likely than 2^-60 for each file, however
 long a key is used.
 
-What is sealed is bound to its place: to the data directory that it was written for (its owner), to the file, and to
-where it is there. Moving it elsewhere shows. An older copy of the whole directory doesn't: Raft's members notice that.
+A seal binds data to its place: the data directory (its owner), the file, and the position in that file. Moving it
+elsewhere shows. An older copy of the whole directory doesn't: Raft's members notice that.
 """
 
 from __future__ import annotations
@@ -121,7 +121,7 @@ class Keyring:
 
 
 class Seals:
-    """Seals the records of one member's journal, and opens them; `owner` is what tells its directory from others."""
+    """Seals and opens the records of one member's journal. `owner` identifies its directory."""
 
     def __init__(self, keys: Keyring, owner: bytes) -> None:
         self.keys = keys
@@ -148,7 +148,7 @@ class Seals:
         if not record.key_id:
             if old:
                 return data
-            raise SealBroken(f"the {what} isn't sealed, as all else here is")
+            raise SealBroken(f"the {what} isn't sealed, unlike the others")
         scope, place = self._scope(segment), _place.pack(kind, index, term, record.offset, record.synced)
         if old:
             scope = b"entries" + (index >> _STRETCH_BITS).to_bytes(8, "little")

@@ -45,7 +45,7 @@ def encode_sealed(
 
 
 def start_of_segment(restart: Restart, seals: Seals) -> bytes:
-    """The bytes that a segment has when it gets its name: its header, term and vote, and what is carried over."""
+    """The bytes that a segment has when it gets its name: its header, term and vote, and the carried records."""
     number, seed = restart.number, seed_of(restart.number)
     position = SEALED_SEGMENT_END if seals.keys.current else SEGMENT_END
     pieces = []

@@ -68,7 +68,7 @@ def verify(disk: Disk) -> Report:
 
 
 def dump(disk: Disk) -> Iterator[dict[str, Any]]:
-    """Each record as a JSON-able dict: segment, offset, kind, index, term, and what its kind adds.
+    """Each record as a JSON-able dict: segment, offset, kind, index, term, and the fields of its kind.
 
     Entry data may contain secrets, so only its length and the start of its SHA-256 are shown. Unreadable records give a
     `problem`, and the dump goes on with the next segment. Raises BlockingIOError as `verify` does.

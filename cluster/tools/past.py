@@ -147,7 +147,7 @@ def _beginning(disk: Disk, number: int) -> tuple[int, bool]:
 
 
 _Opener = Callable[[int, Record], bytes]
-"""The data of a record of a segment, proven to be what was sealed there if there is a key. Raises JournalError,
+"""The data of a segment's record. With a key, its seal is verified. Raises JournalError,
 ValueError."""
 
 

@@ -1,8 +1,8 @@
 """The age that a stale read may report, from its proof: a round of the leader that the node received and answered.
 
-What was committed before the node took that round must be there, as far as the leader could know of it: one that was
-deposed learns of that within the minimum election time-out of its own running time (CheckQuorum), so its pauses come on
-top. A node's clock may go wrong by as much as clocks are drawn to.
+The node must have every entry that was committed before it took that round, as far as the leader could know. A deposed
+leader notices within the minimum election time-out of its own running time (CheckQuorum), so its pauses are added. A
+node's clock may go wrong by as much as clocks are drawn to.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class Ages:
             drift = 1 / (1 - self._world.settings.drift)
             oldest = now - claimed * drift - _ROUNDED
             if server.loop is not None and server.loop.was_frozen:
-                # Its clock stood still. What counts is when the round came, if that is still known.
+                # Its clock stood still. Use the round's arrival, if that is still known.
                 oldest = -inf
             came, leader = self._rounds[server.name].get(node.freshness._since, (oldest, leader))
             if came < oldest:
@@ -81,7 +81,7 @@ class Ages:
             )
 
     def _knew(self, leader: str, at: float) -> float:
-        """Up to when a leader that tells at `at` or later must have known of all that was committed by anybody."""
+        """A leader that speaks at `at` or later must know of every commit up to the returned time."""
         timing = self._world.timing
         # It looks at its quorum at every tick.
         unaware = (timing.election_min + timing.heartbeat / 3) / (1 - self._world.settings.drift) + _ROUNDED

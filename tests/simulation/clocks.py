@@ -33,7 +33,7 @@ YEARS = 10 * 365 * 86_400 * 10**9
 _DEADLINE = 2.0
 _TTL = 3.0
 _SLACK = 0.05
-"""Seconds between what a node measures and what is checked: the way of an answer."""
+"""Seconds between a node's measurement and its check: the answer is in flight."""
 _ON_ITS_WAY = 0.5
 """Seconds that log time may lose when a measure has to be sent again: it doesn't count its own way into the log."""
 
@@ -80,7 +80,7 @@ class Clocks:
         return (1 - self._world.settings.drift) / (1 + self._world.settings.drift)
 
     def applying(self, server: Server, command: bytes) -> Callable[[bytes], None] | None:
-        """What judges the result, where this is the first time that anybody applies it."""
+        """The check of the result, if no node has applied it before."""
         if command in self._seen:
             return None
         self._seen.add(command)

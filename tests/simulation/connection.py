@@ -90,8 +90,8 @@ class Pipe:
                 self._plan(self._ending)
 
     def finish(self, *, rudely: bool) -> None:
-        """The sender hangs up, and the other side hears of it by and by. What its kernel holds still arrives; not
-        all of it if it was `rude`: it died, or hadn't read everything that it got."""
+        """The sender hangs up, and the other side hears of it by and by. The bytes in its kernel still arrive. Some are
+        lost if it was `rude`: it died, or hadn't read all its input."""
         if self.over or self._ending is not None:
             return
         if rudely or self.under_way > _SEND_BUFFER:
@@ -177,7 +177,7 @@ class Endpoint:
             self._wake()
 
     def broken(self, *, cleanly: bool = False) -> None:
-        """The connection was reset; `cleanly`: what was sent before it arrived, and reads end without an error."""
+        """The connection was reset. `cleanly`: all earlier bytes arrived, and reads end without an error."""
         self._reset = True
         self._ended = cleanly
         self.out.drop()

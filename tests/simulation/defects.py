@@ -1,4 +1,4 @@
-"""Faults of a process's own making: what becomes of a node whose code or memory errs once, in a drawn place."""
+"""Faults inside a process: a node's code or memory errs once, in a drawn place."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ async def stumble(world: World, fault: Fault) -> None:
 
 
 async def reenter(world: World, fault: Fault) -> None:
-    """Who is told of an outcome has the node go on applying at once, for as long as its process lives (hole 20)."""
+    """Each outcome's callback makes the node apply further entries at once, until the process ends (hole 20)."""
     server = _ready(world, fault)
     if server is None or server.node is None:
         return

@@ -1,6 +1,6 @@
 """A process's way to its simulated disk: one queue of blocking work, delays that faults stretch, and its own death.
 
-What is on the disk, and what a crash leaves of it, is `tests.cluster.storage.memory_disk`; it outlives the process.
+`tests.cluster.storage.memory_disk` holds the content and decides how much survives a crash. It outlives the process.
 """
 
 from __future__ import annotations

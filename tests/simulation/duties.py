@@ -43,7 +43,7 @@ class Duties:
         self._machine = machine
         self._number = 0
         self._timekeeper = Timekeeper(
-            cast(Registry, self),  # it asks for no more than what is here
+            cast(Registry, self),  # it needs no other methods
             machine.clock,
             term=self._term,
             node_gc_threshold=NODE_GC_THRESHOLD,

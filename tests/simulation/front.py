@@ -71,7 +71,7 @@ class Waiting:
 
 
 class Front:
-    """What HTTP would ask of one process: `get`."""
+    """One process as HTTP sees it: `get`."""
 
     def __init__(self, server: Server, log: ReplicatedLog, machine: WatchedFsm, random: Random) -> None:
         self.watch = machine._watch
@@ -174,7 +174,7 @@ class Front:
     def _note(self, waiting: Waiting) -> None:
         """Whether the state says that this answer moved, and whether it did."""
         now, state, asked = self._server.world.scheduler.now, self.state, waiting.asked
-        # A node that is behind the client has yet to come to what it holds.
+        # A node that is behind the client must reach the client's index first.
         if not waiting.index or state.index <= waiting.index:
             return
         if waiting.moved_at is None:
@@ -198,7 +198,7 @@ class Front:
             self._violated("who gives up is dropped", f"{asked.read.name} {asked.query} since {waiting.hung_up_at:.4f}")
 
     def _stood_still(self, waiting: Waiting) -> None:
-        """What was due while the node stood still happens now."""
+        """Timers that expired while the node stood still fire now."""
         if waiting.pauses != self._server.pauses:
             now, waiting.pauses = self._server.world.scheduler.now, self._server.pauses
             waiting.moved_at = waiting.moved_at and now
@@ -231,7 +231,7 @@ class NoTurns(Turns):
 
 def _service(front: Front) -> Service:
     renderer = VolumeRenderer()
-    # A read needs the state, the waiters and the barrier; nothing else of a registry is asked for.
+    # A read needs only the registry's state, waiters and barrier.
     return Service(cast(Registry, front), SETTINGS, renderer, VolumeLists())
 
 
@@ -242,7 +242,7 @@ def _question(asked: Asked, service: Service) -> Question:
 
 
 def _at_once(work: Coroutine[Any, Any, Reply]) -> Reply:
-    """The result of what has no reason to wait."""
+    """The result of a coroutine that never waits."""
     try:
         work.send(None)
     except StopIteration as end:

@@ -213,7 +213,7 @@ def lead_with_slow_disk(patch: Patch) -> None:
 
 
 def count_any_vote(patch: Patch) -> None:
-    """19: a vote counts as often as it comes, and whoever sends it."""
+    """19: a vote counts as often as it comes, from any sender."""
     patch.setattr(Election, "_counts", lambda *_: True)
 
 
@@ -229,7 +229,7 @@ def answer_before_position(patch: Patch) -> None:
 
 
 def stand_again_at_once(patch: Patch) -> None:
-    """21: who steps down stands for election again without a time-out."""
+    """21: a leader that steps down stands for election again without a time-out."""
     patch.setattr(Election, "stepped_down", Election.due_now)
 
 

@@ -51,7 +51,7 @@ def _run_all(seeds: Iterable[int], jobs: int) -> Iterator[tuple[int, Result, flo
     if jobs == 1:
         yield from map(_one, seeds)
         return
-    # Processes that are started afresh: each run must depend on its seed alone.
+    # Spawn new processes: each run must depend on its seed alone.
     waiting = iter(seeds)
     with multiprocessing.get_context("spawn").Pool(jobs) as pool:
         # In portions: the pool would otherwise draw all seeds at once, and there may be no end to them.

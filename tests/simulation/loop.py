@@ -18,8 +18,8 @@ from typing import Any, TypeVar, cast
 T = TypeVar("T")
 
 BUSY = 100_000
-"""Steps within one virtual second that are no work but a loop without end: some 700 rounds go through a log in that
-time, and a leader may look 40 times whether more commands come before it begins one."""
+"""More steps than this within one virtual second mean an endless loop. Some 700 rounds go through a log in that time,
+and before each a leader may check 40 times for more commands."""
 _EARLY = 1e-6
 """Seconds by which a timer may fire early, from rounding between a node's clock and true time."""
 
@@ -77,7 +77,8 @@ class Scheduler:
 class NodeLoop:
     """As much of asyncio's loop as a process needs. It can be paused, and it can die.
 
-    `offset` and `rate` make its clock: `offset + rate * true time`. `failed` hears of what asyncio would only log.
+    `offset` and `rate` make its clock: `offset + rate * true time`. `failed` gets the errors that asyncio would only
+    log.
     """
 
     def __init__(
@@ -91,7 +92,7 @@ class NodeLoop:
     ) -> None:
         self.scheduler = scheduler
         self.face = cast(asyncio.AbstractEventLoop, self)
-        """This loop, for asyncio's own classes, which ask for no more than what is here."""
+        """This loop, typed for asyncio's own classes. They need no other methods."""
         self.dead = False
         self._offset = offset
         self._rate = rate
@@ -138,7 +139,7 @@ class NodeLoop:
     ) -> asyncio.Task[T]:
         task = asyncio.Task(coro, loop=self.face, name=name or "task", context=context)
         if self.dead:
-            # What is dropped by `kill` may begin work that nobody will do.
+            # Coroutines that `kill` drops may begin work that nobody will do.
             task._log_destroy_pending = False  # type: ignore[attr-defined]  # asyncio's own switch, untyped
             coro.close()
             return task
@@ -203,8 +204,8 @@ class NodeLoop:
             self.scheduler.push_now(handle, self)
 
     def kill(self) -> None:
-        """End the process: none of its code runs any more but what Python runs when a coroutine is dropped, which
-        finds the loop, the disk and the network of this process dead."""
+        """End the process. Only the clean-up of dropped coroutines still runs, and it finds loop, disk and network
+        dead."""
         self.dead = True
         self._withheld.clear()
         tasks, self._tasks = self._tasks, []
@@ -221,7 +222,7 @@ class NodeLoop:
         events._set_running_loop(running)
 
     def true_time(self, local: float) -> float:
-        """What true time it was, or will be, when this loop's clock shows `local`, if it isn't frozen meanwhile."""
+        """The true time at which this loop's clock shows `local`, if it isn't frozen meanwhile."""
         return (local - self._offset) / self._rate
 
     def _true(self, when: float) -> float:

@@ -62,7 +62,7 @@ class Flavour(Protocol):
     """Whether a client may repeat a command whose outcome it doesn't know (under the same Idempotency-Key)."""
 
     def machine(self, clock: LogClock) -> StateMachine:
-        """`clock` is what its process measures log time by."""
+        """Its process measures log time by `clock`."""
         ...
 
     def prepared(self, machine: StateMachine) -> bool:

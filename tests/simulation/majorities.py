@@ -1,8 +1,8 @@
 """Checks that leaders were elected by a majority, and that committed entries are on a majority's disks, from
 observations of each member.
 
-Not by what a member is at the moment when a leader counts it. It may have died since, or just be reading its disk;
-and the disk that held what it acknowledged may have been replaced while the acknowledgement was under way.
+A member's state at the moment when a leader counts it doesn't matter. It may have died since, or just be reading its
+disk; and the disk that held what it acknowledged may have been replaced while the acknowledgement was under way.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ class Majorities:
     def __init__(self, world: World) -> None:
         self._world = world
         self._votes: dict[tuple[int, str], set[str]] = {}
-        """(term, candidate) → who ever sent it a vote."""
+        """(term, candidate) → all members that ever sent it a vote."""
         self._journals: dict[str, dict[bytes, Journal]] = {}
-        """By server and disk (incarnation): the journal of the last run that has read it. One whose run is over still
-        says what was synced; one whose disk is lost, what that held."""
+        """By server and disk (incarnation): the journal of the last run that has read it. It still shows the synced
+        entries after its run has ended or its disk is lost."""
 
     def reads(self, server: Server, node: Node) -> None:
         """This run of the node has read its disk."""
@@ -38,7 +38,7 @@ class Majorities:
             self._votes.setdefault((frame[1], peer), set()).add(server.name)
 
     def check_election(self, server: Server, node: Node) -> None:
-        """Who begins to lead has the votes of a majority, its own among them only if it gave it to itself."""
+        """A new leader has the votes of a majority. Its own counts only if it voted for itself."""
         term, voters = node.engine.term, node.engine.configuration.voters
         given = self._votes.get((term, server.name), set())
         own = {server.name} if (node.journal.term, node.journal.voted_for) == (term, server.name) else set()

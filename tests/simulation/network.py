@@ -1,9 +1,8 @@
 """A simulated TCP: bytes arrive late, slowly, in order, or the connection breaks; links fail in one direction alone.
 
-What is lost on the way is sent again by TCP, so that loss shows as delay, and a cut link as silence: what was written
-arrives when the link is whole again, unless one of the two gave the connection up meanwhile. A process that dies
-has its connections reset by its kernel; a machine that loses its power says nothing, until it is up again and is
-spoken to.
+TCP resends lost packets, so loss shows as delay, and a cut link as silence. Written bytes arrive when the link is whole
+again, unless one side gave the connection up meanwhile. A process that dies has its connections reset by its kernel; a
+machine that loses its power says nothing, until it is up again and is spoken to.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ _SYN_AGAIN = 1.0
 class Link:
     """One direction between two hosts. `delay` and `jitter` in seconds, `loss` per write, `bandwidth` in bytes/s.
 
-    `far` are seconds that everything takes besides, whatever it is. `blocked` counts the faults that cut it, `rejected`
+    `far` adds so many seconds to every delivery. `blocked` counts the faults that cut it, `rejected`
     those that have new connections refused, as a firewall does, though somebody listens. Each
     direction has randomness of its own, so that the order in which a host speaks to others at one instant changes
     nothing.
@@ -79,7 +78,7 @@ class Wire:
                         pipe.pump()
 
     def break_connections(self, one: str, other: str) -> None:
-        """A middlebox forgets: every connection of the two is reset, with a part of what was on the way."""
+        """A middlebox forgets: every connection of the two is reset, with a part of the bytes in flight."""
         for connection in list(self.connections):
             if {pipe.link for pipe in connection.pipes} == {self.link(one, other), self.link(other, one)}:
                 connection.reset_both()

@@ -227,7 +227,7 @@ class Observer:
                     if entry.data[0] == CONFIGURATION:
                         self.newest = Configuration.decode(entry.data[1:], index)
                     self.ages.committed(index)
-                    if self._world.settings.hole is not apply_again:  # which shows itself in what is applied
+                    if self._world.settings.hole is not apply_again:  # the applied entries show that
                         self.copies.committed(index, entry.data)
                     if engine.leads:
                         self.majorities.check_commit(node, index, entry.term)
@@ -255,7 +255,7 @@ class Observer:
         self._violated("a wiped disk is another", f"{server.name} listens to {peer}, whose disk was replaced")
 
     def _check_word(self, server: Server, node: Node, peer: str, frame: Frame) -> None:
-        """What only a member may say is taken from members alone: as this node's log names them, or as is committed."""
+        """A node takes members' messages only from members of its latest or of the committed configuration."""
         pair = node.transport._pairs._pairs.get(peer)
         link = pair.incoming if pair is not None else None
         if link is None:
@@ -302,7 +302,7 @@ class Observer:
             self._violated("bounded", f"{server.name} has {len(progress.unacknowledged)} messages under way to {peer}")
 
     def _check_candidacy(self, server: Server, frame: Frame) -> None:
-        """Who steps down waits for an election time-out before it stands again, unless it is asked to."""
+        """A leader that steps down waits for an election time-out before it stands again, unless it is asked to."""
         seen = self._seen[server.name]
         if seen.stepped_down is None or server.loop is None or frame[5]:
             return

@@ -51,7 +51,7 @@ def rounds_are_forgotten(patch: Patch) -> None:
 
 
 def commands_are_written_again(patch: Patch) -> None:
-    """What has waited for a second is sent again, and the leader writes whatever comes."""
+    """Commands are resent after a second, and the leader writes every copy."""
     resend, take = Intake.resend, Intake.take
     sent_at: dict[tuple[int, int], float] = {}
 
@@ -73,7 +73,7 @@ def commands_are_written_again(patch: Patch) -> None:
 
 
 def unreadable_snapshots_end(patch: Patch) -> None:
-    """Whatever error keeps a leader from reading its snapshot ends it."""
+    """Any error in reading its snapshot ends a leader."""
     put_off = Snapshotting._put_off
 
     def failing(self: Snapshotting, peer: str, sending: Sending, error: Any) -> None:

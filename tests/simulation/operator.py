@@ -66,7 +66,7 @@ async def add_new(world: World, patience: float) -> bool:
 
 
 async def join(world: World, server: Server, patience: float, *, named: bool = False) -> bool:
-    """Whether it has its vote; `named`: the cluster is told its disk with its name, as volstore does."""
+    """Whether it has its vote. `named`: the request names its disk too, as volstore's does."""
     server.start()
     until = world.scheduler.now + patience
     while world.scheduler.now < until and server.state in ("up", "down"):
@@ -114,8 +114,8 @@ async def replace(world: World, fault: Fault) -> None:
 
 
 async def move(world: World, fault: Fault) -> None:
-    """A member goes on at another address, with its disk, and the others are told. Half of them aren't told themselves:
-    they were started with another address to listen on alone."""
+    """A member moves to another address with its disk, and the operator informs the others. Half of them don't learn it
+    themselves: only their listening address changes."""
     async with world.operating:
         server = world.find(fault.who)
         if world.calm or server is None or not server.up or not server.ready or world.leader() is None:
@@ -195,7 +195,7 @@ async def remove_named(world: World, name: str, patience: float) -> bool:
         await asyncio.sleep(0.3)
     else:
         return False
-    # It is told so and stops; one that can't be reached is switched off.
+    # It learns that and stops. An unreachable one is switched off.
     await asyncio.sleep(2.0)
     server = world.servers[name]
     if server.state in ("up", "down", "wiped", "broken"):

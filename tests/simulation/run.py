@@ -111,7 +111,7 @@ def _small_sizes(settings: Settings) -> Iterator[None]:
 def run(plan: Plan, *, trace: bool = False) -> Result:
     """Let the plan happen. The same plan gives the same result, to the byte of its trace."""
     collecting = gc.isenabled()
-    gc.disable()  # When garbage is collected mustn't depend on what ran before.
+    gc.disable()  # The moments of garbage collection mustn't depend on earlier runs.
     try:
         with _small_sizes(plan.settings), pytest.MonkeyPatch.context() as patch:
             if plan.settings.hole is not None:
@@ -184,7 +184,7 @@ async def _recover(world: World, workload: Workload) -> None:
     began = world.scheduler.now
     await _within(world, limit, "a leader", lambda: world.leader() is not None)
     await _within(world, limit, "progress", lambda: world.last_applied_at > began)
-    async with world.operating:  # the operator ends what he has begun
+    async with world.operating:  # the operator finishes the present change
         await _replace_lost(world)
     if world.settings.registry:
         await world.clocks.judge_at_peace(world.members())

@@ -33,7 +33,7 @@ _ASKS_EVERY = 0.3
 
 
 class Lost(Exception):
-    """The connection to the server went while a request was on its way: nobody knows what became of it."""
+    """The connection broke while a request was in flight: its outcome is unknown."""
 
 
 class Server:
@@ -94,7 +94,7 @@ class Server:
         return self.address != f"{self.name}:1"
 
     def can_find_all(self) -> bool:
-        """Whether it is connected to each server that it knows, or dials where that one is now."""
+        """Whether it is connected to each server that it knows, or dials that server's present address."""
         if not self.ready or self.node is None:
             return True
         transport = self.node.transport

@@ -10,8 +10,8 @@ from tests.simulation.run import Plan, run
 def shrink(plan: Plan, invariant: str, *, attempts: int = 60) -> Plan:
     """Drop faults in halves, quarters, … and single ones, and time at the end; at most `attempts` runs.
 
-    A run is a whole, and leaving out one fault shifts everything after it: what remains breaks the same invariant,
-    though perhaps in another way.
+    Leaving out one fault shifts everything after it. The remaining faults break the same invariant, though perhaps in
+    another way.
     """
     best = plan
     tries = 0

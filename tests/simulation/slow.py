@@ -1,4 +1,4 @@
-"""What makes a cluster slow without breaking it: long lines, disks that hang, crowds; and who must keep up then."""
+"""Faults that only slow a cluster down: slow links, stalled disks, crowds. Also checks that followers keep up."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ MOST_COPIES = 1
 
 
 async def long_line(world: World, fault: Fault) -> None:
-    """All that two say to each other is long on its way, for a long time; nothing is lost."""
+    """The link between two members has a long delay for a long time. Nothing is lost."""
     one, other = world.find(fault.who), world.find(fault.other)
     if one is other and one is not None:
         other = next((server for server in world.servers.values() if server is not one), None)

@@ -122,7 +122,7 @@ async def go_back(world: World, fault: Fault) -> None:
         if not refused and leader.leads and leader.node.engine.term == term:
             world.violated("a disk that went back is refused", f"{leader.name} had {acknowledged} of {follower.name}")
         follower.crash()
-        if fault.amount < 0.5:  # A restart is what an operator tries first.
+        if fault.amount < 0.5:  # An operator tries a restart first.
             follower.start()
             await asyncio.sleep(3.0)
             follower.crash()

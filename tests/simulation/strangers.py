@@ -24,7 +24,7 @@ SAYS_EVERY = 0.05
 
 
 def words(name: str, term: int) -> tuple[Frame, ...]:
-    """What only a member may say."""
+    """Messages that only a member may send."""
     session = b"strange" + bytes(9)
     return (
         ["prop", [sessions.opening(name, session, b"")]],
@@ -49,7 +49,7 @@ def _knows_disks(server: Server) -> bool:
 
 
 def claims(term: int, disk: bytes) -> tuple[Frame, ...]:
-    """What is heard of a leader that a node doesn't know yet."""
+    """Messages that a node accepts from a leader that it doesn't know yet."""
     return (
         ["vote?", term + 9, 10**6, term + 9, True, False],
         ["vote?", term + 9, 10**6, term + 9, False, True],

@@ -98,7 +98,7 @@ def _has_read_another_disk(formed: Formed) -> None:
 def test_a_vote_and_an_entry_count_whatever_became_of_who_gave_and_held_them(
     formed: Formed, becomes: Callable[[Formed], None]
 ) -> None:
-    """What it said was under way to the leader before."""
+    """Its message was already in flight to the leader."""
     becomes(formed)
     formed.majorities.check_election(formed.leader, _node(formed.leader))
     formed.majorities.check_commit(_node(formed.leader), formed.index, formed.term)

@@ -1,4 +1,4 @@
-"""The simulator finds what `cluster` once did wrong on slow lines and under passing errors, where it is put back."""
+"""Puts back old faults of `cluster` with slow links and transient errors. The simulator must find them."""
 
 from __future__ import annotations
 

@@ -45,7 +45,7 @@ def _lets_anybody_in(patch: pytest.MonkeyPatch) -> None:
 
 
 def _refuses_by_its_old_view(patch: pytest.MonkeyPatch) -> None:
-    """As commit a31797f did: whoever is named with another disk is told so, whatever it knows."""
+    """As commit a31797f did: refuse a peer that the log names with another disk, even if its configuration is later."""
     admit = OutsidePeers.admit
 
     def told(peers: OutsidePeers, name: str, *rest: Any) -> str | None:

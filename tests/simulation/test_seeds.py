@@ -40,7 +40,8 @@ FOUND = {
     12271331: "a member whose disk had failed forgot that it had just stepped down, and stood again too soon",
     135833328276: "the operator started a founder without a log again, but with the old address of one that had moved",
 }
-"""What each seed caught when it was first run (a seed is another run once the simulator draws differently)."""
+"""The fault that each seed caught when it was first run (a seed is another run once the simulator draws
+differently)."""
 
 SMALL_LOGS = {"snapshot_entries": 20, "trailing_entries": 0}
 

@@ -19,13 +19,13 @@ from volstore.http.server.watch import Watch
 BEHIND = {"deaf": 6.0, "between-two": 4.0, "slow-link": 3.0, "kill": 1.0}
 """Followers fall behind and get snapshots."""
 NEW_LEADERS = {"kill": 12.0, "slow-link": 12.0, "slow-disk": 12.0, "one-way": 4.0}
-"""Leaders come and go, and are slow to commit what shows them what was committed before."""
+"""Leaders come and go, and are slow to commit their no-ops."""
 SEEDS = (*range(5000, 5030), 7000)
 pytestmark = pytest.mark.xdist_group("watchers")  # most mistakes are found by one seed, which must pass once only
 
 
 def plan(seed: int, kinds: dict[str, float] = BEHIND) -> Plan:
-    """Many follow what changes."""
+    """Many clients watch for changes."""
     changes = {
         "registry": True,
         "clients": 16,
@@ -177,7 +177,7 @@ def test_a_mistake_in_the_way_of_a_read_is_found_by_seeds_that_pass_without_it(
 
 
 def test_who_follows_something_is_woken_by_changes_and_hangs_up_at_times() -> None:
-    """Else the mistakes above would be found by nobody."""
+    """Otherwise nobody would find the mistakes above."""
     result = without_a_mistake(SEEDS[0], tuple(BEHIND.items()))
     assert result.violation is None
     assert result.woken > 50

@@ -1,4 +1,4 @@
-"""What happened in a run, a line an event, for people and for comparing two runs of one seed."""
+"""The events of a run, one a line, for people and for comparing two runs of one seed."""
 
 from __future__ import annotations
 

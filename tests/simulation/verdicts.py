@@ -1,4 +1,4 @@
-"""What becomes of a server whose process ended by itself: whether it was right to end, and whether it may come back."""
+"""Judges a server whose process ended by itself: whether it was right to end, and whether it may come back."""
 
 from __future__ import annotations
 

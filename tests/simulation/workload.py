@@ -87,7 +87,7 @@ class Workload:
         await self.world.clocks.make_tokens(Random(self.world.settings.seed + 2), lambda: self.stopping)
 
     async def _prepare(self) -> None:
-        """See to it that what all other commands need has been applied."""
+        """Apply the commands on which all others depend."""
         world, attempt = self.world, 0
         while (command := world.flavour.first(world.scheduler.now + 1e-6 * attempt)) is not None:
             attempt += 1
@@ -118,7 +118,7 @@ class Workload:
     async def _propose(
         self, server: Server, command: bytes, patience: float, hangs_up: float | None = None
     ) -> Applied | NotApplied | Unknown:
-        """Raises nothing: what is lost is unknown, and so is what the client doesn't wait for."""
+        """Raises nothing: the outcome is unknown if the answer is lost or the client gives up."""
         world = self.world
 
         async def work(log: ReplicatedLog) -> Applied | NotApplied | Unknown:

@@ -26,7 +26,7 @@ CLUSTER = "simulated"
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What a run is drawn with. Sizes are small, so that rare events happen often."""
+    """The drawn settings of a run. Sizes are small, so that rare events happen often."""
 
     seed: int
     nodes: int = 3
@@ -75,9 +75,9 @@ class World:
         self.stage = asyncio.Lock()
         """Held by a fault that must be alone."""
         self.operating = asyncio.Lock()
-        """Held by the operator, who changes members one at a time and looks at what there is before."""
+        """The operator holds it to inspect and change members, one at a time."""
         self.strangers: set[bytes] = set()
-        """The disks of all who called and were no members."""
+        """The disks of all peers that dialled and weren't members."""
         self.guests: list[NodeLoop] = []
         """The loops of their processes."""
         self.cluster = CLUSTER
@@ -130,7 +130,7 @@ class World:
         return tuple(Member(other.name, other.address) for other in self.members())
 
     def violated(self, invariant: str, text: str) -> None:
-        """Only the first counts: what follows may be its consequence."""
+        """Only the first counts: later ones may be its consequence."""
         if self.violation is None:
             self.violation = (invariant, text)
             self.trace.note("WORLD", "VIOLATED", invariant=invariant, text=text)
@@ -150,7 +150,7 @@ class World:
         task.add_done_callback(self._background.discard)
         return task
 
-    # What there is to know.
+    # Queries.
 
     def members(self) -> list[Server]:
         """Servers that may still take part."""

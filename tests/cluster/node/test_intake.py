@@ -215,3 +215,20 @@ async def test_who_was_only_just_elected_is_asked_again_soon(three: Members, mon
     intake.resend(now)
     assert number in intake._outgoing
     assert isinstance(await proposing, Applied)
+
+
+async def test_an_ended_leadership_returns_its_queue_in_few_messages(
+    three: Members, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = (await three.led())._node
+    session, sent = bytes(16), list[Frame]()
+
+    def send(_peer: str, frame: Frame) -> bool:
+        sent.append(frame)
+        return True
+
+    with monkeypatch.context() as patch:
+        patch.setattr(node, "send", send)
+        node.intake.take("s9", [proposal(session, number, 0, b"x") for number in range(1, 3001)])
+        node.intake.leadership_ended()
+    assert [(kind, len(pairs)) for kind, pairs, _why in sent] == [("no", 1024), ("no", 1024), ("no", 952)]

@@ -10,7 +10,7 @@ from typing import cast
 import pytest
 
 from cluster.api import Member
-from cluster.node.lost_logs import WENT_BACK, Extent, LostLogs, Said, read
+from cluster.node.lost_logs import WENT_BACK, Extent, HandshakeMeta, LostLogs, read
 from cluster.raft.engine import Engine
 from cluster.raft.log_matching import SafetyViolation
 from cluster.raft.membership import Configuration
@@ -53,7 +53,7 @@ def test_what_was_said_before_an_entry_was_committed_proves_nothing_of_that_entr
 
 
 def test_what_a_member_says_of_its_log_is_read_again_and_nonsense_is_nothing() -> None:
-    assert read(Said({"raft": "a:1"}, lambda: Extent(3, 1082))) == Extent(3, 1082)
+    assert read(HandshakeMeta({"raft": "a:1"}, lambda: Extent(3, 1082))) == Extent(3, 1082)
     for nonsense in ("", "3", "3:", "3:x", "3:-1", "3:4:5", "³:4", "3:" + "9" * 30):
         assert read({"log": nonsense}) is None
 

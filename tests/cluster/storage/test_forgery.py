@@ -82,13 +82,13 @@ def add_a_truncation(records: list[Record]) -> None:
 @pytest.mark.parametrize(
     ("change", "problem"),
     [
-        (unseal_a_vote, "the VOTE record isn't sealed, as all else here is"),
-        (unseal_an_entry, "the ENTRY record isn't sealed, as all else here is"),
+        (unseal_a_vote, "the VOTE record isn't sealed, unlike the others"),
+        (unseal_an_entry, "the ENTRY record isn't sealed, unlike the others"),
         (swap_entries, "the ENTRY record isn't what was sealed there"),
         (repeat_an_earlier_vote, "the VOTE record isn't what was sealed there"),
         (drop_an_entry, "the VOTE record isn't what was sealed there"),
         (change_a_term, "the VOTE record isn't what was sealed there"),
-        (add_a_truncation, "the TRUNCATE record isn't sealed, as all else here is"),
+        (add_a_truncation, "the TRUNCATE record isn't sealed, unlike the others"),
     ],
 )
 async def test_a_changed_record_is_refused_by_name(change: Callable[[list[Record]], None], problem: str) -> None:
