@@ -1,6 +1,6 @@
 """How an answer of ours compares with a recorded one, by the rules of tests/reference/README.md.
 
-The deviations are those that the recordings declare; what holds instead of a declared one is in `INSTEAD`.
+The recordings declare the deviations. `INSTEAD` has our answer for each.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ HONEST = (
     (r"plugin (does not support|has no controller)", 501),
 )
 
-# What the cli- files don't declare, as there the requests are what counts.
+# Deviations that the cli- files don't declare, as only their requests matter.
 OF_COMMANDS = {
     ("GET", "/v1/volume/csi/volu"): 404,  # the full ID is required
     ("GET", "/v1/nodes?prefix=n1"): 200,  # a prefix that is none of an ID's finds nothing
@@ -83,7 +83,7 @@ def as_read_today(policy: dict[str, Any]) -> dict[str, Any]:
 IN_THE_ORDER_MADE = "by CreateIndex, then ID, as today's Nomad lists them: the recorded order is that of the IDs"
 """A replay makes objects one by one that were made at once, so our answer is compared in the order of IDs."""
 
-# Why of a deviation → what our answer is, made of the recorded one; without an entry nothing is compared.
+# A deviation's reason → a function from the recorded answer to ours. Without an entry nothing is compared.
 INSTEAD: dict[str, Callable[[Any], Any]] = {
     "the two volumes that we refused above (unknown mode, another path) aren't there": without(
         "volume-id1-acc", "volume-id1-body"
@@ -111,11 +111,11 @@ TODAY = {
     "ResourceExhausted": "Go's zero time for never, as since Nomad 1.0: typed clients take no null",
     "MountOptions": "shown with its flags redacted, as since Nomad 1.3",
 }
-"""What today's Nomad shows otherwise of every volume than 0.11.3 did, and why: contract-today.md, section 1."""
+"""How today's Nomad shows every volume differently from 0.11.3, and why: contract-today.md, section 1."""
 
 
 KEPT_NAMES = {"renamed": "volume id1", "changed": "volume-id1"}
-"""What 0.11.3 renamed and today's Nomad refuses to: the steps that did so are sent without a new name."""
+"""Renames that 0.11.3 allowed and today's Nomad refuses: these steps are sent without a new name."""
 
 
 def as_today(volume: dict[str, Any]) -> dict[str, Any]:

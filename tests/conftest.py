@@ -22,8 +22,8 @@ settings.load_profile("volstore")
 # trust authorities of their own.
 os.environ.setdefault("SSL_CERT_FILE", os.devnull)
 
-# A shell without job control starts what it puts in the background with interrupts ignored, and every process that a
-# test starts would inherit that: those that are interrupted here would go on for ever.
+# A shell without job control makes background jobs ignore interrupts. The processes that tests start would inherit
+# that, and never stop when interrupted.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 

@@ -102,7 +102,7 @@ class Replay:
             self.comparison.differ(f"{method} {path}: {answer.status} {answer.text}")
 
     async def _begin(self, session: aiohttp.ClientSession, step: Step, *, must_wake: bool) -> None:
-        # What must be woken waits long, what must not be woken waits briefly.
+        # A query waits long if it must be woken, otherwise briefly.
         wait = 25.0 if must_wake else self.longest
         path = re.sub(r"(?<=[?&])wait=[0-9]+s", f"wait={wait * 1000:.0f}ms", self._path(step))
         task = asyncio.create_task(_send(session, self.urls[0] + path, step["request"]))

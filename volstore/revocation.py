@@ -27,7 +27,7 @@ _SERIAL = re.compile(r"(?:0x)?[0-9A-Fa-f:]{1,60}", re.ASCII)
 
 
 class CertificateId(NamedTuple):
-    """What identifies a certificate: its issuer's name as DER, and its serial number."""
+    """A certificate's identity: its issuer's name as DER, and its serial number."""
 
     issuer: bytes
     serial: int

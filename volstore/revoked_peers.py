@@ -55,7 +55,7 @@ class Revocations:
 
 
 def _shown(certificate: bytes | None) -> tuple[CertificateId | None, str]:
-    """What identifies the other side, and its holder."""
+    """The identity and the holder of the other side's certificate."""
     if certificate is None:
         return None, ""
     found = x509.load_der_x509_certificate(certificate)

@@ -1,4 +1,4 @@
-"""The topics of the event stream: what its server sends, and the command line's help names."""
+"""The topics of the event stream, for its server and for the command line's help."""
 
 TOPICS = (
     "ACLAuthMethod",

@@ -1,4 +1,4 @@
-"""Whom a client of the servers trusts over HTTPS: authorities, but no certificate that they took back."""
+"""A client's trust over HTTPS: it accepts its authorities' certificates, except revoked ones."""
 
 from __future__ import annotations
 

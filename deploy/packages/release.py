@@ -65,7 +65,7 @@ def version(declared: str) -> str:
 
 
 def git(*arguments: str) -> str:
-    """What a command of git prints about this tree."""
+    """The output of a git command in this tree."""
     return subprocess.run(["git", "-C", str(ROOT), *arguments], capture_output=True, text=True, check=True).stdout
 
 

@@ -1,4 +1,4 @@
-"""The keys that members share: whoever is a member gets all, nobody else a new one, and none is lost."""
+"""The keys that members share: each member gets all, no outsider gets a new one, and none is lost."""
 
 from __future__ import annotations
 

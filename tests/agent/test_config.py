@@ -125,7 +125,7 @@ EXAMPLES: dict[str, tuple[str, str, Any]] = {
     "limits_waiters_per_token": ("0", "0", 0),
 }
 TLS = {"VOLSTORE_TLS_CA_FILE": "a", "VOLSTORE_TLS_CERT_FILE": "b", "VOLSTORE_TLS_KEY_FILE": "c"}
-# What some can't be without, in the environment.
+# The variables that some settings require.
 COMPANIONS: dict[str, dict[str, str]] = {
     "http_addr": {"VOLSTORE_INSECURE_BIND": "true"},
     "tls_ca_file": TLS,

@@ -45,7 +45,7 @@ async def served(handle: Callable[[BaseRequest], Awaitable[web.Response]]) -> As
 
 @asynccontextmanager
 async def stranger(seen: list[str]) -> AsyncIterator[str]:
-    """Somebody who notes the tokens that come."""
+    """A server that records the tokens it gets."""
 
     async def note(request: BaseRequest) -> web.Response:
         seen.append(request.headers.get("X-Nomad-Token", ""))

@@ -1,4 +1,4 @@
-"""What --dev starts with, in the real state machine."""
+"""The sample data of --dev, in the real state machine."""
 
 from __future__ import annotations
 

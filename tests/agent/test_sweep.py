@@ -1,4 +1,4 @@
-"""The sweep: what hangs is found and freed, at most so much at once, and nothing that may still run."""
+"""The sweep frees abandoned claims, a bounded number at a time, and none whose allocation may still run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `volstore operator diff` finds: everything that a user can change, and no secret."""
+"""`volstore operator diff` shows every field that a user can change, and no secret."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from volstore.core.nodes.rows import NodePool
 
 
 def found(change: Callable[[Machine], object]) -> list[Difference]:
-    """What a change of a volume `v`, read by a1, makes differ."""
+    """The differences after a change of the volume `v`, which a1 reads."""
     machine = machine_with_plugin()
     machine.done(MergeVolumes((volume(secrets={"k": "hush"}),)))
     machine.claim("v", claim("a1"))

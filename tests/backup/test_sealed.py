@@ -1,4 +1,4 @@
-"""A sealed backup: opened by its key alone, as the whole that it was, and by Nomad's commands still told for sound."""
+"""A sealed backup opens only with its key and only unchanged. Nomad's commands still accept it as intact."""
 
 from __future__ import annotations
 

@@ -3,8 +3,8 @@
     python -m tests.bench [--rounds 3] [--seconds 5] [--kills 10] [--largest 1000000] [--json FILE] [--write]
 
 As root on Debian it installs wrk, h2load and etcd where they are missing (no service is started); otherwise it says
-how to, and ends with exit code 2. A million volumes take some 3 GiB; --largest asks for fewer. A budget that is missed
-shows in the table and is no failure: what the machine does besides counts too.
+how to, and ends with exit code 2. A million volumes take some 3 GiB; --largest asks for fewer. A missed budget shows in
+the table but is no failure: other work on the machine affects the figures.
 """
 
 from __future__ import annotations

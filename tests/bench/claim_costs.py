@@ -123,7 +123,7 @@ def one_end_of_many_nodes(count: int) -> tuple[Machine, list[Command]]:
 
 def swept(count: int) -> tuple[Machine, list[Command]]:
     machine = _claimed(count, nodes=count)
-    # The nodes go past the rules, so that what they claimed hangs.
+    # The nodes are removed without the rules, so that their claims are left behind.
     for number in range(count):
         machine.state.remove_node(f"n{number}")
     _report(machine, count, count, "lost")

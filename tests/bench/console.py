@@ -4,8 +4,8 @@
 
 Somebody opens the volumes, types external IDs letter by letter, and pages, sorts and narrows what is there.
 `answer_ms` is from a key until its answer is on the screen; `paint_ms` from the address until anything is, with nothing
-in the browser's cache. `longest_task_ms` is what kept the page from answering, 0 if nothing took 50 ms. `page_mib` is
-the memory that only the page has, after all of it.
+in the browser's cache. `longest_task_ms` is the longest time for which the page was blocked, 0 if nothing took 50 ms.
+`page_mib` is the memory that only the page has, after all of it.
 
 These are times of a quiet machine. On a busy one look at `answer_server_ms` and `answer_browser_ms`: the processor time
 that each used for an answer. `idle_…_ms_per_s` is that of a second in which nobody touches the page.

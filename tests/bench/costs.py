@@ -1,4 +1,4 @@
-"""What the worst bodies cost each route: processor time in one turn of the loop, and memory.
+"""The cost of the worst bodies on each route: processor time in one turn of the loop, and memory.
 
     python -m tests.bench.costs [--route /v1/allocations] [--acl] [--search 100]
 

@@ -2,9 +2,9 @@
 
     python -m tests.bench.filters [--volumes 100000] [FILTER...]
 
-A server in this process, its loop in a thread that nothing else runs in. Each filter is asked for five times. The least
-is printed of the seconds, of the seconds of processor (the client's included), and of each request's longest turn of
-the loop: what is long by itself is so each time, and a machine that others use adds to some.
+A server in this process, its loop in a thread that nothing else runs in. Each filter is asked for five times. It prints
+the minimum of three figures: wall time, processor time (the client's included), and each request's longest turn of the
+loop. Other work on the machine only adds to them.
 """
 
 from __future__ import annotations

@@ -2,9 +2,9 @@
 
     python -m tests.bench.growth [--sizes 1000,10000,100000,1000000]
 
-One node is filled further and further. At each size the same numbers of requests are sent by 32 clients, and what
-counts is the node's processor time for each, as its other core-mates don't show in that. Every volume that is read
-or claimed is so the same number of times at each size, so that what is kept of answers helps equally often.
+One node is filled further and further. At each size, 32 clients send the same numbers of requests. The figure is the
+node's processor time for each, as that excludes other processes. Each volume is read or claimed equally often at each
+size, so that cached answers help equally.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
     python -m tests.bench.herd [--volumes 100000] [--watchers 300] [--plain]
 
 One node. The watchers are a process of their own that only counts what comes, as gzip unless `--plain`. The time runs
-from before the write until the last of them has its whole answer. Memory is what the node's peak in that time is above
-what it had while all waited. The small reads are of one volume, one after the other, from before the write on.
+from before the write until the last of them has its whole answer. Memory is the node's peak in that time, minus its
+size while all waited. The small reads are of one volume, one after the other, from before the write on.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from tests.bench.connections import header
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 LOST = (OSError, asyncio.IncompleteReadError)
-"""What a connection raises when its node dies."""
+"""The errors of a connection whose node dies."""
 _MOST_IN_FLIGHT = 500
 """Requests of one kind. Further ones wait here, and that time counts: descriptors aren't endless."""
 

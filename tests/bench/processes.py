@@ -1,4 +1,4 @@
-"""What processes have used so far, as the kernel counts it: processor time and memory."""
+"""The processor time and memory of processes, as the kernel counts them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""All that was measured as one table, in Markdown and JSON, each case with its peer's figures and its budget."""
+"""All measurements as one table, in Markdown and JSON, each case with its peer's figures and its budget."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Volumes go from host to host while everything is killed and stopped: `python -m tests.bench.rounds`, as
 root.
 
-In each round every volume is mounted on another machine, what the last one wrote is read, and more is written.
+In each round another machine mounts every volume, reads the previous one's data, and writes more.
 Meanwhile agents, drivers and the registry's leader are killed or stopped in the middle of their calls, and machines
 lose their power, are fenced, and return. No two machines may ever have one volume; in the end nothing may be left.
 """
@@ -90,7 +90,8 @@ class Guard(threading.Thread):
         while not self._over.wait(_LOOK_SECONDS):
             self.looks += 1
             for volume in VOLUMES:
-                # A volume may move between two looks: only who has it before and after another had it shares it.
+                # A volume may move between two checks. A host shares it only if it has it before and after another
+                # host.
                 first = [machine for machine in self._machines if _has(machine, volume)]
                 if len(first) > 1 and all(_has(machine, volume) for machine in first):
                     self.found = f"{volume} is on {' and '.join(machine.name for machine in first)} at once"
@@ -197,7 +198,7 @@ class Rounds:
                 if machine.has(volume) != (machine is place):
                     raise Broken(f"{volume} is {'not on' if machine is place else 'on'} {machine.name}, too")
 
-    # What goes wrong.
+    # Faults.
 
     def _disturbances(self, *, long: bool) -> list[tuple[float, str, Callable[[], None]]]:
         """When in the round, what, and how."""

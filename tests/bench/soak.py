@@ -2,10 +2,10 @@
 
     python -m tests.bench.soak [--minutes 10]
 
-Clients write, read and list, and watch; most watchers hang up before they are answered. What is kept up to a bound, as
-the log behind snapshots and changes for event streams, has a small one here, so that it is full soon. The second half
-counts: what memory, descriptors and disk of each node grew by in it, on the line that fits all samples best. Exit code
-1 if that is too much, or if the nodes' states differ at the end.
+Clients write, read and list, and watch; most watchers hang up before they are answered. Bounded stores (the log behind
+snapshots, the buffer of events) get small bounds here, so that they fill soon. The result is the growth of each node's
+memory, descriptors and disk in the second half, by a linear fit. Exit code 1 if that is too much, or if the nodes'
+states differ at the end.
 """
 
 from __future__ import annotations

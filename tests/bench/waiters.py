@@ -3,8 +3,8 @@
     python -m tests.bench.waiters [--waiters 5000] [--rounds 5]
 
 All wait on the leader, each on a connection of its own, and are asked by one process that does nothing but read.
-The time runs from when a register of the volume is sent until the last waiter has its whole answer. Memory is what
-the node grew by from before the connections were made until all wait, the rounds before included.
+The time runs from when a register of the volume is sent until the last waiter has its whole answer. Memory is the
+node's growth from before the first connection until all wait, earlier rounds included.
 """
 
 from __future__ import annotations

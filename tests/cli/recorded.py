@@ -71,7 +71,7 @@ def steps(file: str) -> Iterator[dict[str, Any]]:
 
 
 def meaning(value: Any) -> Any:
-    """A body without what says nothing: null, empty, zero and Go's zero time, as Go's clients send them."""
+    """A body without its empty values: null, empty, zero and Go's zero time, as Go's clients send them."""
     if isinstance(value, dict):
         kept = {key: meaning(one) for key, one in value.items()}
         return {

@@ -193,7 +193,7 @@ def healthy(registry: InProcessRegistry) -> int:
 
 
 def recorded(file: str, path: str) -> list[dict[str, Any]]:
-    """All that a real Nomad answered to this, in order."""
+    """A real Nomad's answers to this, in order."""
     return [
         exchange["response"]
         for step in steps(file)

@@ -180,7 +180,7 @@ async def test_an_interrupt_ends_quietly() -> None:
 
 
 async def on_a_terminal(*arguments: str) -> str:
-    """What volstore prints to a terminal."""
+    """volstore's output on a terminal."""
     ours, theirs = pty.openpty()
     try:
         environ = {name: value for name, value in os.environ.items() if name != "NO_COLOR"} | {"TERM": "xterm-256color"}
@@ -234,7 +234,7 @@ async def test_completion_of_other_shells_is_refused(cli: Cli) -> None:
 
 
 async def completed(words: str, **environ: str) -> list[str]:
-    """What bash is offered for the last of `words`."""
+    """The completions that bash gets for the last of `words`."""
     number = len(words.split(" ")) - 1
     asking = {"_VOLSTORE_COMPLETE": "bash_complete", "COMP_WORDS": words, "COMP_CWORD": str(number)}
     done = await run(capture_output=True, env=dict(os.environ) | asking | environ)

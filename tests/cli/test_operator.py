@@ -281,7 +281,7 @@ def test_a_node_is_restarted_while_the_others_are_a_majority() -> None:
     assert risk_of_restarting(health(), "s2", ["s1"]) == ""
     assert risk_of_restarting(health(s1=None), "s2") == f"{short}does not answer: no answer"
     assert risk_of_restarting(health(s1=behind), "s2") == f"{short}has not caught up yet"
-    assert risk_of_restarting(health(s1=None), "s1") == ""  # what is away already may be restarted
+    assert risk_of_restarting(health(s1=None), "s1") == ""  # a node that is down already may be restarted
     assert risk_of_restarting(health(s1=behind), "s1", ["s1"]) == "s1 has not caught up yet"
     assert risk_of_restarting(health(leader=""), "s2") == "no node leads"
 

@@ -26,7 +26,7 @@ from volstore.http.server.settings import HttpSettings
 
 @pytest.fixture
 async def registry(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[InProcessRegistry]:
-    """What --dev starts with, served; VOLSTORE_ADDR leads there. Its logs would come out as the command's output."""
+    """Serves the sample data of --dev at VOLSTORE_ADDR. Its logs would come out as the command's output."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
     registry = InProcessRegistry()
     for command in sample_nodes():

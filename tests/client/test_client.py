@@ -89,7 +89,7 @@ async def test_a_watch_says_what_is_and_then_only_what_changes(api: Api, client:
 
 
 class Records(OverAiohttp):
-    """Keeps what lists were answered."""
+    """Records the answers to lists."""
 
     def __init__(self) -> None:
         super().__init__(None)

@@ -116,7 +116,7 @@ A, B, C = (f"http://{name}:4646" for name in "abc")
 
 @dataclass
 class Scripted:
-    """A cluster of members that answer as told, each a status, or None for a lost answer; pauses take no time."""
+    """A cluster with scripted answers: a status, or None for a lost answer. Pauses take no time."""
 
     statuses: list[int | None]
     product: str = "volstore"

@@ -1,4 +1,4 @@
-"""What queries answer, worked out from the bare rows: no index, no departure, nothing kept from before."""
+"""The answers to queries, computed from the rows alone: without indexes, departures or caches."""
 
 from __future__ import annotations
 

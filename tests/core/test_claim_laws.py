@@ -200,7 +200,7 @@ def test_no_claim_gets_stuck_once_its_node_is_gone_and_nothing_runs(mode: str, c
     for id in IDS:
         machine.do(_reported(id, "lost"))
     machine.measured().pass_(3_660)
-    for _ in range(2):  # the nodes in one sweep, what is left in the next
+    for _ in range(2):  # one sweep takes the nodes, the next one the rest
         for found in sweep.abandoned(machine.state, 3_600, 100):
             machine.done(found)
     assert not any(found.in_use for found in machine.state.volumes(VolumeQuery()))

@@ -1,4 +1,4 @@
-"""What people complain about in Nomad's trackers about volumes that nobody can free, each as it goes here."""
+"""Complaints from Nomad's trackers about volumes that nobody can free, and how each case ends here."""
 
 from __future__ import annotations
 

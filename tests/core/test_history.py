@@ -1,4 +1,4 @@
-"""What became of a volume: told in order, undone to any moment, and the same on every member."""
+"""A volume's history is in order, can be undone to any moment, and is the same on every member."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ DAY = 24 * 3600
 
 
 def shown(row: Volume) -> Row:
-    """What a reader may compare: without secrets, and without the indexes and dates that a repetition moves."""
+    """The comparable form: without secrets, and without the indexes and dates that a repetition moves."""
     untold = ("secrets", "modify_index", "touch_index", "modify_time", "create_time")
     return {name: value for name, value in asdict(row).items() if name not in untold}
 

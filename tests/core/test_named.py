@@ -1,4 +1,4 @@
-"""What commands name: nothing can be changed that the audit log doesn't name."""
+"""The objects that commands name: the audit log names everything that can change."""
 
 from __future__ import annotations
 

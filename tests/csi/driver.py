@@ -26,7 +26,7 @@ from volstore.plugin_dir.plugin import DirPlugin
 from volstore.plugin_dir.serving import Answer, Refusal, serve
 
 SECRET = "correct horse battery staple"
-"""What `needs_secret` asks for."""
+"""The secret that `needs_secret` requires."""
 
 _LATE_MOUNT = """
 for each in $(seq 600); do [ -e "$sign" ] && break; sleep 0.1; done
@@ -37,7 +37,7 @@ _STAGES = "STAGE_UNSTAGE_VOLUME"
 
 
 class Fault(msgspec.Struct, kw_only=True):
-    """What happens at a call, `times` times. `kind` is one of those in `Faulty._meet`."""
+    """A fault that hits a call, `times` times. `kind` is one of those in `Faulty._meet`."""
 
     call: str
     kind: str
@@ -88,7 +88,7 @@ class Settings(msgspec.Struct, kw_only=True):
 
 
 class State(msgspec.Struct, kw_only=True):
-    """What outlives the process. `attached`: node by volume."""
+    """The state that outlives the process. `attached`: node by volume."""
 
     attached: dict[str, str] = {}
 

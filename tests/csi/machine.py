@@ -45,7 +45,7 @@ class Machine(Host):
         command = ["unshare", "--mount", "--propagation", "private", "sh", "-c", _BOOT, "boot"]
         places = [self.fleet.driver_settings.root, str(self._storage), str(boot_id)]
         with self._switch:
-            # In a session of its own: Ctrl-C is for whoever started the machine, and switches it off.
+            # In a session of its own: Ctrl-C goes to the machine's parent, which switches it off.
             self._kernel = subprocess.Popen(
                 [*command, *places], stdout=subprocess.PIPE, text=True, start_new_session=True
             )
@@ -54,7 +54,7 @@ class Machine(Host):
             self.start()
 
     def cut_power(self) -> None:
-        """All that runs here and all that is mounted here is gone at once."""
+        """All its processes and mounts vanish at once."""
         loops = self.loops()
         with self._switch:
             for process in (self.agent, self.driver, self._kernel):

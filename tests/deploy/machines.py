@@ -103,7 +103,7 @@ class Machines:
 
     def _held(self, namespaces: list[str], setup: str) -> int:
         """A process in new namespaces, which live as long as it does. Raises NoMachines."""
-        # What ends there leaves no zombie, as init would have it.
+        # Ended processes leave no zombies, as under init.
         script = f"{setup} && echo ready && exec env --ignore-signal=CHLD cat"
         process = subprocess.Popen(
             ["unshare", *namespaces, "sh", "-c", script],

@@ -1,4 +1,4 @@
-"""The files in deploy/ are what their readers take, and name only what exists here."""
+"""The files in deploy/ are valid for the programs that read them, and name only things that exist here."""
 
 from __future__ import annotations
 
@@ -138,7 +138,7 @@ def test_every_alert_fires_when_it_should_and_none_for_a_healthy_cluster() -> No
 
 
 def expressions() -> list[str]:
-    """What Grafana's dashboard asks Prometheus, as Grafana sends it."""
+    """The dashboard's queries, as Grafana sends them to Prometheus."""
     panels = json.loads((DEPLOY / "prometheus/grafana.json").read_text())["panels"]
     return [target["expr"].replace("$__rate_interval", "1m") for panel in panels for target in panel["targets"]]
 
@@ -210,7 +210,7 @@ def test_a_pod_sees_the_keys_of_its_own_member_alone(name: str) -> None:
     path = DEPLOY / "kubernetes/volstore.yaml"
     made = re.search(r"create secret generic volstore-tls --from-file=ca.pem \\\n# +\$\(ls (.*?) \|", path.read_text())
     assert made is not None
-    # What the commands at its beginning leave in the folder that the Secret is made in.
+    # The files that its opening commands leave in the folder from which the Secret is made.
     members = [f"volstore-{n}" for n in range(3)]
     kinds = ("server-{}.pem", "server-{}-key.pem", "data-{}.keys")
     there = {"ca.pem", "ca-key.pem", *(kind.format(member) for member in members for kind in kinds)}

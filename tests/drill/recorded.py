@@ -1,6 +1,6 @@
 """The recorded result of a real drill, for tests of reports: one leader killed under a small load, with its seed.
 
-python -m tests.drill.recorded    records it anew
+python -m tests.drill.recorded    records it again
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Results of drills that never were, for what no real one shows: one that failed, one that is hostile, one of a day."""
+"""Made-up results of drills, for cases that no real one shows: a failed one, a hostile one, one of a whole day."""
 
 from __future__ import annotations
 

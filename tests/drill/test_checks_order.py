@@ -36,7 +36,7 @@ def test_overlapping_requests_may_have_any_order() -> None:
 
 
 def test_a_write_counts_from_its_first_try_on() -> None:
-    """Done by its first try, told to a repeat, after others had been done."""
+    """The first attempt took effect. A retry got the answer, after other writes."""
     history = History()
     first = history.register("v1", None, start=1.0, end=6.0)
     history.register("v2", 2, volume="b", start=3.0)

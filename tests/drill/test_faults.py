@@ -124,7 +124,7 @@ async def test_a_one_way_cut_is_of_one_way(direction: str, rule: tuple[str, str]
     injector = OneWay(None, ["s1", "s2", "s3"], "")
     assert injector.pairs(Fault(FaultKind.ONE_WAY, ("s1",), direction=direction))[0] == rule
     async with net() as made:
-        # Who is heard but hears nothing is not answered; nor is who isn't heard. The rules tell them apart.
+        # A cut in either direction prevents the answer. The rules tell them apart.
         fault = Fault(FaultKind.ONE_WAY, ("s1",), direction=direction)
         injector = OneWay(made.network, ["s1", "s2"], "")
         await injector.do(fault)

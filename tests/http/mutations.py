@@ -3,8 +3,8 @@
     python -m tests.http.mutations [--requests 1000000] [--seed N]
 
 If a server interprets a request differently from the proxy before it, one client's request can pass for another's. The
-fast path (volstore/http/server/plain_requests.py) leaves unusual requests to aiohttp. So of what it takes, aiohttp's
-parser must read the same method, target, headers and body, as one request, and go on after it.
+fast path (volstore/http/server/plain_requests.py) leaves unusual requests to aiohttp. So for each request that it
+takes, aiohttp's parser must read the same method, target, headers and body, as one request, and go on after it.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ _PIECES = (
     *(b"Connection: close\r\n", b"Connection: upgrade\r\nUpgrade: h2c\r\n", b"Expect: 100-continue\r\n", b"0\r\n\r\n"),
     *(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"HEAD", b"get", b"CONNECT", b"http://s1/"),
 )
-"""What smugglers of requests are fond of."""
+"""Typical bytes of request smuggling."""
 
 
 def damaged(draw: random.Random) -> bytes:
@@ -124,7 +124,7 @@ class Aiohttp:
         self._loop = loop
 
     def difference(self, data: bytes, ours: PlainRequest) -> str | None:
-        """What aiohttp reads otherwise in `data` than the fast path did; None where it is the same."""
+        """How aiohttp's reading of `data` differs from the fast path's; None if they agree."""
         parser = HttpRequestParser(BaseProtocol(self._loop), self._loop, 2**16, max_line_size=8190, max_field_size=8190)
         try:
             messages, upgraded, rest = parser.feed_data(data)
@@ -146,7 +146,7 @@ class Aiohttp:
 
 
 def differences(draw: random.Random, count: int) -> Iterator[tuple[bytes, str | None]]:
-    """Of `count` damaged requests those that the fast path takes, each with what aiohttp reads otherwise."""
+    """Damage `count` requests. Give those that the fast path takes, each with aiohttp's difference."""
     loop = asyncio.new_event_loop()
     try:
         reader, aiohttp = PlainReader(4096), Aiohttp(loop)

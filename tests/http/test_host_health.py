@@ -1,4 +1,4 @@
-"""What `operator health` and the metrics say of hosts with agents."""
+"""Hosts with agents in `operator health` and in the metrics."""
 
 from __future__ import annotations
 

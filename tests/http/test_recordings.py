@@ -13,7 +13,7 @@ from tests.replay_claims import STEPS
 
 STORIES = ("volumes.jsonl", "blocking.jsonl", "plugins.jsonl")
 
-# What comes with later issues: access, the operator's routes.
+# Routes that this server lacks: access control and the operator's.
 OURS = (
     "/v1/volume",
     "/v1/plugin",

@@ -79,7 +79,7 @@ class Agent:
     stderr: int | None = None
     """The descriptor that it logs to, None for `log`."""
     program: list[str] = field(default_factory=list)
-    """What Python runs instead of volstore."""
+    """The program that Python runs instead of volstore."""
 
     @property
     def url(self) -> str:

@@ -48,7 +48,7 @@ _NEXT = {
 
 
 _BEFORE = {"volstore/core/levels.py": [(f"LEVEL = {LEVEL}\n", "LEVEL = 1\n")]}
-"""A build of level 1 never proposes what came later, so it does what the first release did."""
+"""A build of level 1 proposes no later commands, so it behaves like the first release."""
 
 
 def build_before(folder: Path) -> Path:

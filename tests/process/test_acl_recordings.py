@@ -64,7 +64,7 @@ class Story:
             self._learn(step, made, json.loads(answer.text))
         self.comparison.answer(_as_ours(self._translated(step)), _in_order_of_names(answer))
         if step["request"]["method"] == "PUT" and step["response"]["status"] >= 400 and answer.status == 200:
-            # What today's Nomad takes and the recorded one refused: the steps after it were made without it.
+            # Input that today's Nomad takes and the recorded one refused: the steps after it were made without it.
             await self._send("DELETE", request["path"], headers=headers)
 
     def _learn(self, step: Step, recorded: Step, ours: Step) -> None:

@@ -164,7 +164,7 @@ async def _stale_has(session: aiohttp.ClientSession, node: Agent, name: str) -> 
 
 @contextmanager
 def small_disk(place: Path, size: str) -> Iterator[None]:
-    """A file system of that size at `place`; skips where it can't be had."""
+    """A file system of that size at `place`; skips if it can't be mounted."""
     if os.geteuid() != 0:
         pytest.skip("only root can mount a small file system")
     place.mkdir()

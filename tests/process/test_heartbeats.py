@@ -37,7 +37,7 @@ async def state_of(session: aiohttp.ClientSession, agent: Agent, node_id: str) -
 
 
 async def beat(session: aiohttp.ClientSession, agent: Agent, node_id: str, stop: asyncio.Event) -> int:
-    """Heartbeats as often as the answers want them, until told to stop; how many there were."""
+    """Send heartbeats as often as the answers demand, until stopped. Returns their number."""
     count = 0
     while not stop.is_set():
         status, answer = await put(session, f"{agent.url}/v1/node/{node_id}/heartbeat")

@@ -1,4 +1,4 @@
-"""What operators do to real agents that serve meanwhile: restart, replace, back up, restore, recover."""
+"""Operations on real agents while they serve: restart, replace, back up, restore, recover."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ SNAPSHOTS = ("--snapshot-threshold", "40", "--snapshot-trailing-entries", "5")
 
 
 async def cli(*arguments: str) -> str:
-    """What `volstore` prints; it must succeed."""
+    """The output of `volstore`, which must succeed."""
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "volstore", *arguments, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
     )

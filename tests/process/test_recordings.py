@@ -1,4 +1,4 @@
-"""The story of three real Nomad servers, told again by three real agents."""
+"""The story of three real Nomad servers, replayed by three real agents."""
 
 from __future__ import annotations
 

@@ -178,14 +178,14 @@ async def test_a_node_whose_log_nobody_reads_answers_and_stops_in_time(
         one.stderr = writer
         one.start()
         await acknowledged(session, one, "before")
-        # A reload is told in the log: more than the pipe holds.
+        # Reloads are logged, with more than the pipe holds.
         for _ in range(60):
             one.send(signal.SIGHUP)
             assert (await get(session, f"{one.url}/v1/agent/health/live"))[0] == 200
         await told(session, one, "nobody reads it")
         assert await write(session, one, "unread") == 200
         assert "volstore_log_fault 1.0" in (await get(session, f"{one.url}/v1/metrics?format=prometheus"))[1]
-        os.read(reader, 1 << 20)  # The pipe's reader wakes up: what waits comes, and nothing was lost.
+        os.read(reader, 1 << 20)  # The pipe's reader wakes up: the queued lines arrive, and nothing was lost.
         began = time.monotonic()
         assert one.stop() == 0
         assert time.monotonic() - began < 15

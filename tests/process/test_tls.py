@@ -45,7 +45,7 @@ def issue(ca: Path, role: Role, name: str, folder: Path, days: int = 365) -> Non
 
 
 def context(ca: Path, own: Path | None = None) -> ssl.SSLContext:
-    """A client's that trusts `ca` and shows what is in the folder `own`."""
+    """A client's context that trusts `ca` and presents the certificate in the folder `own`."""
     made = ssl.create_default_context(cafile=str(ca))
     if own is not None:
         made.load_cert_chain(own / "cert.pem", own / "key.pem")

@@ -24,7 +24,7 @@ OFTEN = ("--snapshot-threshold", "64", "--snapshot-trailing-entries", "16")
 
 @asynccontextmanager
 async def cluster(folder: Path, tree: Path, count: int) -> AsyncIterator[tuple[list[Agent], aiohttp.ClientSession]]:
-    """Nodes of one build that run, one of which leads; what is appended to the list ends with them."""
+    """Running nodes of one build, with a leader. Nodes appended to the list end with them."""
     timeout = aiohttp.ClientTimeout(total=20)
     with agents(folder, count, *OFTEN) as nodes:
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0), timeout=timeout) as session:
@@ -55,7 +55,7 @@ async def joined(session: aiohttp.ClientSession, nodes: list[Agent], tree: Path,
 
 
 async def describe(session: aiohttp.ClientSession, node: Agent, text: str) -> tuple[int, str, str]:
-    """Say what only the next build can say: status, text, Retry-After."""
+    """Send a request that needs the next build. Returns status, text and Retry-After."""
     async with session.put(f"{node.url}/v1/namespace/default", json={"Description": text}) as response:
         return response.status, await response.text(), response.headers.get("Retry-After", "")
 
@@ -132,7 +132,7 @@ async def test_either_build_joins_a_cluster_of_the_other_until_that_used_what_is
             status, text, _ = await describe(session, node, "not yet")
             assert (status, "'s3'" in text) == (503, True), text
 
-        # Away it counts as what it was; removed it doesn't count.
+        # An absent member counts with its last level. A removed one doesn't count.
         assert await asyncio.to_thread(older.stop) == 0
         status, text, _ = await describe(session, newer, "not yet")
         assert (status, "'s3'" in text) == (503, True), text

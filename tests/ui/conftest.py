@@ -29,7 +29,7 @@ STRANGER = "evil.example"
 """The name of somebody else's site, which leads to this machine."""
 
 PATIENCE = 30_000
-"""Milliseconds until what is awaited on a page is missed: other tests may run beside these."""
+"""Milliseconds to wait for something on a page: other tests may run beside these."""
 expect.set_options(timeout=PATIENCE)
 
 
@@ -100,7 +100,7 @@ def _complains(message: ConsoleMessage) -> bool:
 
 @pytest.fixture
 def page(browser: Browser, nodes: list[Agent]) -> Iterator[Page]:
-    """A new page, not yet anywhere. Whatever it complains of fails the test."""
+    """A new page, not yet anywhere. Any error in it fails the test."""
     context = browser.new_context(base_url=f"{nodes[0].url}/ui/", viewport={"width": 1440, "height": 900})
     opened, complaints = context.new_page(), list[str]()
     opened.on("pageerror", lambda error: complaints.append(str(error)))

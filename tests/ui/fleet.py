@@ -14,7 +14,7 @@ BROKEN = "org.democratic-csi.truenas-nfs-datacenter-frankfurt"
 NODES = 24
 MOST_USED = 320
 HOSTILE = "<img src=x onerror=\"document.title='owned'\">'\"`${7*7}{{7*7}}</script><script>alert(1)</script>"
-"""What would run, or break a page, if it were taken for anything but text."""
+"""Input that would run, or break a page, unless it is treated as text."""
 HOSTILE_ID = "<img/src=x/onerror=alert(1)>".replace("/", "&") + "'\"$(id)"
 SERVICES = ("orders", "billing", "search", "sessions", "inventory", "mail", "metrics", "ledger", "media", "identity")
 KINDS = ("postgres-primary", "postgres-replica", "kafka", "redis", "elasticsearch-data", "uploads", "wal-archive")

@@ -1,4 +1,4 @@
-"""What changes something asks back in words, does it, and otherwise says why not."""
+"""An action asks for confirmation, then makes its change or says why it can't."""
 
 from __future__ import annotations
 

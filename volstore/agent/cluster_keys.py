@@ -45,7 +45,7 @@ def opened(keys: ClusterKeys, own: Keyring) -> dict[int, bytes]:
 
 
 def next_change(keys: ClusterKeys, own: Keyring, name: str, members: Collection[str]) -> PutClusterKeys | None:
-    """What the member `name` has to write; None if nothing. It removes no copy of a key that it can't pass on."""
+    """The command that the member `name` must propose, if any. It removes no copy of a key that it can't pass on."""
     if name not in members:
         return None
     known, public_key = opened(keys, own), _public(_private(own, own.current, name))
@@ -72,7 +72,7 @@ class KeySharing:
         self._own = own
         self._ring = Keyring()
         self._opened: object = None
-        """What `_ring` was made from."""
+        """The inputs from which `_ring` was made."""
         self._trouble = ""
 
     def opening(self) -> Keyring:

@@ -55,8 +55,8 @@ class HeartbeatSettings:
 class Heartbeats:
     """A timer wheel of nodes, in buckets of TICK seconds.
 
-    A heartbeat costs two dictionary writes; a check for silent nodes costs what is due. `clock` is monotonic, in
-    seconds; `asleep_too` also goes on while the machine is suspended. Nodes in `kept_alive` never expire.
+    A heartbeat costs two dictionary writes; a check for silent nodes visits only the overdue ones. `clock` is
+    monotonic, in seconds; `asleep_too` also goes on while the machine is suspended. Nodes in `kept_alive` never expire.
     """
 
     def __init__(

@@ -20,8 +20,8 @@ _HEADER = (
 )
 
 _SEALED_ONLY = "sealed-only"
-"""A line among a node's keys: its data is sealed already, so what isn't sealed is somebody else's. The data directory
-itself can't say so, as whoever forges it would remove that."""
+"""This line among a node's keys says that its data is sealed already, so unsealed data is forged. The data directory
+itself can't say so: a forger would remove the mark."""
 
 _log = structlog.get_logger("volstore.encryption")
 
@@ -44,7 +44,7 @@ def node_keys(file: Path | None, environ: Mapping[str, str]) -> list[bytes]:
 
 
 def node_keyring(file: Path | None, environ: Mapping[str, str]) -> Keyring:
-    """Of `node_keys`, with what else is said there. Raises KeysError."""
+    """As `node_keys`, with the key file's other settings. Raises KeysError."""
     keys = node_keys(file, environ)
     text = _read(file) if file is not None else environ.get(KEYS_VARIABLE, "")
     return Keyring(keys, sealed_only=_says_sealed_only(text))

@@ -84,7 +84,7 @@ class ScheduledBackups:
             _log.error("backups_not_removed", to=self._to, reason=stay)
 
     async def _deposit(self, content: bytes = b"") -> str:
-        """What `volstore.places.deposit` says: of a backup that it writes, otherwise of the newest one. Raises
+        """Run `volstore.places.deposit`. It describes the backup that it writes, otherwise the newest one. Raises
         PlaceError."""
         command = [sys.executable, "-m", "volstore.places.deposit", self._to]
         if content:

@@ -24,7 +24,7 @@ _PAGE = "2500"
 @output_options
 @reading
 def history(client: SyncClient, volume_id: str | None, everything: bool, since: str | None, form: Form) -> None:
-    """Show what became of a volume, oldest first, also of one that was deregistered.
+    """Show a volume's changes, oldest first, also of one that was deregistered.
 
     \b
     Example: who deregistered what in the last two hours?

@@ -77,7 +77,7 @@ def nomad(
     interruption. With --follow, changes in Nomad reach volstore within a moment.
 
     Nomad tells no secrets and mount flags; Nomad 1.1 no mount options either, and of a volume that isn't in use not how
-    it may be used. Volume files tell all that: name them with --secrets.
+    it may be used. Volume files contain all of these: name them with --secrets.
     """
     from volstore.cli.nomad_copy import Copy
     from volstore.cli.nomad_follow import Follower

@@ -50,7 +50,7 @@ _OPTIONS: tuple[tuple[str, str, str, bool], ...] = (
     ("cert-file", "cert_file", "This node's certificate, PEM. [cert_file]", False),
     ("key-file", "key_file", "Its key, PEM. [key_file]", False),
     ("trust-read-only", "trust_read_only", "A plugin's ID: its read-only block devices are. [trust_read_only]", True),
-    ("unverified", "unverified", "A plugin's ID: what it mounts isn't looked for in mountinfo. [unverified]", True),
+    ("unverified", "unverified", "A plugin's ID: don't check its mounts in mountinfo. [unverified]", True),
 )
 
 

@@ -92,7 +92,7 @@ class Nomad:
         return None if node is None else node_report(node)
 
     def volume(self, namespace: str, id: str) -> Used | None:
-        """A volume, and who uses it; None if it is gone."""
+        """A volume and its users; None if it is gone."""
         view = self._read(f"/v1/volume/csi/{segment(id)}", namespace)
         if view is None:
             return None

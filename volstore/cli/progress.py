@@ -11,8 +11,8 @@ from contextlib import contextmanager
 def progress(what: str, total: int | None = None) -> Iterator[Callable[[Callable[[], int]], None]]:
     """A bar while the block runs; without a total it shows the time only.
 
-    The block calls what it is given with a function that tells how many of `total` are done. It is asked only where
-    somebody watches.
+    The block gets a callback. It passes that a function which returns how many of `total` are done. It is asked only
+    where somebody watches.
     """
     if not sys.stderr.isatty():
         yield lambda done: None

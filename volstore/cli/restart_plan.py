@@ -67,7 +67,7 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
 def risk_of_restarting(health: dict[str, Any], name: str, restarted: Collection[str] = ()) -> str:
     """The reason why the node `name` ("": none) must not be restarted now, after those in `restarted`; "" if it may be.
 
-    `health` is what `/v1/operator/health` answers.
+    `health` is the answer of `/v1/operator/health`.
     """
     away = {one["Name"]: why for one in health["Nodes"] if (why := _why_away(one))}
     for other in restarted:

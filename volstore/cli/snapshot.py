@@ -211,7 +211,7 @@ def _read(file: str) -> bytes:
 
 @contextmanager
 def placing() -> Iterator[None]:
-    """Turns what a place of backups refuses into the command's failure."""
+    """Turns an error of a backup's place into the command's failure."""
     try:
         yield
     except PlaceError as error:

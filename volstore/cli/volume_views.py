@@ -111,7 +111,7 @@ def _show_topologies(topologies: list[dict[str, Any]] | None) -> None:
 
 
 def show_capabilities(capabilities: list[dict[str, Any]] | None) -> None:
-    """Print what a volume may be used as."""
+    """Print the modes in which a volume may be used."""
     if capabilities:
         echo()
         echo("Capabilities")

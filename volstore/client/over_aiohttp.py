@@ -71,7 +71,7 @@ async def _note_sent(_session: object, context: SimpleNamespace, _parameters: ob
 
 
 def _translated(server: str, request: Request, error: Exception, *, sent: bool) -> ClientError:
-    """What aiohttp raised, as our error."""
+    """Convert aiohttp's error into ours."""
     if isinstance(error, TimeoutError):
         return silent(server, request, sent=sent)
     if isinstance(error, aiohttp.ServerDisconnectedError):

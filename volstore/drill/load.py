@@ -54,7 +54,7 @@ class Load:
         self.absences: list[Absence] = []
         self.leader: str | None = None
         self.ended: float | None = None
-        """The time when the clients were told to stop. Requests in flight were waited for."""
+        """The time when the drill stopped its clients. Requests in flight were waited for."""
         self.prefix = f"drill-{secrets.token_hex(3)}"
         """Prefix of the volumes' IDs and the Idempotency-Keys; it differs in every drill, whatever the seed."""
         self._nodes = {node.name: node for node in nodes}

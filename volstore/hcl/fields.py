@@ -13,7 +13,7 @@ from volstore.units import parse_size
 
 Convert = Callable[[list[Item]], Any]
 Schema = dict[str, tuple[str, Convert]]
-"""A file's name → the API's name, and what turns all items of that name into the field's value."""
+"""A file's name → the API's name, and the function that turns all items of that name into the field's value."""
 
 Scalar = Callable[[Value], str | None]
 
@@ -78,7 +78,7 @@ def show(value: Value) -> str:
 
 
 def kind(value: Value) -> str:
-    """What a value is, without its content: it may be a secret."""
+    """Describe a value's type, but not its content: it may be a secret."""
     match value:
         case str():
             return "a string"

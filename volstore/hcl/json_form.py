@@ -29,7 +29,7 @@ def parse(text: str) -> Items:
 
 
 def parse_value(text: str) -> Value:
-    """What `text` holds: a tuple of items for an object. Raises HclError."""
+    """The value in `text`; an object becomes a tuple of items. Raises HclError."""
     return _Reader(text).whole()
 
 

@@ -9,7 +9,8 @@ from volstore.hcl.tree import HclError, Lines, Place
 
 
 class Token(NamedTuple):
-    """`kind` is the name that Nomad's messages use. `text` is what a string or heredoc means, or the source itself."""
+    """`kind` is the name that Nomad's messages use. `text` is the value of a string or heredoc, otherwise the source
+    itself."""
 
     kind: str
     text: str

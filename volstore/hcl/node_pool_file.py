@@ -14,7 +14,7 @@ class PoolFileError(ValueError):
 
 
 def parse(source: str, name: str) -> list[dict[str, Any]]:
-    """The pools of a file, at least one. `name` is what errors call it. Raises PoolFileError."""
+    """The pools of a file, at least one. Errors call it `name`. Raises PoolFileError."""
     source = source.removeprefix("\ufeff")
     try:
         items = json_form.parse(source) if json_form.is_json(source) else parser.parse(source)

@@ -30,8 +30,8 @@ class PeerView:
 class BackupSchedule:
     """The backups that the leader makes by itself: into the place `to`, `every` so many seconds.
 
-    Those `keep` seconds older than the newest are removed (0: none). Only the leader knows `last`, when the newest one
-    was written there (since 1970; 0: there is none), and `fault`, what went wrong at the last try.
+    Those `keep` seconds older than the newest are removed (0: none). Only the leader knows `last` and `fault`: the time
+    of the newest one there (since 1970; 0 for none), and the last attempt's error.
     """
 
     to: str
@@ -156,7 +156,7 @@ class ClusterAdmin(Protocol):
         ...
 
     async def replayed(self) -> None:
-        """Wait until the state has all that this node's log knows to be committed. Raises ApiError."""
+        """Wait until this node has applied every entry that it knows to be committed. Raises ApiError."""
         ...
 
     async def as_of(self, index: int | None, time: int | None) -> Past:

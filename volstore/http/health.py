@@ -71,7 +71,7 @@ def judge(asked: NodeView, reports: Sequence[Report]) -> ClusterHealth:
 
 
 def waiting(node: NodeView) -> str:
-    """What a node without members does, as a sentence without its subject."""
+    """The state of a node without members, as a sentence without its subject."""
     return "waits to be added to the cluster" + (f": {node.join_waits}" if node.join_waits else "")
 
 

@@ -84,7 +84,7 @@ def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     series = (((name,), count) for name, count in by_state.items())
     yield gauges("host_attachments", "Volumes that nodes with an agent have, get or lose", ("state",), series)
     for name, help, value in (
-        ("host_teardowns_stuck", "Volumes that shall leave a node and can't", sum(1 for _ in troubles.stuck(state))),
+        ("host_teardowns_stuck", "Volumes that must leave a node and can't", sum(1 for _ in troubles.stuck(state))),
         (
             "host_operations_failing",
             f"Controllers' calls that failed {troubles.FAILURES} times in a row, or more",

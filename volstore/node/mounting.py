@@ -71,7 +71,7 @@ class Mounting:
         return found is not None and not found[1].released
 
     def unclaimed(self) -> list[tuple[remains.Remnant, str]]:
-        """What is here without a claim, and why."""
+        """The volumes that are here without a claim, with the reasons."""
         return [(one, remains.why(self._agent, one)) for one in remains.remains(self._agent)]
 
     async def _heard(self, seconds: float) -> None:
@@ -134,7 +134,7 @@ class Mounting:
         for one, claim, _ in self.claims():
             if path and claim.path == path:
                 raise Failed(f"{path} is taken: volume {claim.volume_id} of plugin {one.plugin_id} is, or was, there")
-        # What an agent before this one mounted there is on record, and joined.
+        # If an earlier agent mounted a volume there, it is on record, and this one joins it.
         if path and not any(allocation_id in record.targets for record in self._agent.records.values()):
             try:
                 user_path.check_place(path, self._agent.paths.base)

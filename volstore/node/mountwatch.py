@@ -20,7 +20,7 @@ class MountWatch:
 
     def __enter__(self) -> MountWatch:
         self._file = open("/proc/self/mountinfo", "rb")  # noqa: PTH123  # open as long as it is watched
-        # A selector of the loop waits for input alone; changes are told as urgent data, which an epoll of ours hears.
+        # The loop's selector waits only for input. The kernel signals changes as urgent data, so we use our own epoll.
         self._epoll = select.epoll()
         self._epoll.register(self._file.fileno(), select.EPOLLPRI)
         asyncio.get_running_loop().add_reader(self._epoll.fileno(), self._changed)

@@ -1,5 +1,4 @@
-"""What a host has of volumes without a claim: mounts that the registry doesn't list, and volumes that are only
-staged."""
+"""Unclaimed volumes on a host: mounts that the registry doesn't list, and volumes that are only staged."""
 
 from __future__ import annotations
 
@@ -49,7 +48,7 @@ def named(agent: Agent, what: str, namespace: str) -> list[Remnant]:
 
 
 def goes(agent: Agent, one: Remnant) -> bool:
-    """Whether the agent removes it without being told to."""
+    """Whether the agent removes it on its own."""
     progress = agent.records[one.key].progress(one.item)
     undoing = progress is not None and (progress.phase == UNDOING or progress.force)
     return undoing or one.key in agent.revoked or (one.item == STAGING and one.key in agent.wanted)

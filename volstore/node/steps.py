@@ -3,7 +3,7 @@
 Level-triggered: each step follows from the present state alone, so there is no sequence to resume. Rules:
 - nothing is torn down without a reason: a released claim, a revocation, or a set-up that is being undone;
 - nothing is unstaged while there is a target, and nothing is staged or published before its undo is finished;
-- a driver is told to unpublish only a target with at most one mount and nothing mounted inside it, as some drivers
+- the agent unpublishes only a target with at most one mount and nothing mounted inside it, as some drivers
   delete what they find below a target;
 - a user's path gets a volume only after its target was seen, read-only if requested.
 """
@@ -125,7 +125,7 @@ def _must_go(target: Target, claim: Claim | None, *, mounted: bool, all_of_it: b
         return True
     if claim is None:
         # An abandoned call may take effect late; undo that, regardless of the registry's list. If nothing is mounted,
-        # as after a reboot, the driver can safely be told to undo it.
+        # as after a reboot, the agent can safely ask the driver to undo it.
         return phase == ABSENT and doubt if mounted else target.bound is None
     if claim.released:
         return True

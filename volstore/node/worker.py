@@ -177,7 +177,7 @@ class Worker:
         """Raises Refused if somebody could write through another mount after the last writer's target is gone, and the
         next host has the volume. A fence has given it away already, but must not end while this host can write."""
         taken = desired is None or desired.state == DETACHING
-        idle = not (taken and self._is_with_another_agent(record))  # its mounts can't be told from a container's
+        idle = not (taken and self._is_with_another_agent(record))  # its mounts look like a container's
         if not idle and not is_forced(desired, record, item):
             return
         if desired is not None and desired.access_mode == "multi-node-multi-writer" and not item.startswith(NAMELESS):

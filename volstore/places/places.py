@@ -122,8 +122,8 @@ def new_name(now: datetime) -> str:
 
 
 def ours(where: Place) -> list[Kept]:
-    """The backups there with a name that volstore gave, the newest first. Anything else may be another program's, so it
-    neither goes nor counts. Raises PlaceError."""
+    """The backups there with a name that volstore gave, the newest first. Other files may be another program's, so they
+    are neither removed nor counted. Raises PlaceError."""
     return [one for one in where.kept() if _OURS.fullmatch(one.name)]
 
 

@@ -29,7 +29,7 @@ from tests.process.agents import until
 
 
 class Wire:
-    """A TCP proxy in front of a member, whose directions can be cut without either side being told."""
+    """A TCP proxy in front of a member, whose directions can be cut without either side noticing."""
 
     def __init__(self, target: str) -> None:
         self.target = target

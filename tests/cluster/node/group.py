@@ -90,7 +90,7 @@ class Members:
         return next((log for log in self.logs.values() if log.status().role.value == "leader"), None)
 
     async def led(self) -> ReplicatedLog:
-        # Looked at twice without an await between: what leads does so still.
+        # No await lies between the two checks, so the leader is still the same.
         found = await until(lambda: self.leader() if self.leader() and self.leader()._node.intake.takes else None)  # type: ignore[union-attr]
         assert isinstance(found, ReplicatedLog)
         return found
@@ -107,7 +107,7 @@ class Members:
         return commands
 
     async def agree(self) -> None:
-        """All that run reach the same state."""
+        """All running members reach the same state."""
         await until(lambda: len({(log.status().applied_index, m.digest()) for log, m in self._running()}) == 1)
 
     def _running(self) -> list[tuple[ReplicatedLog, Appends]]:

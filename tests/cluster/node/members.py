@@ -51,8 +51,8 @@ class RecordedLog:
 
 
 class Member:
-    """One transport with everything that it told recorded; `admits` (name → why not) and
-    `raises` (callback → exception) make it misbehave."""
+    """One transport whose callbacks are recorded; `admits` (name → why not) and `raises` (callback → exception) make it
+    misbehave."""
 
     def __init__(
         self,

@@ -48,7 +48,7 @@ def forwarded(log: ReplicatedLog, monkeypatch: pytest.MonkeyPatch) -> list[Frame
 
 
 async def test_clients_that_ask_again_as_they_are_answered_share_every_entry(three: Members) -> None:
-    """Without the wait for who comes back they fall into two halves, and need twice as many entries."""
+    """Without the wait for returning clients, they split into two groups and need twice as many entries."""
     leader, clients, rounds = await three.led(), 8, 40
 
     async def client(number: int) -> None:
@@ -163,7 +163,7 @@ async def test_what_fails_while_proposals_are_forwarded_ends_the_node(
 
 
 async def test_what_fails_after_a_removal_ends_the_node(three: Members, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The connection of a removed member is let go by a timer, outside of any step."""
+    """A timer closes the connection of a removed member, outside of any step."""
     leader = await three.led()
     gone = follower(three, leader).options.name
 

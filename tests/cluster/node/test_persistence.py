@@ -1,4 +1,4 @@
-"""Persist before send: what depends on the disk leaves when it was synced, and then at once."""
+"""Persist before send: a message that depends on the disk leaves right after the sync."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ async def test_what_is_held_for_a_later_entry_waits_for_the_sync_of_that_one(fol
 async def test_a_disk_that_was_full_before_anything_was_committed_is_used_again_once_there_is_room(
     follower: Follower,
 ) -> None:
-    """There is no snapshot to make that would let go of the log; who filled the disk lets go of it."""
+    """No snapshot could shorten the log. The program that filled the disk frees the room."""
     follower.hears(["app", 1, 1, 0, 0, 0, [[1, b"\1"]], None])
     await until(lambda: follower.acknowledged)
     capacity, follower.disk.capacity = follower.disk.capacity, 0

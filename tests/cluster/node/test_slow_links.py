@@ -51,7 +51,7 @@ def written(log: ReplicatedLog) -> Counter[bytes]:
 
 
 class Held:
-    """Messages of some kinds that a node sends stay on their way until they are let go."""
+    """Holds back a node's messages of some kinds until `let_go`."""
 
     def __init__(self, node: Node, monkeypatch: pytest.MonkeyPatch, *kinds: str) -> None:
         self.frames: list[tuple[str, Frame]] = []

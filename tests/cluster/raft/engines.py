@@ -69,7 +69,7 @@ class Conversation:
         return self.engines[name]
 
     async def sync(self, *names: str) -> None:
-        """Let these disks (all by default) catch up, and what waited for them leave."""
+        """Sync these disks (all by default), and send the messages that waited for them."""
         for name in names or self.names:
             self.logs[name].sync()
             self.engines[name].durable(self.now)
@@ -83,7 +83,7 @@ class Conversation:
                 self.queue.append((name, message))
 
     async def deliver(self, rounds: int = 1, *, only: str | None = None) -> None:
-        """Deliver all that waits (to `only`), with all disks in step, `rounds` times."""
+        """Deliver all waiting messages (to `only`), with all disks in step, `rounds` times."""
         for _ in range(rounds):
             await self.sync()
             self.collect()

@@ -172,7 +172,7 @@ class Transcript:
         log.sync()
         leader.snapshot_installed(self._talk.now, target, index)
 
-    # What there is to see.
+    # Output.
 
     def _status(self) -> None:
         for name, one in self._talk.engines.items():

@@ -1,4 +1,4 @@
-"""With a key, nothing is believed that wasn't sealed for its very place; what older builds left is sealed anew."""
+"""With a key, a node accepts only data that was sealed for its place. It seals older builds' data again."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.cluster.storage.memory_disk import MemoryDisk, PowerCut
 
 KEY = bytes(range(32))
 FORMAT_1 = Path(__file__).parent / "format1"
-"""A sealed member of before format 2: votes for s2 in term 2, entries 1 to 8 and a snapshot of the first 3."""
+"""A sealed member from before format 2: votes for s2 in term 2, entries 1 to 8 and a snapshot of the first 3."""
 META = SnapshotMeta(3, 2, b"digest", b"members")
 
 
@@ -167,7 +167,7 @@ async def test_a_snapshot_that_is_not_sealed_or_of_another_directory_is_not_beli
         assert problem in str(found.damaged[0])
 
 
-# What older builds left.
+# Data of older builds.
 
 
 def format_1() -> MemoryDisk:

@@ -1,4 +1,4 @@
-"""Earlier states of the log: only what can still be read is promised."""
+"""Earlier states of the log: only readable ones are offered."""
 
 from __future__ import annotations
 

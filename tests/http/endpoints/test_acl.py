@@ -66,7 +66,7 @@ def test_what_every_endpoint_needs_is_decided() -> None:
         "readBindingRule",
     }
     assert {one.name for one in endpoints if one.need is nothing} == {
-        # What these show is only what the caller may see.
+        # These filter their answers by the caller's rights.
         "listNamespaces",
         "listGroupClaims",
         "listAclPolicies",

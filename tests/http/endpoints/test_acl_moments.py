@@ -155,7 +155,7 @@ async def test_who_waits_for_policies_tokens_and_namespaces_is_woken(
 
 
 class Behind:
-    """A node that has not applied yet what others know, until a barrier makes it."""
+    """A node that lags until a barrier makes it catch up."""
 
     def __init__(self, api: Api, late: Callable[[], Any]) -> None:
         registry = api.registry

@@ -144,7 +144,7 @@ async def test_a_token_may_register_its_node_once_and_no_other(api: Api) -> None
     assert (await api.do("PUT", "/v1/node/other", json=report, **own))[0::2] == DENIED
     assert (await api.do("PUT", "/v1/node/n1", json={**report, "SecretID": "x"}, **own))[0::2] == DENIED
     assert (await api.do("PUT", "/v1/node/new", json=report, **own))[0] == 200
-    # From now on the node proves itself: who finds the token can't take its place.
+    # From now on the node proves itself: a thief of the token can't take its place.
     assert (await api.do("PUT", "/v1/node/new", json={**report, "SecretID": "thief"}, **own))[0::2] == DENIED
     assert (await api.get("/v1/node/new/work", **own))[0::2] == DENIED
 

@@ -1,4 +1,4 @@
-"""What a scheduler learns of attachments: by a claim that waits, and in a volume's read."""
+"""A scheduler learns of attachments by a claim that waits, and by reading the volume."""
 
 from __future__ import annotations
 

@@ -350,7 +350,7 @@ def plain(value: Any) -> Any:
 
 
 SHARED = ("access_mode", "attachment_mode", "allocation_id", "node_id", "mode", "state")
-"""What capabilities and claims have in rows and views."""
+"""The fields of capabilities and claims in rows and views."""
 
 
 def test_what_is_had_of_a_node_without_a_view_is_what_its_view_shows() -> None:

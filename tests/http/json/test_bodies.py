@@ -1,4 +1,4 @@
-"""Whatever a body is, it is taken as meant or refused with the place named, and a refused one changes nothing."""
+"""Every body is either read correctly or refused with the place of its error. A refused one changes nothing."""
 
 from __future__ import annotations
 

@@ -484,7 +484,7 @@ def test_every_write_with_a_body_says_who_may_send_one() -> None:
 
 
 async def test_a_body_is_read_of_everybody_who_may_have_it_done(guarded: Api) -> None:
-    """What `core.acl.check` grants is never refused before."""
+    """The early check never refuses a request that `core.acl.check` allows."""
     grants = {
         'namespace "prod" { capabilities = ["csi-write-volume"] } plugin { policy = "read" }': "/v1/volume/csi/v",
         'namespace "prod" { capabilities = ["csi-mount-volume"] } plugin { policy = "read" }': "/v1/volume/csi/v/claim",

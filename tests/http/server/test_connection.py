@@ -1,4 +1,4 @@
-"""What `connection.py` knows of aiohttp's inside is so: this fails when an upgrade of aiohttp changes it."""
+"""Fails when an upgrade of aiohttp changes the private names that `connection.py` uses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Limits of connections and of heads, told by raw sockets: each refusal is clear, and none touches the others."""
+"""Limits of connections and of heads, tested with raw sockets: each refusal is clear, and none touches the others."""
 
 from __future__ import annotations
 
@@ -218,7 +218,7 @@ async def test_a_connection_that_waits_for_its_answer_is_not_silent(strict: Api)
 async def test_a_body_that_trickles_in_is_408(strict: Api) -> None:
     reader, writer = await connect(strict)
     writer.write(b"PUT /v1/volume/csi/v HTTP/1.1\r\nHost: x\r\nContent-Length: 5000\r\n\r\n")
-    # The beginning of the answer: what trickles in after it is met by a closed connection, which breaks its end off.
+    # Read only the answer's beginning: further bytes hit a closed connection, and its reset cuts the rest off.
     task = asyncio.create_task(reader.read(64))
     while not task.done():
         writer.write(b" ")

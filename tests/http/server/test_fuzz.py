@@ -58,7 +58,7 @@ def operation(request: pytest.FixtureRequest) -> Any:
 
 
 class Served:
-    """A server on a loop of its own, as what fuzzes it waits for answers."""
+    """A server on a loop of its own, as the fuzzer blocks for answers."""
 
     def __init__(self, url: str, registry: InProcessRegistry, loop: asyncio.AbstractEventLoop) -> None:
         self.url = url
@@ -144,7 +144,7 @@ def test_any_request_gets_a_documented_answer(case: Any, served: Served) -> None
 
 
 def not_a_server_error_but_501(context: Any, response: Any, case: Any) -> None:
-    """501 is what some operations are there for."""
+    """Some operations always answer 501."""
     if response.status_code not in (501, 503):
         not_a_server_error(context, response, case)
 

@@ -26,7 +26,7 @@ async def api() -> AsyncIterator[Api]:
 
 
 async def answers(api: Api, request: bytes) -> bytes:
-    """All that comes back until the server closes the connection."""
+    """Read until the server closes the connection."""
     host, port = api.url.removeprefix("http://").split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
     writer.write(request)

@@ -89,7 +89,7 @@ async def test_whoever_holds_most_makes_room_and_not_who_was_there_first() -> No
     assert not slow.closed
     large = _Reader().begin(
         outgoing, bytes(400), "192.0.2.2"
-    )  # whoever has just begun isn't closed, however much it is
+    )  # an answer that has just begun isn't closed, however large it is
     await asyncio.sleep(0)
     assert not large.closed
     for reader in (slow, large, *greedy):

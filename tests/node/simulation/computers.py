@@ -1,6 +1,6 @@
 """Simulated hosts with their drivers, and the storage behind them: what is really mounted and attached.
 
-Drivers here are lenient: they attach, stage and publish whatever they are told, wherever. So nothing but volstore keeps
+Drivers here are lenient: they attach, stage and publish any volume anywhere. So nothing but volstore keeps
 one disk from two hosts.
 
 A call is carried out when its time has come, whether its caller still waits or not. Volstore relies on three things:
@@ -153,7 +153,7 @@ class Driver:
         return PluginView(why_not=self.why_not, stages=self.fingerprint.stages)
 
     def die(self) -> None:
-        """What it was doing on this host ends with it. What it asked of the storage may still be done."""
+        """Its work on this host ends with it. The storage may still carry out its requests."""
         self.up = False
         for call in self.computer.world.storage.pending:
             if call.node == self.computer.name and call.key[1] == self.id:
@@ -307,7 +307,7 @@ class HostSide:
         raise AssertionError("these drivers honour readonly")
 
     def named_by(self, path: str) -> str:
-        """What a driver did on its host ends with it."""
+        """A driver's work on its host ends with it."""
         return ""
 
     def busy(self, path: str) -> str:

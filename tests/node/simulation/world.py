@@ -278,7 +278,7 @@ class World:
             if not self.rules.broken:
                 self._heal()
                 self.scheduler.run(seconds + QUIET_SECONDS)
-            if not self.rules.broken and not self.restores:  # what is left then is an operator's to sort out
+            if not self.rules.broken and not self.restores:  # an operator must sort out the rest
                 self.rules.quiet()
             for computer in self.computers.values():
                 self.kill_agent(computer)

@@ -73,7 +73,7 @@ class AclToken(Frozen, frozen=True, kw_only=True):
 
     @property
     def holder(self) -> str:
-        """Who uses the token, for limits of callers."""
+        """The token's user, for limits of callers."""
         return f"token {self.accessor_id}"
 
     def __repr__(self) -> str:

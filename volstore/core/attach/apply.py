@@ -56,4 +56,4 @@ APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     DrainNode: fences.drain,
     CancelOperation: fences.cancel,
 }
-"""PutManagedNode isn't here: it is what PutNode is, and more."""
+"""PutManagedNode isn't here: it extends PutNode."""

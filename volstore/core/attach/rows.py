@@ -87,7 +87,7 @@ class Attachment(Frozen, frozen=True, kw_only=True):
 
     @property
     def shown(self) -> tuple[str, str, bool, str]:
-        """What those reads show."""
+        """The results of those reads."""
         return self.node_id, self.operation_id, self.staged, self.state
 
     @property

@@ -1,4 +1,4 @@
-"""Weighs a node's report against the other nodes' reports: one host doesn't decide what a plugin is for all.
+"""Weighs a node's report against the other nodes' reports: one host doesn't decide a plugin's properties.
 
 A plugin changes its provider when more nodes report another one. It needs a controller while one of its controllers
 says so. A controller is overruled if it has another provider, or if it would change that need without the right to. It
@@ -18,8 +18,8 @@ from volstore.core.state import State
 
 
 def weighed(state: State, node: ReportedNode, *, trusted: bool) -> tuple[ReportedNode, dict[str, Agreed]]:
-    """The report to store, and what its plugins are after it. A node alone decides about plugins that no other
-    node runs."""
+    """The report to store, and the resulting properties of its plugins. A node alone decides about plugins that no
+    other node runs."""
     old = state.node(node.id) or Node(id=node.id)
     controllers = dict(node.controller_plugins)
     agreed: dict[str, Agreed] = {}

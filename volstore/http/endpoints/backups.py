@@ -153,7 +153,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
 
 
 async def make_backup(registry: Registry, admin: ClusterAdmin, keys: BackupKeys) -> bytes:
-    """A backup of all that was acknowledged before, as its file. Raises ApiError."""
+    """The file of a backup that includes every write acknowledged so far. Raises ApiError."""
     await registry.barrier(stale=False, deadline=asyncio.get_running_loop().time() + STEP_DEADLINE)
     state = registry.state
     meta = _meta(admin.node(), state.index, time.time_ns())
@@ -203,7 +203,7 @@ async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
     if call.caller.restricted and not (can_be_managed or keep or replace_tokens):
         raise ApiError(
             409,
-            "this backup has no management token, so whoever came first could make one (acl bootstrap): say "
+            "this backup has no management token, so the first caller could make one (acl bootstrap): say "
             "keep_tokens=true (--keep-tokens) to keep the present tokens and policies, or replace_tokens=true "
             "(--replace-tokens) to have the backup's all the same",
         )

@@ -293,7 +293,7 @@ def _index(call: Call, command: Command, outcome: Outcome) -> Json:
     return Json(encode(IndexView(index=outcome.index)))
 
 
-# What a node's agent did.
+# The outcome that a node's agent reports.
 
 
 def _report(call: Call) -> Command:

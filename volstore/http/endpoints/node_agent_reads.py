@@ -177,8 +177,8 @@ def _capability(row: Attachment) -> dict[str, object]:
 
 @dataclass(frozen=True, slots=True)
 class ReadHost:
-    """For people. Of volumes in namespaces where the caller may read none, it shows only that they are there: whoever
-    knows a disk's external ID can register it elsewhere."""
+    """For people. It hides the details of volumes in namespaces that the caller may not read: a disk's external ID is
+    enough to register it elsewhere."""
 
     node_id: str
     caller: HttpCaller

@@ -325,7 +325,7 @@ class _On:
 
 
 def _moved(node: NodeView) -> str:
-    """What to do about a node that the other members look for elsewhere; "" if they don't."""
+    """Advice for a node that the other members dial at another address; "" if they don't."""
     known = next((peer.server.raft_address for peer in node.peers if peer.server.name == node.name), "")
     if not node.advertised or known in ("", node.advertised):
         return ""

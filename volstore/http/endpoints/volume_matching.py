@@ -52,8 +52,8 @@ class Wanted(Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Traits:
-    """What filters and counts read of a volume. Most volumes share one object with many others, and are counted by its
-    identity. Two equal objects only cost time."""
+    """The fields of a volume that filters and counts read. Most volumes share one object with many others, and are
+    counted by its identity. Two equal objects only cost time."""
 
     namespace: str
     plugin_id: str

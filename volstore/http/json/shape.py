@@ -286,4 +286,4 @@ class Batch(Kind[tuple[T, ...]], Protocol[T]):
     """The names of the members beside the list."""
 
     def too_large(self, error: Misshapen) -> T:
-        """What stands for a member that is too large to be read. Raises `error` if that refuses the whole body."""
+        """The placeholder for a member that is too large to be read. Raises `error` if that refuses the whole body."""

@@ -30,7 +30,7 @@ FEW = 4 * 1024
 """Bytes of such a piece handled at a time."""
 
 PIECE_SECONDS = 0.0003
-"""About what a piece costs after its turn: its request takes it, and the next one is read."""
+"""The estimated cost of a piece after its turn: its request takes it, and the next one is read."""
 _SWITCH_SECONDS = 0.0001
 _PARSER = "parser"
 """Takes turns as a caller of its own: a complete body frees its memory sooner if it doesn't wait behind pieces."""

@@ -10,9 +10,9 @@ LIGHT = 2 * 1024
 LIGHT_QUERY = 256
 """Nor does a query up to this length. A longer one may have a filter that is costly to compile."""
 _WELCOME_SECONDS = 0.0002
-"""About what a new connection costs after its turn, with its first read."""
+"""The estimated cost of a new connection after its turn, with its first read."""
 _HANDSHAKE_SECONDS = 0.0015
-"""About what the first step of a TLS handshake costs."""
+"""The estimated cost of the first step of a TLS handshake."""
 _BUSY = 8
 """With so many writes in flight, the loop's turns are long anyway."""
 

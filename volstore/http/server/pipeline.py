@@ -265,7 +265,7 @@ def _key_of(call: Call, idempotency: Idempotency) -> Idempotency:
 
 
 def _lacks_room(call: Call, command: Command) -> bool:
-    """Schedulers and management have no bound: they can make nodes without end anyway."""
+    """Schedulers and management have no bound: they can make any number of nodes anyway."""
     state = call.service.registry.state
     refusal = room_refusal(call.service.settings.namespace_bytes, state, command)
     return refusal is not None and not call.caller.rights(state).acl.allows_area("node", "write")

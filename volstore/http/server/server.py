@@ -70,7 +70,7 @@ _RUN, _numbers = os.urandom(6).hex(), count(1)
 """The two parts of request IDs: random for this process, and a counter."""
 _SHUTDOWN_TIMEOUT = 2.0
 _HEALTH = "/v1/agent/health"
-"""Whoever asks for this is never limited: behind a proxy, strangers have the address of the proxy's own checks."""
+"""This path is never limited: behind a proxy, strangers have the address of the proxy's own checks."""
 
 
 class HttpServer:

@@ -41,7 +41,7 @@ export function begin(draft) {
   Object.assign(writing, { draft, lines, many: [], keepSecrets: true, tried: false })
 }
 
-/** What a change must repeat, or may set. The server knows redacted mount flags again. */
+/** The fields that a change must repeat, or may set. The server knows redacted mount flags again. */
 const REPEATED = 'ID Name Namespace ExternalID PluginID Context MountOptions RequestedCapabilities RequestedTopologies'
 
 /** @param {Draft} volume */

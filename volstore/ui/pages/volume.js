@@ -27,8 +27,8 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw }
 /** @typedef {import('../words.js').State} State */
 /** @typedef {{volume?: Volume, gone?: string, changes: Change[], denied: Record<string, string>,
  *   steps: Map<string, State>, calls: HostStatus['Operations']}} Data
- *   `gone`: what is said of a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
- *   host is with mounting or unmounting. `calls`: what its plugin's controller is asked for it. */
+ *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
+ *   host is with mounting or unmounting. `calls`: the controller's calls for it. */
 
 const MOST_CHANGES = 30
 /** The most changes that are shown; the command line shows all. */

@@ -17,7 +17,7 @@ import { clock } from './time_ago.js'
 
 const EVERY = 500
 const YIELD = 120
-/** A tab that was told the state waits one to two times as many milliseconds longer. So the same tab goes on asking. */
+/** A tab that received the state waits one to two times as many milliseconds longer. So the same tab goes on asking. */
 const LATE = 300
 /** The asked member counts as silent if its state takes so many milliseconds longer than the last one did. */
 const CUT_OFF = 1000
