@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import errno
+import os
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -43,3 +46,28 @@ def test_a_replacement_that_fails_leaves_nothing_behind(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="directory"):
         replace_private(target, b"file")
     assert [path.name for path in tmp_path.iterdir()] == ["folder"]
+
+
+@pytest.mark.parametrize("write", [create_private, replace_private])
+def test_the_folder_is_synced_once_the_file_has_its_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, write: Callable[[Path, bytes], None]
+) -> None:
+    """Otherwise a power cut could take a new key away from the data that it has sealed."""
+    path, synced = tmp_path / "key", []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append((os.fstat(descriptor).st_ino, path.exists())))
+    write(path, b"one")
+    assert synced[0][0] == path.stat().st_ino
+    assert synced[1:] == [(tmp_path.stat().st_ino, True)]
+
+
+def test_a_folder_may_lack_syncs_but_not_fail_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    errors = [errno.EINVAL, errno.EIO]
+
+    def fsync(descriptor: int) -> None:
+        if os.path.samestat(os.fstat(descriptor), tmp_path.stat()):
+            raise OSError(errors.pop(0), "the folder's sync")
+
+    monkeypatch.setattr(os, "fsync", fsync)
+    replace_private(tmp_path / "backup", b"one")
+    with pytest.raises(OSError, match="the folder's sync"):
+        replace_private(tmp_path / "backup", b"two")

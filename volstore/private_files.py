@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 
+UNFINISHED = ".new"
+"""The suffix of the temporary files that a crash may leave behind."""
 _FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
@@ -13,6 +16,27 @@ def create_private(path: Path, content: bytes) -> None:
 
     A file that could not be written whole is removed again.
     """
+    _write(path, content)
+    _sync_folder(path.parent)
+
+
+def replace_private(path: Path, content: bytes) -> None:
+    """Write a file with mode 0600 at `path`, atomically, and sync it. Raises OSError; the file is then the old one,
+    unless only the last sync failed.
+
+    The temporary file has a random name, so that nobody can lay a link there first. It ends in UNFINISHED.
+    """
+    unfinished = path.with_name(f".{path.name}.{os.urandom(8).hex()}{UNFINISHED}")
+    _write(unfinished, content)
+    try:
+        unfinished.replace(path)
+    except OSError:
+        unfinished.unlink()
+        raise
+    _sync_folder(path.parent)
+
+
+def _write(path: Path, content: bytes) -> None:
     descriptor = os.open(path, _FLAGS, 0o600)
     try:
         with os.fdopen(descriptor, "wb") as file:
@@ -24,15 +48,15 @@ def create_private(path: Path, content: bytes) -> None:
         raise
 
 
-def replace_private(path: Path, content: bytes) -> None:
-    """Write a file with mode 0600 at `path`, atomically. Raises OSError; then the old file is untouched.
-
-    The temporary file has a random name, so that nobody can lay a link there first.
-    """
-    unfinished = path.with_name(f".{path.name}.{os.urandom(8).hex()}")
-    create_private(unfinished, content)
+def _sync_folder(folder: Path) -> None:
+    """Make the names in `folder` survive a power cut."""
     try:
-        unfinished.replace(path)
-    except OSError:
-        unfinished.unlink()
-        raise
+        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+    except OSError as error:
+        # A write-only folder can't be opened, and some network file systems have no sync for folders.
+        if error.errno not in (errno.EACCES, errno.EINVAL):
+            raise

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 import uuid
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+
+from volstore.private_files import replace_private
 
 NODE_ID = "node-id"
 
@@ -39,21 +40,5 @@ def _read_or_draw(path: Path, draw: Callable[[], str]) -> str:
         if found := path.read_text().strip():
             return found
     drawn = draw()
-    write_whole(path, drawn)
+    replace_private(path, f"{drawn}\n".encode())
     return drawn
-
-
-def write_whole(path: Path, text: str) -> None:
-    """Write a line to a file that only its owner can read. It is on disk when this returns. Raises OSError."""
-    new = path.with_suffix(".new")
-    descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    with os.fdopen(descriptor, "w") as file:
-        file.write(text + "\n")
-        file.flush()
-        os.fsync(file.fileno())
-    new.replace(path)
-    directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)

@@ -13,9 +13,9 @@ import msgspec
 
 from volstore.node.paths import VolumeKey
 from volstore.node.record import Record
+from volstore.private_files import UNFINISHED, replace_private
 
 _SUFFIX = ".json"
-_NEW = ".new"
 
 
 class JournalError(Exception):
@@ -41,7 +41,7 @@ class Journal:
         """All records. A file that can't be read is renamed to `*.damaged` and named in `damaged`."""
         records: dict[VolumeKey, Record] = {}
         for file in sorted(self._directory.iterdir()):
-            if file.suffix == _NEW:  # a crash came before the rename: the file beside it counts
+            if file.suffix == UNFINISHED:  # a crash came before the rename: the file beside it counts
                 file.unlink()
             if file.suffix != _SUFFIX:
                 continue
@@ -61,16 +61,8 @@ class Journal:
         """Write a record. It is on disk when this returns. Raises OSError."""
         if self._written.get(record.key) == record:
             return
-        path = self._directory / (record.key.hash + _SUFFIX)
-        new = path.with_suffix(_NEW)
-        descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(msgspec.json.encode(record))
-            file.flush()
-            os.fsync(descriptor)
-        self._written.pop(record.key, None)  # from here on the disk may have either
-        new.replace(path)
-        os.fsync(self._descriptor)
+        self._written.pop(record.key, None)  # after a failure the disk may have either
+        replace_private(self._directory / (record.key.hash + _SUFFIX), msgspec.json.encode(record))
         self._written[record.key] = record
 
     def remove(self, key: VolumeKey) -> None:

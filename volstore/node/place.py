@@ -10,8 +10,9 @@ from pathlib import Path
 
 import msgspec
 
-from volstore.node.identity import NODE_ID, write_whole
+from volstore.node.identity import NODE_ID
 from volstore.node.mountinfo import MountTable
+from volstore.private_files import replace_private
 
 _MACHINE = (Path("/sys/class/dmi/id/product_uuid"), Path("/etc/machine-id"))
 """The first of these that can be read: clones often keep the second."""
@@ -56,7 +57,7 @@ def check(state_dir: Path, here: Place, table: MountTable) -> None:
             raise WrongPlace(f"{file} can't be read ({error}): remove it if {state_dir} is this host's own") from None
         _compare(state_dir, before, here)
     state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    write_whole(file, msgspec.json.encode(here).decode())
+    replace_private(file, msgspec.json.encode(here) + b"\n")
 
 
 def _compare(state_dir: Path, before: Place, here: Place) -> None:

@@ -62,6 +62,7 @@ from volstore.http.server.request_metrics import RequestFigures
 from volstore.http.server.rights import nothing
 from volstore.http.server.router import API, ENDLESS, Route, Router
 from volstore.http.server.settings import HttpSettings
+from volstore.text import join_address
 
 _log = structlog.get_logger("volstore.http")
 
@@ -131,7 +132,7 @@ class HttpServer:
             listening, self.admission, connection, tls, self._pace, handshake_timeout=self._settings.head_deadline
         )
         bound = listening.getsockname()
-        return f"[{bound[0]}]:{bound[1]}" if family == socket.AF_INET6 else f"{bound[0]}:{bound[1]}"
+        return join_address(bound[0], bound[1])
 
     async def stop(self) -> None:
         """Answer blocking queries with the present state, finish running requests, and close the connections."""
