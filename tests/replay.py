@@ -107,7 +107,9 @@ class Replay:
         path = re.sub(r"(?<=[?&])wait=[0-9]+s", f"wait={wait * 1000:.0f}ms", self._path(step))
         task = asyncio.create_task(_send(session, self.urls[0] + path, step["request"]))
         if self.waiting is not None:
-            await self.waiting()
+            waits = asyncio.ensure_future(self.waiting())
+            await asyncio.wait([task, waits], return_when=asyncio.FIRST_COMPLETED)
+            waits.cancel()
         self._pending[step["id"]] = task, time.monotonic(), wait
 
     async def _end(self, step: Step) -> None:

@@ -157,7 +157,8 @@ async def test_a_heartbeat_that_comes_while_its_node_is_being_called_down_makes_
     await leader.wait_out(35)
     await until(lambda: leader.registry.commands)
     heard = asyncio.create_task(leader.hear("n1"))
-    await asyncio.sleep(0.01)
+    await asyncio.sleep(0)  # the task asks in this turn
+    assert leader.leading.answer(b"n1") is None
     assert not heard.done()
     leader.registry.hold.set()
     await heard
@@ -229,10 +230,13 @@ async def test_an_id_that_is_no_text_is_unknown(leader: Leader) -> None:
 
 async def test_who_does_not_lead_calls_nobody_down_and_answers_nobody(leader: Leader) -> None:
     await leader.hear("n1")
+    duties = leader.leading._task
+    assert duties is not None
     leader.term = None
     leader.leading.leadership_changed()
     leader.pass_(1000)
-    await asyncio.sleep(0.02)
+    await until(duties.done)
+    assert leader.leading._task is None
     assert leader.leading.answer(b"n1") is None
     leader.registry.apply(PutNode(node("n1")))
     assert not leader.registry.commands

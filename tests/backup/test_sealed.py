@@ -8,6 +8,7 @@ import os
 import tarfile
 from dataclasses import replace
 from hashlib import sha256
+from typing import Any
 
 import pytest
 from hypothesis import given, settings
@@ -122,8 +123,8 @@ def test_blocks_are_opened_in_their_places_and_all_of_them_or_none(order: tuple[
     [{"index": 8}, {"term": 3}, {"id": "2-8-1"}, {"cluster_id": "d"}, {"time": "2024-01-01T00:00:00Z"}],
     ids=str,
 )
-def test_what_is_said_of_a_sealed_state_can_not_be_changed(change: dict[str, object]) -> None:
-    meta, state = unpack(forged(replace(NAMED, **change), SEALED))  # type: ignore[arg-type]  # fields by name
+def test_what_is_said_of_a_sealed_state_can_not_be_changed(change: dict[str, Any]) -> None:
+    meta, state = unpack(forged(replace(NAMED, **change), SEALED))
     with pytest.raises(BadBackup, match="has changed since"):
         KEYS.opened(meta, state)
 

@@ -29,7 +29,7 @@ from volstore.core.commands import (
     TakeClaim,
 )
 from volstore.core.log_format import Stamped, encode
-from volstore.core.model import READ, WRITE
+from volstore.core.model import READ, WRITE, Allocation
 from volstore.core.nodes.commands import ReportNode
 from volstore.core.nodes.rows import reported
 from volstore.http.server.watch import Watch
@@ -75,7 +75,7 @@ def _report(machine: Machine, count: int, nodes: int, status: str) -> None:
         machine.done(ReportAllocations(_allocations(count, nodes, status)))
 
 
-def _allocations(count: int, nodes: int, status: str) -> tuple:  # type: ignore[type-arg]  # of Allocation
+def _allocations(count: int, nodes: int, status: str) -> tuple[Allocation, ...]:
     return tuple(allocation(f"a{n}", node_id=f"n{n % nodes}", client_status=status) for n in range(count))
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from tests.cli.conftest import Cli
 from tests.http.conftest import Api, serve
+from tests.process.agents import until
 from volstore.cli.events import in_words
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.following import Follower
@@ -39,8 +40,7 @@ async def test_it_follows_from_an_index_or_from_what_is_kept(api: Api) -> None:
 async def test_without_an_index_it_begins_now(api: Api) -> None:
     await api.register("before")
     following = asyncio.create_task(lines(Follower(SyncClient(Connection(api.url)), (), None).lines()))
-    while not api.registry.events.streams:  # noqa: ASYNC110 - each turn of the server's own loop brings it on
-        await asyncio.sleep(0)
+    await until(lambda: api.registry.events.streams)
     index = await api.register("after")
     assert [line["Index"] for line in await following] == [index]
 

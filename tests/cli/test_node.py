@@ -14,6 +14,7 @@ from tests.cli.conftest import Cli
 from tests.cli.test_own_server import registry
 from tests.core.machine import allocation, node, volume
 from tests.http.registry import InProcessRegistry
+from tests.process.agents import until
 from volstore.core.commands import ClaimVolume, PutNode, RegisterVolumes, StoreAllocations
 from volstore.core.model import WRITE
 from volstore.core.nodes.commands import ReportNode, UpdateDrain
@@ -99,8 +100,7 @@ async def test_a_drain_is_asked_for_as_scripts_for_nomad_do(claimed: InProcessRe
 
 async def test_a_drain_waits_until_nothing_is_claimed_there(claimed: InProcessRegistry, cli: Cli) -> None:
     waiting = asyncio.ensure_future(cli("node", "drain", "-meta", "ticket=7", "-m", "new disks", "host"))
-    while not len(claimed.watch):  # noqa: ASYNC110 - who waits there is told to nobody
-        await asyncio.sleep(0.01)
+    await until(lambda: len(claimed.watch))
     claimed.apply(StoreAllocations((allocation("a1", node_id="host-node", client_status="complete"),)))
     done = await waiting
     assert (done.code, done.stderr) == (0, "")
@@ -115,8 +115,7 @@ async def test_a_drain_that_is_called_off_fails_who_waits_for_it(claimed: InProc
     assert (await cli("node", "drain", "-monitor", "host")).stdout == "Node host-node was never drained\n"
     assert (await cli("node", "drain", "-detach", "host")).code == 0
     waiting = asyncio.ensure_future(cli("node", "drain", "-monitor", "host"))
-    while not len(claimed.watch):  # noqa: ASYNC110 - as above
-        await asyncio.sleep(0.01)
+    await until(lambda: len(claimed.watch))
     claimed.apply(UpdateDrain("host-node"))
     done = await waiting
     assert (done.code, done.stderr) == (1, "The drain of node host-node was called off\n")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 from collections.abc import AsyncIterator
+from typing import Any
 
 import pytest
 
@@ -21,8 +22,8 @@ async def start(witness: Witness) -> AsyncIterator[Start]:
     """Starts members; all are stopped at the end, and must leave no task behind."""
     members: list[Member] = []
 
-    async def start_one(name: str, **settings: object) -> Member:
-        members.append(Member(name, witness, **settings))  # type: ignore[arg-type]  # settings of any kind, by name
+    async def start_one(name: str, **settings: Any) -> Member:
+        members.append(Member(name, witness, **settings))
         return await members[-1].start()
 
     yield start_one

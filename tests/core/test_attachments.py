@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -50,8 +51,8 @@ from volstore.core.model import READ, UNPUBLISHING, WRITE, NodeInfo, Topology
 NODES = ("n1", "n2", "n3")
 
 
-def managed(id: str, *, attaches: bool = True, **info: object) -> PutManagedNode:
-    seen = fingerprint(node_info=NodeInfo(id=f"storage-{id}", **info))  # type: ignore[arg-type]  # fields by name
+def managed(id: str, *, attaches: bool = True, **info: Any) -> PutManagedNode:
+    seen = fingerprint(node_info=NodeInfo(id=f"storage-{id}", **info))
     controllers = {"p": controller()} if attaches else {}
     return PutManagedNode(node(id, node_plugins={"p": seen}, controller_plugins=controllers))
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from tests.core.claimable import claimable, held, release, set_status, take
@@ -138,11 +140,11 @@ def test_a_volume_whose_plugin_has_gone_is_unschedulable() -> None:
     ],
 )
 def test_a_claim_that_makes_no_sense_is_refused_and_changes_nothing(
-    changes: dict[str, object], status: int, text: str
+    changes: dict[str, Any], status: int, text: str
 ) -> None:
     machine = claimable()
     before = machine.volume("v")
-    found = take(machine, **{"allocation_id": "web1", **changes})  # type: ignore[arg-type]  # fields by name
+    found = take(machine, **{"allocation_id": "web1", **changes})
     assert (found[0], found[1][: len(text)]) == (status, text)
     assert machine.volume("v") is before
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.machine import fingerprint, node
+from tests.core.machine import Machine, fingerprint, node
 from tests.core.test_attachments import call, end, fleet, release, report, take
 from volstore.core.attach.commands import PutManagedNode, ReportAttachments, TargetState, VolumeState
 from volstore.core.attach.rows import UnexpectedMount
 from volstore.http.host_health import LOSSES, MOST_SHOWN, WINDOW_SECONDS, Flapping, families, problems
 
 
-def figures(machine: object, flapping: Flapping) -> dict[str, float]:
-    found = families(machine.state, flapping)  # type: ignore[attr-defined]  # a Machine
+def figures(machine: Machine, flapping: Flapping) -> dict[str, float]:
+    found = families(machine.state, flapping)
     return {
         family.name.removeprefix("volstore_"): sample.value
         for family in found

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 
 from tests.comparison import Comparison
 from tests.http.conftest import Api
+from tests.http.guarded import waiting
 from tests.replay import Replay, covered_by
 from tests.replay_claims import STEPS
 
@@ -28,16 +27,9 @@ OURS = (
 )
 
 
-async def _waits(api: Api) -> None:
-    for _ in range(2000):
-        if len(api.registry.watch):
-            return
-        await asyncio.sleep(0.001)
-
-
 @pytest.mark.parametrize("story", STORIES)
 async def test_a_story_goes_as_recorded(api: Api, story: str) -> None:
-    replay = Replay([api.url], waiting=lambda: _waits(api))
+    replay = Replay([api.url], waiting=lambda: waiting(api))
     assert await replay.file(story) == []
     assert replay.comparison.compared > 25
 

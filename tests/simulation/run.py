@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from random import Random
+from typing import Any
 
 import pytest
 
@@ -55,7 +56,7 @@ Choice = Callable[[Random], dict[str, float]]
 
 
 def draw_plan(
-    seed: int, *, seconds: float = 15.0, kinds: Choice = draw_kinds, changes: Mapping[str, object] | None = None
+    seed: int, *, seconds: float = 15.0, kinds: Choice = draw_kinds, changes: Mapping[str, Any] | None = None
 ) -> Plan:
     """A run as the seed has it, but for `changes` of its settings."""
     random = Random(seed)
@@ -71,7 +72,7 @@ def draw_plan(
         drift=random.choice((0.0, 0.001, 0.03)),
         think=random.choice((0.05, 0.15, 0.4)),
     )
-    settings = replace(settings, **(changes or {}))  # type: ignore[arg-type]  # fields of any type, by name
+    settings = replace(settings, **(changes or {}))
     if settings.registry and kinds is draw_kinds and seed > 1000 and seed % 4 == 1:  # No test has pinned such a seed.
         settings = replace(settings, shares_keys=True)
     names = [f"n{number + 1}" for number in range(settings.nodes)]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -43,7 +44,7 @@ class Watchers:
         for _ in range(max(1, self._world.settings.clients // 2)):
             random = Random(self._random.getrandbits(64))
             # Bound by a default, which mypy gives no type.
-            self._world.spawn(lambda random=random: self._client(random))  # type: ignore[misc]
+            self._world.spawn(partial(self._client, random))
 
     async def _client(self, random: Random) -> None:
         world = self._world

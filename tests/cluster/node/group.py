@@ -90,8 +90,7 @@ class Members:
         return next((log for log in self.logs.values() if log.status().role.value == "leader"), None)
 
     async def led(self) -> ReplicatedLog:
-        # No await lies between the two checks, so the leader is still the same.
-        found = await until(lambda: self.leader() if self.leader() and self.leader()._node.intake.takes else None)  # type: ignore[union-attr]
+        found = await until(lambda: (leader := self.leader()) and leader._node.intake.takes and leader)
         assert isinstance(found, ReplicatedLog)
         return found
 

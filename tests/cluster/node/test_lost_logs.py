@@ -14,6 +14,7 @@ from cluster.node.lost_logs import WENT_BACK, Extent, HandshakeMeta, LostLogs, r
 from cluster.raft.engine import Engine
 from cluster.raft.log_matching import SafetyViolation
 from cluster.raft.membership import Configuration
+from cluster.raft.messages import Frame
 from cluster.storage import identity
 from tests.cluster.node.group import STEADY, Members, later, running
 from tests.cluster.raft.engines import TIMING, Conversation, entry
@@ -249,7 +250,19 @@ def test_a_restart_does_not_make_a_disk_that_went_back_a_good_one() -> None:
         await members.start(back, away)
         await until(lambda: WENT_BACK in str(members[back].status().fault))
         await until(lambda: back in members[away]._node.transport.connected())
-        await asyncio.sleep(3 * members[away].options.timing.election_max)
+        votes: list[bool] = []
+        engine = members[away]._node.engine
+        receive = engine.receive
+
+        def received(now: float, peer: str, frame: Frame) -> None:
+            receive(now, peer, frame)
+            if frame[0] == "vote":
+                votes.append(frame[2])
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(engine, "receive", received)
+            await until(lambda: len(votes) >= 2)
+        assert not any(votes)
         assert members.leader() is None
 
         await members.start(leader)

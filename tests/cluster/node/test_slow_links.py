@@ -72,6 +72,27 @@ class Held:
             self._send(peer, frame)
 
 
+def forwarded(leader: ReplicatedLog, monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+    """A list that gets each item that the leader receives from now on."""
+    received: list[Any] = []
+    take = leader._node.intake.take
+
+    def taken(peer: str, items: list[Any]) -> None:
+        take(peer, items)
+        received.extend(items)
+
+    monkeypatch.setattr(leader._node.intake, "take", taken)
+    return received
+
+
+async def resend(log: ReplicatedLog, received: list[Any], count: int) -> None:
+    """Make `log` resend as after a lost connection. Wait until the leader has received `count` more items."""
+    expected = len(received) + count
+    log._node.intake.lost()
+    log._node.intake.resend(asyncio.get_running_loop().time())
+    await until(lambda: len(received) >= expected)
+
+
 # Rounds.
 
 
@@ -113,7 +134,12 @@ async def test_a_command_that_waits_for_long_is_written_once(
     asked = leader if through == "leader" else follower(three)
     commands = [b"waits-%d" % n for n in range(50)]
     proposing = [asyncio.create_task(three.propose(asked.options.name, command, 10.0)) for command in commands]
-    await asyncio.sleep(2.6)
+    await until(lambda: leader._node.intake._items_under_way)
+    for seconds in (2, 4, 6):
+        asked._node.intake.resend(later(seconds))
+        await asyncio.sleep(0)  # forwarded proposals leave in the next turn
+    # This question follows them on the connection, so its answer shows that they have arrived.
+    await asked.read_barrier(ReadMode.LINEARIZABLE, later(10))
     queued = len(leader._node.intake._batching.queue)
     monkeypatch.undo()
     assert all(isinstance(outcome, Applied) for outcome in await asyncio.gather(*proposing))
@@ -129,10 +155,9 @@ async def test_what_is_sent_again_after_a_lost_connection_is_not_written_again(
     commands = [b"again-%d" % n for n in range(20)]
     proposing = [asyncio.create_task(three.propose(asked.options.name, command)) for command in commands]
     await until(lambda: leader._node.intake._batching.queue or leader._node.intake._items_under_way)
+    received = forwarded(leader, monkeypatch)
     for _ in range(3):
-        asked._node.intake.lost()
-        asked._node.intake.resend(asyncio.get_running_loop().time())
-        await asyncio.sleep(0.02)
+        await resend(asked, received, len(commands))
     held.let_go()
     assert all(isinstance(outcome, Applied) for outcome in await asyncio.gather(*proposing))
     await three.agree()
@@ -176,9 +201,9 @@ async def test_an_opening_that_waits_is_written_once(three: Members, monkeypatch
     log = three.make(name, address, three.first)
     await log.start()
     await until(lambda: taken)
+    received = forwarded(leader, monkeypatch)
     for _ in range(5):
-        log._node.intake.lost()
-        await asyncio.sleep(0.1)
+        await resend(log, received, 1)
     # Once for each session that it may replace: it learns from the log that its last run had one.
     assert len({tuple(item) for item in taken}) == len(taken) <= 2
     monkeypatch.undo()

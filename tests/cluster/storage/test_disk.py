@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -86,7 +87,7 @@ def test_a_locked_directory_is_refused(disk: Disk) -> None:
 async def test_work_is_done_in_the_order_of_the_calls(disk: Disk) -> None:
     done: list[int] = []
     # Bound by a default, which mypy gives no type.
-    await asyncio.gather(*[disk.run(lambda number=number: done.append(number)) for number in range(50)])  # type: ignore[misc]
+    await asyncio.gather(*[disk.run(partial(done.append, number)) for number in range(50)])
     assert done == list(range(50))
     assert await disk.run(lambda: "result") == "result"
     with pytest.raises(FileNotFoundError):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from hashlib import sha256
 from typing import get_args
 
@@ -471,11 +472,13 @@ def test_what_is_kept_survives_a_restore(machine: Machine) -> None:
         (TOKEN, "new", lambda m: put_token(m, "new", "read")),
     ],
 )
-def test_what_changed_has_moved_and_the_rest_has_not(machine: Machine, kind: str, id: str, change: object) -> None:
+def test_what_changed_has_moved_and_the_rest_has_not(
+    machine: Machine, kind: str, id: str, change: Callable[[Machine], object]
+) -> None:
     index = machine.state.index
     access = machine.state.access
     assert not access.moved_since(kind, index)
-    change(machine)  # type: ignore[operator]  # a row of the table: a function
+    change(machine)
     for state in (machine.state, machine.restored().state):
         assert state.access.moved_since(kind, index)
         assert state.access.moved_since(kind, index, id)

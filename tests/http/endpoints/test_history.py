@@ -12,6 +12,7 @@ import pytest
 
 from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
+from tests.process.agents import until
 from volstore.core.commands import BeginRestore, BoundHistory, ReplaceState, RestorePiece
 from volstore.core.history.bounds import HistoryBounds
 from volstore.http.endpoints import history
@@ -84,8 +85,7 @@ async def test_it_can_be_waited_for(api: Api) -> None:
     await api.report_node()
     index = await api.register("db")
     waiting = asyncio.create_task(api.get(f"{HISTORY}?index={index}&wait=60s"))
-    while not len(api.registry.watch):  # noqa: ASYNC110 - each turn of the server's own loop brings it on
-        await asyncio.sleep(0)
+    await until(lambda: len(api.registry.watch))
     await api.register("db", Context={"a": "b"})
     assert len((await waiting)[2]) == 2
 
@@ -94,8 +94,7 @@ async def test_the_list_can_be_waited_for_also_if_the_next_change_is_a_registrat
     await api.report_node()
     index = await api.register("db")
     waiting = asyncio.create_task(api.get(f"/v1/volumes/history?index={index}&wait=60s"))
-    while not len(api.registry.watch):  # noqa: ASYNC110 - each turn of the server's own loop brings it on
-        await asyncio.sleep(0)
+    await until(lambda: len(api.registry.watch))
     await api.register("other")
     async with asyncio.timeout(20):
         assert [one["ID"] for one in (await waiting)[2]] == ["db", "other"]

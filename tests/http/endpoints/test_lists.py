@@ -6,6 +6,7 @@ import asyncio
 import gc
 import json
 import weakref
+from typing import Any
 
 import pytest
 from hypothesis import given, settings
@@ -104,8 +105,8 @@ async def test_a_write_elsewhere_does_not_begin_a_long_list_anew(
     taken: list[int] = []
     take = lists._taken
 
-    def counted(*arguments: object) -> list[Volume]:
-        found = take(*arguments)  # type: ignore[arg-type]  # passed on as they came
+    def counted(*arguments: Any) -> list[Volume]:
+        found = take(*arguments)
         taken.append(len(found))
         return found
 

@@ -15,6 +15,7 @@ import pytest
 
 from tests.http.conftest import Api, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
+from tests.process.agents import until
 from volstore.http.server import audit
 from volstore.http.server.audit import AuditEntry, AuditFailed, AuditLog
 from volstore.http.server.audited import LONGEST_NAME
@@ -164,8 +165,7 @@ async def test_a_write_whose_client_hung_up_is_noted_as_unknown(api: Api) -> Non
     await asyncio.gather(task, return_exceptions=True)
     log = api.server.audit
     assert log is not None
-    while not log._file.path.stat().st_size:  # noqa: ASYNC110 - the server's loop notices the connection's end
-        await asyncio.sleep(0.001)
+    await until(lambda: log._file.path.stat().st_size)
     assert [entry["outcome"] for entry in await noted(api)] == ["unknown"]
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.http.conftest import Api
+from tests.process.agents import until
 from volstore.core.commands import DeleteNode, SetNodeStatus
 
 READ = "/v1/volume/csi/v"
@@ -23,12 +24,6 @@ async def waiting(api: Api, path: str, *, count: int = 1) -> asyncio.Task[Any]:
     await until(lambda: len(api.registry.watch) == before + count or task.done())
     assert not task.done(), task.result()
     return task
-
-
-async def until(condition: Any) -> None:
-    async with asyncio.timeout(120):
-        while not condition():  # noqa: ASYNC110  what is awaited happens in a server, that has no event for it
-            await asyncio.sleep(0.002)
 
 
 async def test_a_removed_volume_wakes_its_reader_with_404_and_the_new_index(api: Api) -> None:

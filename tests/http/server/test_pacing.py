@@ -7,7 +7,8 @@ import asyncio
 import pytest
 
 from tests.http.conftest import Api
-from tests.http.server.test_blocking import LIST, READ, until, waiting
+from tests.http.server.test_blocking import LIST, READ, waiting
+from tests.process.agents import until
 from volstore.core.commands import SetNodeStatus
 from volstore.http.server import pacing
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from typing import Any
 
 import pytest
 
@@ -237,10 +238,10 @@ async def test_ten_thousand_waiters_share_a_few_timers(monkeypatch: pytest.Monke
     timers = 0
     call_at = loop.call_at
 
-    def counted(*arguments: object, **more: object) -> asyncio.TimerHandle:
+    def counted(*arguments: Any, **more: Any) -> asyncio.TimerHandle:
         nonlocal timers
         timers += 1
-        return call_at(*arguments, **more)  # type: ignore[arg-type]  # passed on as they came
+        return call_at(*arguments, **more)
 
     monkeypatch.setattr(loop, "call_at", counted)
     now = loop.time()
