@@ -90,7 +90,7 @@ def test_a_line_that_a_power_loss_tore_shows_and_swallows_no_other(tmp_path: Pat
     assert path.read_bytes().splitlines()[2].startswith(b'{"n":3,')
 
 
-def test_what_a_full_disk_took_half_of_is_written_whole_or_not_at_all(
+def test_a_line_that_a_full_disk_took_half_of_is_written_whole_or_not_at_all(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "audit"

@@ -55,7 +55,7 @@ def test_a_list_in_the_name_of_an_authority_counts_only_with_its_signature(tmp_p
         read_revoked(path, trusted)
 
 
-def test_what_can_not_be_revoked_is_told_and_changes_nothing(tmp_path: Path) -> None:
+def test_a_certificate_that_cannot_be_revoked_is_told_and_changes_nothing(tmp_path: Path) -> None:
     ca, other, path = authority(tmp_path / "ca"), authority(tmp_path / "other"), tmp_path / "crl.pem"
     take_back(path, ca, "1")
     before = path.read_bytes()

@@ -380,7 +380,7 @@ def test_an_unknown_key_of_a_table_is_named() -> None:
         configured(file="[acl]\nenable = true\n")
 
 
-def test_what_must_be_audited_needs_a_file() -> None:
+def test_an_enforced_audit_needs_a_file() -> None:
     with pytest.raises(ConfigError, match=r"audit_enforce .*: there is no audit_file; set it too"):
         configured(audit_enforce="true")
 

@@ -100,7 +100,7 @@ async def test_a_node_asks_one_member_after_the_other_until_it_is_added(members:
 
 
 @pytest.mark.parametrize("answer", ["", "[]", "{}", "not JSON", '"text"'])
-async def test_what_is_no_member_is_not_believed(members: MembersClient, answer: str) -> None:
+async def test_a_peer_that_is_no_member_is_not_believed(members: MembersClient, answer: str) -> None:
     asked: list[str] = []
 
     async def other(request: BaseRequest) -> web.Response:

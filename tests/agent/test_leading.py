@@ -228,7 +228,7 @@ async def test_an_id_that_is_no_text_is_unknown(leader: Leader) -> None:
     assert answer == leader.leading.answer(b"n9")
 
 
-async def test_who_does_not_lead_calls_nobody_down_and_answers_nobody(leader: Leader) -> None:
+async def test_a_node_that_does_not_lead_calls_nobody_down_and_answers_nobody(leader: Leader) -> None:
     await leader.hear("n1")
     duties = leader.leading._task
     assert duties is not None
@@ -256,7 +256,7 @@ def two_days(registry: Submitting) -> None:
         registry.apply(AdvanceTime(registry.state.log_time, 60 * 10**9))
 
 
-async def test_what_hangs_is_swept_by_the_leader(leader: Leader) -> None:
+async def test_a_claim_that_hangs_is_swept_by_the_leader(leader: Leader) -> None:
     registry = leader.registry
     registry.apply(RegisterVolumes("default", (volume("v", access_mode="multi-node-reader-only"),)))
     registry.apply(PutAllocations((allocation("a1", node_id="unknown"),)))

@@ -48,7 +48,9 @@ def read(reader: int, size: int) -> bytes:
 
 
 @pytest.mark.parametrize("blocking", [True, False])
-def test_what_a_slow_reader_leaves_waiting_comes_whole_and_in_order(pipe: tuple[int, int], blocking: bool) -> None:
+def test_output_that_a_slow_reader_leaves_waiting_comes_whole_and_in_order(
+    pipe: tuple[int, int], blocking: bool
+) -> None:
     reader, writer = pipe
     os.set_blocking(writer, blocking)
     log = LogWriter(writer)
@@ -61,7 +63,7 @@ def test_what_a_slow_reader_leaves_waiting_comes_whole_and_in_order(pipe: tuple[
     assert (log.dropped, log.fault) == (0, "")
 
 
-def test_what_finds_the_queue_full_is_counted_and_told_of_later(pipe: tuple[int, int]) -> None:
+def test_a_line_that_finds_the_queue_full_is_counted_and_told_of_later(pipe: tuple[int, int]) -> None:
     reader, writer = pipe
     log, told = LogWriter(writer, most_bytes=10_000), list[tuple[int, str]]()
     log.written_again = lambda count, reason: told.append((count, reason))
@@ -143,7 +145,7 @@ raise RuntimeError("uncaught")
 
 
 @pytest.mark.parametrize("format_", ["json", "console"])
-def test_a_line_that_can_not_be_made_is_counted_and_an_uncaught_error_still_shows(format_: str) -> None:
+def test_a_line_that_cannot_be_made_is_counted_and_an_uncaught_error_still_shows(format_: str) -> None:
     ended = subprocess.run([sys.executable, "-c", _LOGS, format_], check=False, capture_output=True, text=True)
     assert ended.returncode == 1
     assert "before" in ended.stderr
@@ -165,7 +167,7 @@ logging.getLogger("asyncio").info("Using selector")
 """
 
 
-def test_what_a_library_repeats_is_one_line_of_the_log() -> None:
+def test_a_message_that_a_library_repeats_is_one_line_of_the_log() -> None:
     ended = subprocess.run([sys.executable, "-c", _LIBRARY], check=True, capture_output=True, text=True)
     first, second = (json.loads(line) for line in ended.stderr.splitlines())
     assert (first["event"], first["library"], first["level"]) == ("library_message", "asyncio", "warning")
@@ -174,7 +176,7 @@ def test_what_a_library_repeats_is_one_line_of_the_log() -> None:
     assert "ValueError: why" in second["exception"]
 
 
-def test_a_library_whose_message_can_not_be_made_goes_on() -> None:
+def test_a_library_whose_message_cannot_be_made_goes_on() -> None:
     script = """
 import logging
 from volstore.agent import logs

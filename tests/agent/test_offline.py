@@ -21,7 +21,7 @@ def test_the_directory_is_made_for_its_owner_alone(tmp_path: Path) -> None:
     assert directory.stat().st_mode & 0o777 == 0o700
 
 
-def test_what_is_there_is_kept_between_runs(tmp_path: Path) -> None:
+def test_data_that_is_there_is_kept_between_runs(tmp_path: Path) -> None:
     directory = tmp_path / "dev"
     prepare_dev_directory(directory, fresh=False)
     (directory / "segment").write_text("precious")
@@ -86,7 +86,7 @@ def test_a_directory_that_an_agent_has_is_not_wiped(tmp_path: Path) -> None:
     assert not (directory / "segment").exists()
 
 
-def test_a_directory_that_can_not_be_made_is_told(tmp_path: Path) -> None:
+def test_a_directory_that_cannot_be_made_is_told(tmp_path: Path) -> None:
     with pytest.raises(OfflineError, match="No such file or directory"):
         prepare_dev_directory(tmp_path / "no" / "dev", fresh=False)
 

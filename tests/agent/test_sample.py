@@ -37,7 +37,7 @@ def test_sample_nodes_are_always_the_same() -> None:
     assert sample_nodes() == sample_nodes()
 
 
-def test_what_to_try_next_are_three_lines_for_a_shell() -> None:
+def test_the_suggested_commands_are_three_lines_for_a_shell() -> None:
     register, list_all, show = map(shlex.split, try_next("127.0.0.1:4646", "my env/bin/volstore"))
 
     assert register[:4] == ["curl", "-X", "PUT", "http://127.0.0.1:4646/v1/volume/csi/volume-id1"]

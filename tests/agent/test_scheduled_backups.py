@@ -58,7 +58,7 @@ async def test_backups_come_again_and_again(tmp_path: Path) -> None:
         await until(lambda: len(place(str(tmp_path)).kept()) > 1)
 
 
-async def test_who_does_not_lead_saves_nothing(tmp_path: Path) -> None:
+async def test_a_node_that_does_not_lead_saves_nothing(tmp_path: Path) -> None:
     asked: list[float] = []
 
     def leads() -> bool:

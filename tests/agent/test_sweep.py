@@ -75,7 +75,7 @@ def test_claims_of_deleted_allocations_are_freed_though_their_node_is_there() ->
     assert found(machine) == []
 
 
-def test_what_its_node_is_unmounting_is_not_freed_again_and_again() -> None:
+def test_a_volume_that_its_node_is_unmounting_is_not_freed_again_and_again() -> None:
     machine = claimed("v")
     machine.done(PutManagedNode(node("n1")))
     machine.done(PutAllocations((allocation("a2"),)))
@@ -87,11 +87,11 @@ def test_what_its_node_is_unmounting_is_not_freed_again_and_again() -> None:
     assert found(machine) == []
 
 
-def test_what_runs_as_far_as_is_known_keeps_its_claims_though_its_node_has_not_reported() -> None:
+def test_an_allocation_that_runs_as_far_as_is_known_keeps_its_claims_though_its_node_has_not_reported() -> None:
     assert found(claimed("v")) == []
 
 
-def test_what_is_lost_on_a_node_that_is_known_keeps_its_claims() -> None:
+def test_an_allocation_that_is_lost_on_a_node_that_is_known_keeps_its_claims() -> None:
     machine = claimed("v", on="n2")
     machine.done(PutAllocations((allocation("a1", node_id="n2", client_status="lost"),)))
     machine.done(SetNodeStatus("n2", "down"))
@@ -105,7 +105,7 @@ def test_what_is_lost_on_a_node_that_is_known_keeps_its_claims() -> None:
         PutNode(node("n1")),
     ],
 )
-def test_what_came_back_before_the_command_is_applied_keeps_its_claims(meanwhile: Command) -> None:
+def test_a_node_that_came_back_before_the_command_is_applied_keeps_its_claims(meanwhile: Command) -> None:
     machine = claimed("v")
     end(machine, "lost")
     (command,) = found(machine)
@@ -217,7 +217,7 @@ def test_nothing_is_swept_by_the_clock_before_time_is_measured() -> None:
     assert sweep.abandoned(machine.state, DAY, 100) == []
 
 
-def test_what_nobody_waits_for_any_more_ends() -> None:
+def test_work_that_nobody_waits_for_any_more_ends() -> None:
     """A drain whose node has no claims, and a host volume that its node couldn't make."""
     machine = Machine()
     machine.done(ReportNode(reported(node("n1")), manages=True))

@@ -93,7 +93,7 @@ def test_a_node_says_that_its_own_certificate_was_revoked(folder: Path) -> None:
         load(folder, crl="crl.pem")
 
 
-def test_files_that_can_not_be_used_are_named(folder: Path) -> None:
+def test_files_that_cannot_be_used_are_named(folder: Path) -> None:
     key = serialization.load_pem_private_key((folder / "server-s1-key.pem").read_bytes(), None)
     locked = key.private_bytes(
         serialization.Encoding.PEM,

@@ -50,7 +50,7 @@ def described(**changes: object) -> bytes:
     return summed({"meta.json": json.dumps({**json.loads(META.encode()), **changes}).encode()})
 
 
-def test_what_was_packed_is_unpacked() -> None:
+def test_data_that_was_packed_is_unpacked() -> None:
     assert unpack(PACKED) == (META, STATE)
     assert pack(META, [STATE]) == PACKED
 
@@ -134,7 +134,7 @@ def test_a_backup_that_is_cut_off_is_none(end: int) -> None:
     ],
     ids=lambda value: value if isinstance(value, str) else f"{len(value)} bytes",
 )
-def test_what_is_no_backup_is_refused_with_the_reason(packed: bytes, text: str) -> None:
+def test_a_file_that_is_no_backup_is_refused_with_the_reason(packed: bytes, text: str) -> None:
     with pytest.raises(BadBackup, match=text):
         unpack(packed)
 

@@ -41,7 +41,7 @@ def test_each_change_of_a_claim_is_one(claims: tuple[object, ...], expected: lis
     assert told == [Difference("volume", "default/v", *one) for one in expected]
 
 
-def test_all_that_users_set_is_compared() -> None:
+def test_every_field_that_users_set_is_compared() -> None:
     rule = BindingRule(
         id="r1",
         method="sso",

@@ -40,7 +40,7 @@ def forged(meta: BackupMeta, state: bytes) -> bytes:
     return archive({"meta.json": described, "state.bin": state, "SHA256SUMS": sums.encode()})
 
 
-def test_what_was_sealed_is_opened_and_nothing_of_it_is_readable_before() -> None:
+def test_data_that_was_sealed_is_opened_and_nothing_of_it_is_readable_before() -> None:
     packed = pack(NAMED, [SEALED])
     meta, state = unpack(packed)
     assert (meta, KEYS.opened(meta, state)) == (NAMED, STATE)
@@ -54,7 +54,7 @@ def test_a_state_of_several_blocks_is_opened() -> None:
     assert KEYS.opened(meta, state) == LARGE
 
 
-def test_what_is_said_of_it_is_in_the_clear_and_names_the_key() -> None:
+def test_the_metadata_is_in_the_clear_and_names_the_key() -> None:
     found = entries(pack(NAMED, [SEALED]))
     said = json.loads(found["meta.json"])
     assert (said["Sealed"], said["KeyID"], said["Version"], said["Size"]) == (True, NAME, 2, len(SEALED))
@@ -100,7 +100,7 @@ def test_no_bit_of_what_is_sealed_can_be_turned_even_where_the_sums_are_made_to_
 
 
 @given(st.integers(0, len(SEALED) - 1))
-def test_what_is_cut_off_does_not_open(end: int) -> None:
+def test_a_backup_that_is_cut_off_does_not_open(end: int) -> None:
     with pytest.raises(BadBackup):
         KEYS.opened(*unpack(forged(NAMED, SEALED[:end])))
 
@@ -123,7 +123,7 @@ def test_blocks_are_opened_in_their_places_and_all_of_them_or_none(order: tuple[
     [{"index": 8}, {"term": 3}, {"id": "2-8-1"}, {"cluster_id": "d"}, {"time": "2024-01-01T00:00:00Z"}],
     ids=str,
 )
-def test_what_is_said_of_a_sealed_state_can_not_be_changed(change: dict[str, Any]) -> None:
+def test_the_metadata_of_a_sealed_state_cannot_be_changed(change: dict[str, Any]) -> None:
     meta, state = unpack(forged(replace(NAMED, **change), SEALED))
     with pytest.raises(BadBackup, match="has changed since"):
         KEYS.opened(meta, state)
@@ -135,12 +135,14 @@ def test_a_state_that_is_not_sealed_does_not_pass_for_one_that_is() -> None:
 
 
 @pytest.mark.parametrize("meta", [replace(NAMED, key=""), replace(META, key=NAME)], ids=["no key", "no version"])
-def test_what_says_only_half_that_it_is_sealed_is_refused(meta: BackupMeta) -> None:
+def test_a_backup_that_says_only_half_that_it_is_sealed_is_refused(meta: BackupMeta) -> None:
     with pytest.raises(BadBackup, match="doesn't say by which key"):
         unpack(forged(meta, SEALED))
 
 
-def test_what_unpacks_to_more_than_is_read_is_refused_before_it_is_all_there(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_backup_that_unpacks_to_more_than_is_read_is_refused_before_it_is_all_there(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     meta, state = KEYS.seal(META, [bytes(10_000)])
     monkeypatch.setattr(sealed_backup, "LARGEST_STATE", 9_999)
     with pytest.raises(BadBackup, match="more than the 9999 bytes"):

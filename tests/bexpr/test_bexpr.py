@@ -85,7 +85,7 @@ def answer(text: str, *rows: dict[str, Any]) -> list[str]:
 
 
 @pytest.mark.parametrize("vector", VECTORS, ids=itemgetter("filter"))
-def test_what_go_bexpr_answers_is_answered(vector: dict[str, Any]) -> None:
+def test_answers_match_those_of_go_bexpr(vector: dict[str, Any]) -> None:
     if "rows" in vector:
         assert answer(vector["filter"]) == vector["rows"]
         return
@@ -115,7 +115,7 @@ def test_what_go_bexpr_answers_is_answered(vector: dict[str, Any]) -> None:
         (r'Name == "\q"', '1:9 (8): rule "string": invalid syntax'),
     ],
 )
-def test_what_is_wrong_with_a_text_is_told_as_pigeon_tells_it(text: str, told: str) -> None:
+def test_syntax_errors_match_those_of_pigeon(text: str, told: str) -> None:
     with pytest.raises(SyntaxFault) as fault:
         parse(text)
     assert str(fault.value) == told
@@ -157,7 +157,7 @@ def test_what_is_wrong_with_a_text_is_told_as_pigeon_tells_it(text: str, told: s
         ),
     ],
 )
-def test_what_is_wrong_with_a_question_is_told_as_go_bexpr_tells_it(text: str, told: str) -> None:
+def test_evaluation_errors_match_those_of_go_bexpr(text: str, told: str) -> None:
     with pytest.raises(EvaluationError) as fault:
         answer(text, V1)
     assert str(fault.value) == told
@@ -292,7 +292,7 @@ def test_two_answers_made_in_turns_count_their_own_steps(monkeypatch: pytest.Mon
 
 @given(st.text("(){}[]\"`'.,_=!<>&| \n\tanorditscemphly0123-/~xé", max_size=60))
 @settings(max_examples=400, deadline=None)
-def test_whatever_comes_is_an_expression_or_a_fault_with_a_place(text: str) -> None:
+def test_any_text_is_an_expression_or_a_fault_with_a_place(text: str) -> None:
     try:
         parse(text)
         told = "1:1 (0)"

@@ -155,7 +155,7 @@ async def test_rules_come_from_stdin_too_and_bad_ones_are_told_in_one_line(manag
         ),
     ],
 )
-async def test_what_is_not_there_or_not_right_is_said_in_one_line(
+async def test_input_that_is_not_there_or_not_right_is_said_in_one_line(
     management: str, cli: Cli, arguments: tuple[str, ...], error: str
 ) -> None:
     result = await cli(*arguments)

@@ -54,7 +54,7 @@ async def agent(*flags: str) -> AsyncIterator[Running]:
         await process.communicate()
 
 
-async def test_what_to_try_next_works_and_data_is_kept_until_wiped(cli: Cli, tmp_path: Path) -> None:
+async def test_the_suggested_commands_work_and_data_is_kept_until_wiped(cli: Cli, tmp_path: Path) -> None:
     async with agent() as running:
         curl, _, show = running.lines
         url, body = curl[3], curl[5]

@@ -68,7 +68,7 @@ async def test_it_shows_what_changes_and_changes_it_once(registry: InProcessRegi
     assert (again.code, again.stdout) == (0, "0 to create, 0 to change, 0 to deregister; nothing was changed\n")
 
 
-async def test_what_a_file_leaves_out_stays_secrets_too(registry: InProcessRegistry, cli: Cli) -> None:
+async def test_a_field_that_a_file_leaves_out_stays_secrets_too(registry: InProcessRegistry, cli: Cli) -> None:
     write(
         "v.hcl",
         block("v", SECRET, FLAGS, 'name = "n"', 'topology_request { required { topology { segments { z = "a" } } } }'),

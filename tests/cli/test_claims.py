@@ -189,7 +189,7 @@ async def test_short_ids_are_as_good_as_whole_ones_where_only_one_begins_so(
         ("claim", "-mode=x", "a", "b"),
     ],
 )
-async def test_what_is_missing_is_a_wrong_argument(
+async def test_a_missing_argument_is_a_usage_error(
     registry: InProcessRegistry, cli: Cli, arguments: tuple[str, ...]
 ) -> None:
     assert (await cli("volume", *arguments)).code == 2

@@ -45,7 +45,7 @@ async def test_without_an_index_it_begins_now(api: Api) -> None:
     assert [line["Index"] for line in await following] == [index]
 
 
-async def test_what_no_member_has_any_more_is_said(api: Api) -> None:
+async def test_an_event_that_no_member_has_any_more_is_said(api: Api) -> None:
     api.registry.events.most_indexes = 1
     indexes = [await api.register(f"v{number}") for number in range(3)]
     found = await lines(Follower(SyncClient(Connection(api.url)), (), indexes[0]).lines(), 2)

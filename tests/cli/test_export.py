@@ -130,7 +130,7 @@ async def test_a_folder_gets_a_file_for_each_volume(
     assert again.stderr == "Warning: 1 file(s) are of no volume that was exported: out/default/db.1.hcl\n"
 
 
-async def test_whoever_may_save_no_backup_gets_no_secrets(server: RecordedServer, cli: Cli) -> None:
+async def test_a_caller_that_may_save_no_backup_gets_no_secrets(server: RecordedServer, cli: Cli) -> None:
     for command in (("export",), ("apply", "v.hcl")):
         server.will_answer("GET", "/v1/operator/snapshot?transient=true", status=400, text="as an older server says")
         server.will_answer("GET", "/v1/operator/snapshot", status=403, text="Permission denied")

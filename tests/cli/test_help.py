@@ -51,7 +51,7 @@ def test_examples_are_taken_as_they_stand(words: str, tmp_path: Path, monkeypatc
             pass
 
 
-def test_what_shows_something_of_a_server_can_be_watched() -> None:
+def test_a_command_that_shows_something_of_a_server_can_be_watched() -> None:
     for words, (command, _) in ALL.items():
         options = {name for parameter in command.params for name in parameter.opts}
         if words.rpartition(" ")[2] in ("history", "info", "list", "show", "status") and "--address" in options:

@@ -93,7 +93,9 @@ async def test_all_is_copied_once(both: tuple[InProcessRegistry, InProcessRegist
     assert used.secrets == {"key": "hidden"}
 
 
-async def test_what_nomad_does_not_tell_is_said(both: tuple[InProcessRegistry, InProcessRegistry], cli: Cli) -> None:
+async def test_a_field_that_nomad_does_not_tell_is_said(
+    both: tuple[InProcessRegistry, InProcessRegistry], cli: Cli
+) -> None:
     copied = await cli("import", "nomad", "-namespace=prod")
     assert copied.stdout == "Copied 18 node(s), 1 volume(s) and 0 claim(s)\n"
     assert "Nomad tells no secrets: 1 new volume(s) have none. -secrets FILE brings them" in copied.stderr

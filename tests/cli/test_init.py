@@ -104,7 +104,7 @@ async def test_files_that_are_there_stay_as_they_are(cli: Cli) -> None:
         (("-servers", "0"), "0 is not in the range"),
     ],
 )
-async def test_what_makes_no_cluster_is_refused(cli: Cli, arguments: tuple[str, ...], text: str) -> None:
+async def test_input_that_makes_no_cluster_is_refused(cli: Cli, arguments: tuple[str, ...], text: str) -> None:
     result = await cli("init", "cluster", *arguments)
     assert result.code == 2
     assert text in result.stderr

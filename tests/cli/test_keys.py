@@ -71,7 +71,7 @@ def test_a_file_that_holds_no_keys_is_told_and_left_as_it_was(cli: Cli, content:
     assert Path("keys").read_bytes() == content
 
 
-def test_a_file_that_can_not_be_read_or_written_is_told(cli: Cli) -> None:
+def test_a_file_that_cannot_be_read_or_written_is_told(cli: Cli) -> None:
     assert cli("keys", "rotate", "none").stderr == "can't read the keys in none: No such file or directory\n"
     assert cli("keys", "create", "none/keys").stderr == "can't write none/keys: No such file or directory\n"
 

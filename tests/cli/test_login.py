@@ -58,7 +58,7 @@ async def test_a_program_logs_in_with_the_token_in_a_file(
     assert "takes a signed token: give its FILE" in (await cli("login")).stderr
 
 
-async def test_what_the_browser_brings_back_is_given_to_the_server(
+async def test_the_browsers_callback_is_passed_to_the_server(
     management: str, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The provider refuses here; tests/http/endpoints/test_acl_login.py has one that doesn't."""

@@ -147,7 +147,7 @@ async def test_a_reader_that_has_enough_is_no_error(server: RecordedServer) -> N
 
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="only Linux has a device that is always full")
-async def test_output_that_can_not_be_written_is_told() -> None:
+async def test_output_that_cannot_be_written_is_told() -> None:
     full = os.open("/dev/full", os.O_WRONLY)
     try:
         done = await run("version", stdout=full, stderr=subprocess.PIPE)

@@ -111,7 +111,7 @@ async def test_a_drain_waits_until_nothing_is_claimed_there(claimed: InProcessRe
     assert (again.code, again.stdout) == (0, "The drain of node host-node is complete\n")
 
 
-async def test_a_drain_that_is_called_off_fails_who_waits_for_it(claimed: InProcessRegistry, cli: Cli) -> None:
+async def test_a_drain_that_is_called_off_fails_its_monitor(claimed: InProcessRegistry, cli: Cli) -> None:
     assert (await cli("node", "drain", "-monitor", "host")).stdout == "Node host-node was never drained\n"
     assert (await cli("node", "drain", "-detach", "host")).code == 0
     waiting = asyncio.ensure_future(cli("node", "drain", "-monitor", "host"))

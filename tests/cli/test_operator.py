@@ -70,7 +70,7 @@ async def test_a_peer_is_removed_by_one_name_of_it(server: RecordedServer, cli: 
         assert (await cli("operator", "raft", "remove-peer", *arguments)).code == 2
 
 
-async def test_what_the_server_refuses_is_told(server: RecordedServer, cli: Cli) -> None:
+async def test_a_request_that_the_server_refuses_is_told(server: RecordedServer, cli: Cli) -> None:
     server.will_answer("PUT", "/v1/operator/raft/transfer-leadership", status=409, text="no other voter is connected")
     result = await cli("operator", "raft", "transfer-leadership")
     assert (result.code, result.stderr) == (
@@ -216,7 +216,7 @@ async def test_a_backup_that_is_named_by_nobody_is_named_by_the_time(node: InPro
     assert result.stdout.endswith(f"saved to {name}\n")
 
 
-async def test_what_is_no_backup_is_not_sent(server: RecordedServer, cli: Cli) -> None:
+async def test_a_file_that_is_no_backup_is_not_sent(server: RecordedServer, cli: Cli) -> None:
     write("bad.snap", "nonsense")
     for command in ("inspect", "restore"):
         result = await cli("operator", "snapshot", command, "bad.snap")
@@ -233,7 +233,7 @@ async def test_an_answer_that_was_damaged_on_its_way_leaves_no_file(server: Reco
     assert files() == []
 
 
-async def test_a_backup_that_can_not_be_written_is_one_line(node: InProcessRegistry, cli: Cli) -> None:
+async def test_a_backup_that_cannot_be_written_is_one_line(node: InProcessRegistry, cli: Cli) -> None:
     result = await cli("operator", "snapshot", "save", "none/x.snap")
     assert (result.code, result.stderr) == (1, "Error writing none/x.snap: No such file or directory\n")
 

@@ -101,7 +101,7 @@ async def test_lists_are_sorted_by_any_field(registry: InProcessRegistry, cli: C
     assert (falling.code, "write: --sort name --reverse" in falling.stderr) == (2, True)
 
 
-async def test_what_is_shown_has_one_of_six_forms(registry: InProcessRegistry, cli: Cli) -> None:
+async def test_output_has_one_of_six_forms(registry: InProcessRegistry, cli: Cli) -> None:
     async def shown(*options: str) -> str:
         return (await cli("node", "status", *options)).stdout
 
@@ -212,7 +212,7 @@ async def test_mounting_without_an_agent_says_what_to_start(cli: Cli) -> None:
         assert "start it with volstore node run" in result.stderr
 
 
-async def test_what_became_of_a_volume_is_told(registry: InProcessRegistry, cli: Cli) -> None:
+async def test_a_volumes_history_is_shown(registry: InProcessRegistry, cli: Cli) -> None:
     assert (await cli("volume", "init")).code == 0
     assert (await cli("volume", "register", "volume.hcl")).code == 0
     status = (await cli("volume", "status", "database-disk")).stdout

@@ -152,7 +152,7 @@ def test_nothing_is_overwritten(cli: Cli) -> None:
     ],
 )
 @pytest.mark.usefixtures("authority")
-def test_what_can_not_be_made_is_told_and_leaves_nothing(cli: Cli, arguments: str, expected: str) -> None:
+def test_a_certificate_that_cannot_be_made_is_told_and_leaves_nothing(cli: Cli, arguments: str, expected: str) -> None:
     Path("other").mkdir()
     made(cli, "ca", "create", "--dir", "other")
     before = sorted(Path().rglob("*"))

@@ -30,7 +30,7 @@ def test_a_duration_reads_as_go_reads_it(text: str, seconds: float) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "5", "s", "-1s", "1 s", "1d", "1s ", "1m30", "1e3s", "9999999h", "٣s", "1s" * 60])
-def test_what_is_no_duration_is_refused_with_an_example(text: str) -> None:
+def test_input_that_is_no_duration_is_refused_with_an_example(text: str) -> None:
     with pytest.raises(ValueError, match="duration"):
         parse_duration(text)
 
@@ -59,6 +59,6 @@ def test_a_size_reads_as_nomad_reads_it(text: str, size: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "GiB", "-1", "1 XB", "10 GiB each", str(MAX_INT64 + 1), "16EiB", "٣", "1" * 200])
-def test_what_is_no_size_is_refused_with_an_example(text: str) -> None:
+def test_input_that_is_no_size_is_refused_with_an_example(text: str) -> None:
     with pytest.raises(ValueError, match="size"):
         parse_size(text)

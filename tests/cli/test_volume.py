@@ -124,7 +124,7 @@ async def test_a_volume_shows_its_allocations_and_capabilities(server: RecordedS
     assert "Allocations" not in short.stdout
 
 
-async def test_what_a_volume_is_called_can_not_steer_the_terminal(server: RecordedServer, cli: Cli) -> None:
+async def test_a_volumes_name_cannot_steer_the_terminal(server: RecordedServer, cli: Cli) -> None:
     server.will_answer("GET", "/v1/volumes?type=csi", json=[volume("v", Name="a\x1b[31m\nb\x9b")])
     result = await cli("volume", "status")
     assert r"a\x1b[31m\nb\x9b" in result.stdout
@@ -175,7 +175,7 @@ async def test_the_volumes_of_a_list_go_at_once_for_each_namespace(server: Recor
     assert (result.code, result.stderr) == (1, "Error registering volume: no (400); registered before it: a, c\n")
 
 
-async def test_what_a_status_hides_is_warned_of_when_it_is_registered(server: RecordedServer, cli: Cli) -> None:
+async def test_a_field_that_a_status_hides_is_warned_of_when_it_is_registered(server: RecordedServer, cli: Cli) -> None:
     server.will_answer("PUT", "/v1/volume/csi/v?keep_secrets=true", text="")
     result = await cli("volume", "register", "-", stdin=b'{"ID": "v", "ModifyIndex": 7, "Secrets": null}')
     assert (result.code, server.asked[0].body) == (0, {"Volumes": [{"ID": "v"}]})
@@ -268,7 +268,7 @@ async def test_init_writes_an_example_that_can_be_registered(arguments: list[str
     assert read(name) == written
 
 
-async def test_init_says_when_it_can_not_write(cli: Cli) -> None:
+async def test_init_says_when_it_cannot_write(cli: Cli) -> None:
     result = await cli("volume", "init", "nowhere/volume.hcl")
     assert (result.code, result.stderr) == (1, "Failed to write nowhere/volume.hcl: No such file or directory\n")
 

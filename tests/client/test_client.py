@@ -102,7 +102,7 @@ class Records(OverAiohttp):
         return answer
 
 
-async def test_who_watches_a_list_is_sent_what_changed_and_after_a_restore_all_of_it(api: Api) -> None:
+async def test_a_client_that_watches_a_list_is_sent_what_changed_and_after_a_restore_all_of_it(api: Api) -> None:
     transport = Records()
     async with Client(Connection(api.url), transport=transport) as client:
         await client.register(*(volume(f"v{n}") for n in range(4)))

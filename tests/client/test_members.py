@@ -183,7 +183,7 @@ async def test_nomad_does_again_what_is_repeated_so_only_what_had_no_effect_is()
     await client_of(Scripted([None, 200], product="")).request("GET", "/v1/volumes")
 
 
-async def test_who_asks_too_much_comes_again_when_told_also_without_patience() -> None:
+async def test_a_client_that_asks_too_much_comes_again_when_told_also_without_patience() -> None:
     script = Scripted([429, 429, 429, 200], retry_after="1")
     await client_of(script, patience=0.0).deregister("v")
     assert script.paused == [0.0, 0.0, 1.0]

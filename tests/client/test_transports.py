@@ -139,7 +139,7 @@ async def test_where_nobody_listens_nothing_was_sent(made: Made) -> None:
 
 
 @EACH
-async def test_a_token_can_not_add_headers(made: Made) -> None:
+async def test_a_token_cannot_add_headers(made: Made) -> None:
     async with asked(made, OK) as (server, transport):
         with pytest.raises(BadAddress, match="HTTP can't carry"):
             await transport.send(server.url, Request("GET", "/", {"X-Nomad-Token": "a\r\nX-Evil: 1"}))
@@ -149,7 +149,7 @@ async def test_a_token_can_not_add_headers(made: Made) -> None:
 @pytest.mark.parametrize(
     "said", [b"SSH-2.0-OpenSSH_9\r\n\r\n", b"HTTP/1.1 200 OK\r\nno colon\r\n\r\n", b"x" * 70_000, TLS_ALERT]
 )
-async def test_what_is_not_http_is_told(said: bytes) -> None:
+async def test_an_answer_that_is_not_http_is_told(said: bytes) -> None:
     async with asked(lambda: OverStreams(None), said) as (server, transport):
         with pytest.raises(ClientError, match="something that is not HTTP"):
             await transport.send(server.url, Request("GET", "/", {}))

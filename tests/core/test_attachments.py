@@ -312,7 +312,7 @@ def test_an_answer_that_comes_twice_does_not_confirm_itself() -> None:
     assert row(machine) is None
 
 
-def test_what_was_never_sent_needs_no_detach() -> None:
+def test_a_volume_that_was_never_sent_needs_no_detach() -> None:
     machine = fleet()
     machine.done(SetNodeStatus("n2", "down"))
     machine.done(SetNodeStatus("n1", "initializing"))

@@ -67,7 +67,7 @@ def test_a_single_node_mode_is_for_one_node_at_a_time(mode: str) -> None:
 
 
 @pytest.mark.parametrize("state", [0, 1, 2])
-def test_what_is_not_unmounted_yet_keeps_a_single_node_volume_on_its_node(state: int) -> None:
+def test_a_volume_that_is_not_unmounted_yet_keeps_a_single_node_volume_on_its_node(state: int) -> None:
     machine = claimable("single-node-writer")
     take(machine, "web1", WRITE)
     release(machine, "web1", state)
@@ -93,7 +93,7 @@ def test_claiming_again_otherwise_ends_what_was_being_released(mode: int) -> Non
 
 
 @pytest.mark.parametrize("mode", [READ, WRITE])
-def test_what_is_claimed_already_is_granted_again_though_the_plugin_is_ill(mode: int) -> None:
+def test_a_volume_that_is_claimed_already_is_granted_again_though_the_plugin_is_ill(mode: int) -> None:
     machine = claimable()
     take(machine, "web1", mode)
     before = machine.volume("v")
@@ -258,7 +258,7 @@ def test_a_release_of_nothing_is_refused_and_moves_nothing(id: str, state: int) 
         (ReleaseClaim("default", "v", "web1", 3, "n2"), 400, 'validation: allocation web1 is on node "n1"'),
     ],
 )
-def test_what_level_two_says_without_sense_is_refused(
+def test_input_that_level_two_says_without_sense_is_refused(
     command: TakeClaim | ReleaseClaim, status: int, text: str
 ) -> None:
     machine = claimable()

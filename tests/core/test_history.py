@@ -243,7 +243,7 @@ def test_old_history_goes_with_log_time() -> None:
     assert changes_of(machine.state, "default", "v") == []
 
 
-def test_what_expires_together_leaves_a_few_at_a_time_and_the_same_on_every_member() -> None:
+def test_history_that_expires_together_leaves_a_few_at_a_time_and_the_same_on_every_member() -> None:
     machine = machine_with_plugin().measured()
     machine.done(BoundHistory(HistoryBounds(seconds=DAY)))
     for number in range(50):
@@ -259,7 +259,7 @@ def test_what_expires_together_leaves_a_few_at_a_time_and_the_same_on_every_memb
     assert len(machine.state.recorder.table) == 2  # where it begins, and w
 
 
-def test_what_the_table_keeps_beside_is_no_volume() -> None:
+def test_a_row_that_the_table_keeps_beside_is_no_volume() -> None:
     machine = machine_with_plugin()
     merged(machine, "v")
     backup = b"".join(machine.fsm.capture().chunks())

@@ -161,7 +161,7 @@ def test_a_group_keeps_to_the_sticky_volume_of_its_first_allocation(machine: Mac
         (host_volume(node_pool="gpu"), "is not in pool"),
     ],
 )
-def test_what_no_host_volume_can_be_is_refused(machine: Machine, volume: HostVolume, text: str) -> None:
+def test_an_invalid_host_volume_is_refused(machine: Machine, volume: HostVolume, text: str) -> None:
     outcome = machine.do(PutHostVolume(volume))
     assert outcome.status in (400, 404, 409)
     assert text in outcome.text
@@ -179,7 +179,7 @@ def test_what_no_host_volume_can_be_is_refused(machine: Machine, volume: HostVol
         ({"namespace": "other"}, "volume does not exist"),
     ],
 )
-def test_what_makes_a_volume_cannot_be_updated(changes: dict[str, Any], text: str) -> None:
+def test_a_field_that_makes_a_volume_cannot_be_updated(changes: dict[str, Any], text: str) -> None:
     machine = Machine()
     report(machine, manages=True)
     machine.done(PutHostVolume(host_volume()))

@@ -235,7 +235,7 @@ def begin_restore(machine: Machine) -> None:
     machine.done(RestorePiece("r", 1, backup))
 
 
-def test_what_earlier_levels_bring_about_keeps_its_bytes() -> None:
+def test_a_row_that_earlier_levels_bring_about_keeps_its_bytes() -> None:
     """A member of another build compares its digest with this one: if this fails, members would stop in an upgrade.
 
     Give new behaviour a kind and a level of its own, and keep it out of the state's bytes until it is used.

@@ -128,7 +128,7 @@ def test_the_same_again_is_good_and_absent_is_as_it_was(given: Volume, used: boo
         ),
     ],
 )
-def test_what_names_or_makes_the_storage_stays(changes: dict[str, object], text: str, used: bool) -> None:
+def test_a_field_that_names_or_makes_the_storage_stays(changes: dict[str, object], text: str, used: bool) -> None:
     machine = registered(used=used)
     machine.report("n2", node_plugins={"q": fingerprint()})
     before = machine.volume("v")
@@ -150,7 +150,7 @@ def test_what_names_or_makes_the_storage_stays(changes: dict[str, object], text:
         {"requested_capacity_max": 7 * 10**9},
     ],
 )
-def test_what_is_rotated_is_replaced(changes: dict[str, object], used: bool) -> None:
+def test_a_secret_that_is_rotated_is_replaced(changes: dict[str, object], used: bool) -> None:
     machine = registered(used=used)
     assert merge(machine, but(FULL, **changes)) == (200, "")
     row = machine.volume("v")
@@ -178,7 +178,7 @@ def test_what_is_rotated_is_replaced(changes: dict[str, object], used: bool) -> 
         ),
     ],
 )
-def test_what_a_mount_relies_on_changes_only_while_nobody_holds_the_volume(
+def test_a_setting_that_a_mount_relies_on_changes_only_while_nobody_holds_the_volume(
     changes: dict[str, object], text: str
 ) -> None:
     machine = registered(used=True)
@@ -270,7 +270,7 @@ def test_each_volume_is_in_its_own_namespace_and_all_or_none_are_registered() ->
         ),
     ],
 )
-def test_what_is_malformed_is_refused(changes: dict[str, object], text: str) -> None:
+def test_input_that_is_malformed_is_refused(changes: dict[str, object], text: str) -> None:
     machine = machine_with_plugin()
     assert merge(machine, but(FULL, **changes)) == (400, f"validation: {text}")
 

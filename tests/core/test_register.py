@@ -138,7 +138,7 @@ def test_a_namespace_that_does_not_exist_is_a_400_after_forms_and_plugins() -> N
         ({"plugin_id": "q"}, 'its plugin cannot be updated from "p" to "q"'),
     ],
 )
-def test_what_names_the_storage_of_a_volume_cannot_be_updated(change: dict[str, str], words: str) -> None:
+def test_a_field_that_names_the_storage_of_a_volume_cannot_be_updated(change: dict[str, str], words: str) -> None:
     machine = machine_with_plugin()
     machine.report("n2", node_plugins={"q": fingerprint()})
     machine.register(volume())

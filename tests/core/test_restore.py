@@ -112,7 +112,7 @@ def test_a_member_that_starts_in_the_middle_finishes_the_same() -> None:
     assert third.state.restored_at == machine.state.restored_at
 
 
-def test_what_is_not_whole_or_not_a_backup_changes_nothing() -> None:
+def test_a_backup_that_is_not_whole_or_not_a_backup_changes_nothing() -> None:
     data = backup_of(filled(5))
     machine = filled(2)
     kept = rows(backup_of(machine))

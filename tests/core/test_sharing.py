@@ -156,7 +156,7 @@ def test_a_disk_is_shared_on_a_node_only_by_volumes_with_its_secrets() -> None:
     assert use(machine, "x", "db-m1") == ""
 
 
-def test_who_holds_a_disk_in_another_namespace_is_not_named() -> None:
+def test_a_claimant_that_holds_a_disk_in_another_namespace_is_not_named() -> None:
     machine = fleet(disk("v", WRITER), disk("hidden", WRITER, namespace="other"))
     machine.done(PutAllocations((allocation("secret-job", node_id="n1", job_id="hush", namespace="other"),)))
     machine.done(UseVolume("other", "hidden", "secret-job", WRITE))
@@ -183,7 +183,7 @@ def test_the_second_claim_of_a_node_names_a_plain_path_too() -> None:
 
 
 @pytest.mark.parametrize("letter", ["\U0001fae8", "\U0003fffd"])
-def test_what_a_path_may_hold_does_not_depend_on_the_unicode_that_a_members_python_knows(letter: str) -> None:
+def test_valid_paths_do_not_depend_on_the_unicode_that_a_members_python_knows(letter: str) -> None:
     """The first letter came with Unicode 15 (Python 3.12), the second is still to come."""
     assert use(fleet(disk("v", SHARED)), "v", "web-m1", path=f"/srv/{letter}") == ""
 
@@ -264,7 +264,7 @@ def test_hosts_stay_fenced_as_they_are_whatever_a_backup_says() -> None:
     assert machine.restored().fsm.digest() == machine.fsm.digest()
 
 
-def test_what_a_backup_lists_is_set_up_once_no_other_host_has_it() -> None:
+def test_a_volume_that_a_backup_lists_is_set_up_once_no_other_host_has_it() -> None:
     machine = fleet(disk("v", WRITER))
     assert use(machine, "v", "web-m1") == ""
     backup = b"".join(machine.fsm.capture().chunks())

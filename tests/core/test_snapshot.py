@@ -114,7 +114,7 @@ def test_a_snapshot_of_a_higher_level_is_refused_naming_it() -> None:
         (MAGIC + bytes([LEVEL]) + b"\xff\xff\xff\xff", "truncated"),
     ],
 )
-def test_what_is_no_snapshot_is_refused(data: bytes, text: str) -> None:
+def test_input_that_is_no_snapshot_is_refused(data: bytes, text: str) -> None:
     with pytest.raises(ValueError, match=text):
         Fsm().restore([data])
 

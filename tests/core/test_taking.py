@@ -106,7 +106,7 @@ def test_modes_that_the_volume_has_not_are_refused(access: str, attachment: str,
     assert machine.volume("v") is before
 
 
-def test_who_alone_holds_a_volume_may_use_it_otherwise_from_now_on() -> None:
+def test_a_claimant_that_alone_holds_a_volume_may_use_it_otherwise_from_now_on() -> None:
     machine = open_to(READERS, WRITER)
     assert take(machine, "w1", READ) == ""
     assert take(machine, "w1", WRITE) == ""
@@ -132,7 +132,7 @@ def test_a_writer_that_reads_from_now_on_keeps_the_mode_in_which_it_mounted_the_
         ("multi-node-multi-writer", {}, ("w2", "d1", "d2")),
     ],
 )
-def test_who_may_write_beside_a_writer(access: str, second: dict[str, str], others: tuple[str, ...]) -> None:
+def test_which_claims_may_write_beside_a_writer(access: str, second: dict[str, str], others: tuple[str, ...]) -> None:
     machine = open_to(Capability(access, "file-system"))
     assert take(machine, "w1") == ""
     for id, words in second.items():

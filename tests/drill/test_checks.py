@@ -55,7 +55,7 @@ def test_an_outage_that_was_not_measured_misses_its_objective() -> None:
     assert not checks["Outage of writes at most 1 s"].passed
 
 
-def test_what_is_not_judged_is_shown_all_the_same() -> None:
+def test_a_figure_that_is_not_judged_is_shown_all_the_same() -> None:
     outages = (Outage("kill of s1", "reads", 3.0, 7.0, None),)
     check = History().judged(holds(), outages=outages, objective=ANY)["Outage of reads"]
     assert check.passed

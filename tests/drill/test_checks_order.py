@@ -66,7 +66,7 @@ def test_a_stale_read_that_says_how_old_it_is_or_claims_nothing_is_right(stalene
     assert history.violations(holds(a=("v2", 2))) == []
 
 
-def test_what_a_node_claims_that_stood_still_is_judged_like_all_others() -> None:
+def test_the_claims_of_a_paused_node_are_judged_like_all_others() -> None:
     history = History()
     history.register("v1", 1, start=0.0)
     history.register("v2", 2, start=1.0)

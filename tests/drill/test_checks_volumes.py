@@ -66,7 +66,7 @@ def test_a_write_of_unknown_end_that_is_older_does_not_explain_a_loss() -> None:
     assert KEPT in history.violations(holds(a=("v1", 4)))
 
 
-def test_a_node_that_can_not_be_read_at_the_end_proves_nothing() -> None:
+def test_a_node_that_cannot_be_read_at_the_end_proves_nothing() -> None:
     history = History()
     history.register("v1", 1)
     assert history.violations(holds(a=("v1", 1)), Final("s2", error="no answer")) == [KEPT, SAME]

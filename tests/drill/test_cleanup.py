@@ -21,7 +21,7 @@ def sleeper() -> subprocess.Popen[bytes]:
     return subprocess.Popen([sys.executable, "-c", "import time; time.sleep(600)"])
 
 
-def test_what_was_noted_is_ended_and_the_folder_removed() -> None:
+def test_a_process_that_was_noted_is_ended_and_the_folder_removed() -> None:
     place = Place()
     process = sleeper()
     place.note(process.pid)
@@ -59,7 +59,7 @@ def test_only_what_belongs_to_drills_that_are_gone_is_swept(tmp_path: Path, monk
 
 
 @ROOT
-def test_what_is_mounted_in_the_folder_is_unmounted() -> None:
+def test_mounts_in_the_folder_are_unmounted() -> None:
     place = Place()
     mounted = place.folder / "disk"
     mounted.mkdir()

@@ -61,7 +61,7 @@ def test_commands_are_split_and_filled_in(good: ClusterFile) -> None:
     assert good.heal(kill, "s1") == [("ssh", "10.0.0.1", "sudo", "systemctl", "start", "volstore@1")]
 
 
-def test_what_fills_a_placeholder_is_one_word_whatever_is_in_it(good: ClusterFile) -> None:
+def test_a_value_that_fills_a_placeholder_is_one_word_whatever_is_in_it(good: ClusterFile) -> None:
     assert good.heal(Fault(FaultKind.KILL, ("s3",)), "s3") == [("ssh", "fd00::3", "sudo", "systemctl", "start", "it's")]
 
 
@@ -88,7 +88,9 @@ def test_a_faults_own_figures_are_filled_in(good: ClusterFile) -> None:
     ],
     ids=str,
 )
-def test_what_can_not_be_done_and_undone_is_known_beforehand(good: ClusterFile, fault: Fault, why: str | None) -> None:
+def test_a_fault_that_cannot_be_done_and_undone_is_known_beforehand(
+    good: ClusterFile, fault: Fault, why: str | None
+) -> None:
     assert good.has(fault) == why
 
 
@@ -124,7 +126,7 @@ NODE = '[[nodes]]\nname = "s1"\nurl = "http://10.0.0.1:4646"\n'
         (NODE + "[nodes.faults.pause]\ndo = 'x {y}'", "nodes.s1.faults.pause.do: no placeholder {y}"),
     ],
 )
-def test_what_is_wrong_is_named_with_its_file(tmp_path: Path, text: str, why: str) -> None:
+def test_an_error_names_its_file(tmp_path: Path, text: str, why: str) -> None:
     path = written(tmp_path, text)
     with pytest.raises(TargetError) as raised:
         read(path, {})

@@ -29,7 +29,7 @@ async def test_a_command_says_what_it_printed() -> None:
     assert await run(["sh", "-c", "echo out; echo err >&2"], 10) == "out\nerr"
 
 
-async def test_a_command_gets_no_input_so_that_it_can_not_ask_for_a_password() -> None:
+async def test_a_command_gets_no_input_so_that_it_cannot_ask_for_a_password() -> None:
     assert await run(["cat"], 10) == ""
 
 
@@ -78,7 +78,7 @@ async def test_a_command_that_is_given_up_is_stopped(tmp_path: Path) -> None:
 # The watchdog.
 
 
-def test_what_is_not_healed_when_the_drill_is_gone_is_healed_then_last_first(tmp_path: Path) -> None:
+def test_a_fault_that_is_not_healed_when_the_drill_is_gone_is_healed_then_last_first(tmp_path: Path) -> None:
     done = tmp_path / "done"
     watchdog = Watchdog(10.0)
     watchdog.breaks([["sh", "-c", f"echo first >>{done}"]])

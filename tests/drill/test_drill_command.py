@@ -151,7 +151,7 @@ def test_a_drill_that_is_interrupted_twice_leaves_nothing(begun: subprocess.Pope
     assert left_of(begun.pid) == []
 
 
-def test_what_a_killed_drill_leaves_goes_away_with_the_next(begun: subprocess.Popen[str]) -> None:
+def test_debris_that_a_killed_drill_leaves_goes_away_with_the_next(begun: subprocess.Popen[str]) -> None:
     assert left_of(begun.pid)
     begun.kill()
     begun.wait()

@@ -87,7 +87,7 @@ async def test_a_whole_drill_kills_and_pauses_and_leaves_the_cluster_as_it_was(c
         assert await volumes_left(cluster) == []
 
 
-async def test_nothing_is_broken_that_the_cluster_can_not_spare(cluster: Cluster) -> None:
+async def test_nothing_is_broken_that_the_cluster_cannot_spare(cluster: Cluster) -> None:
     async with running(cluster), begun(cluster.write()) as (target, _):
         await target.do(Fault(FaultKind.PAUSE, ("s2",)))
         # Where s2 led, it may be that nobody leads just now.
@@ -102,7 +102,7 @@ async def test_nothing_is_broken_that_the_cluster_can_not_spare(cluster: Cluster
         await until(cluster.nodes[1].runs, what="the healed node")
 
 
-async def test_what_stands_at_the_end_is_healed(cluster: Cluster) -> None:
+async def test_a_fault_that_stands_at_the_end_is_healed(cluster: Cluster) -> None:
     async with running(cluster):
         async with begun(cluster.write()) as (target, told):
             await target.do(Fault(FaultKind.PAUSE, ("s2",)))

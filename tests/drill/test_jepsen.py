@@ -68,11 +68,11 @@ def test_a_real_drill_is_accepted_and_a_doctored_one_refused(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("history", [history for name, history in GOOD.items() if "comparison" not in name])
-def test_what_is_linearizable_stays_so(history: list[Operation]) -> None:
+def test_a_history_that_is_linearizable_stays_so(history: list[Operation]) -> None:
     assert linearizable(read_back(list(edn(history))), register) is None
 
 
-def test_what_ends_before_another_begins_does_so_in_the_file() -> None:
+def test_an_operation_that_ends_before_another_begins_does_so_in_the_file() -> None:
     write, read = Operation(0, 1, ("write", "a"), True), Operation(2, 3, ("read",), None)
     assert linearizable(read_back(list(edn([write, read]))), register) is not None
     beside = Operation(1, 3, ("read",), None)

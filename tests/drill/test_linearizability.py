@@ -65,12 +65,12 @@ BAD = {
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_what_a_register_can_do_is_accepted(name: str) -> None:
+def test_a_history_that_a_register_can_do_is_accepted(name: str) -> None:
     assert linearizable(GOOD[name], register) is None
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_what_no_register_can_do_is_refused(name: str) -> None:
+def test_a_history_that_no_register_can_do_is_refused(name: str) -> None:
     assert linearizable(BAD[name], register) is not None
 
 

@@ -198,7 +198,7 @@ def test_nothing_is_expected_of_a_node_that_is_not_there() -> None:
         load.expect_down("s2")
 
 
-async def test_a_node_that_can_not_be_asked_at_the_end_is_told_of(tmp_path: Path) -> None:
+async def test_a_node_that_cannot_be_asked_at_the_end_is_told_of(tmp_path: Path) -> None:
     with agents(tmp_path, 1) as nodes:
         nodes[0].start()
         await must_be_whole(nodes)
@@ -210,7 +210,7 @@ async def test_a_node_that_can_not_be_asked_at_the_end_is_told_of(tmp_path: Path
     assert gone.error.startswith("the request for its digest was answered: ")
 
 
-def test_evidence_that_can_not_be_kept_is_an_error() -> None:
+def test_evidence_that_cannot_be_kept_is_an_error() -> None:
     with pytest.raises(OSError, match="No space left on device"):
         Recording(Path("/dev/full"), {})
 

@@ -29,7 +29,7 @@ def longest(requests: list[Request], *absences: Absence, until: float = 20.0, wh
     return found
 
 
-def test_who_pauses_between_two_requests_is_not_kept_waiting() -> None:
+def test_a_client_that_pauses_between_two_requests_is_not_kept_waiting() -> None:
     found = longest(steady(0, 20))
     assert found.seconds == pytest.approx(0.01)
 
@@ -51,7 +51,7 @@ def test_refusals_are_no_answers() -> None:
     assert longest([*steady(0, 10), *refused, *steady(13, 20)]).seconds == pytest.approx(3.01)
 
 
-def test_what_was_under_way_at_the_fault_counts_from_the_fault_on() -> None:
+def test_a_request_that_was_under_way_at_the_fault_counts_from_the_fault_on() -> None:
     found = longest([*steady(0, 9), asked(9.5, 10.8), *steady(11, 20)])
     assert found.start == 10.0
     assert found.seconds == pytest.approx(0.8)

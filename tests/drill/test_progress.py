@@ -106,7 +106,7 @@ def test_without_a_console_nothing_is_shown(capfd: pytest.CaptureFixture[str]) -
 
 
 @pytest.mark.parametrize("make", [plain, terminal])
-def test_what_others_wrote_does_not_steer_the_terminal(make: Callable[[], tuple[Console, io.StringIO]]) -> None:
+def test_text_that_others_wrote_does_not_steer_the_terminal(make: Callable[[], tuple[Console, io.StringIO]]) -> None:
     console, written = make()
     with Progress(console, "drill") as progress:
         progress.event(Event(1.0, "note", "said: \x1b]0;mine\x07 [bold]x[/bold]"))

@@ -49,7 +49,7 @@ def test_the_summary_of_a_drill_that_failed_has_the_history() -> None:
     assert said["checks"][-1]["history"][0].startswith("0.00 s")
 
 
-def test_what_was_not_measured_is_null_and_not_zero() -> None:
+def test_a_value_that_was_not_measured_is_null_and_not_zero() -> None:
     said = summary(nothing())
     assert said["longest_outage"] == {"writes": None, "reads": None}
     assert said["requests"]["all"]["p99"] is None

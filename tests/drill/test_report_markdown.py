@@ -19,7 +19,7 @@ def test_a_comment_begins_with_the_verdict_and_has_every_promise() -> None:
         assert check.name in made
 
 
-def test_what_was_broken_stands_before_the_figures_with_its_history() -> None:
+def test_a_promise_that_was_broken_stands_before_the_figures_with_its_history() -> None:
     made = markdown(failed(recorded()))
     assert made.startswith("## Drill leader-kill: FAILED ✗\n")
     broken = made.index("**No write lost**: 1 of 200 is gone")
@@ -28,7 +28,7 @@ def test_what_was_broken_stands_before_the_figures_with_its_history() -> None:
     )
 
 
-def test_a_history_is_shown_as_it_is_and_can_not_end_its_own_block() -> None:
+def test_a_history_is_shown_as_it_is_and_cannot_end_its_own_block() -> None:
     check = Check("x", False, "", ["```", "````text"])
     made = markdown(replace(recorded(), checks=[check]))
     assert "`````text\n```\n````text\n`````\n" in made

@@ -50,7 +50,7 @@ def test_the_page_of_a_real_drill_shows_its_verdict_promises_events_and_settings
     }
 
 
-def test_what_was_broken_comes_first_with_the_history_that_shows_it() -> None:
+def test_a_promise_that_was_broken_comes_first_with_the_history_that_shows_it() -> None:
     page = tree(failed(recorded()))
     assert texts(next(page.iter("h1"))) == "leader-kill ✗ failed"
     first = next(item for item in page.iter("li"))

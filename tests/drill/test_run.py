@@ -65,7 +65,7 @@ async def test_a_fault_that_fails_breaks_the_drill_off_and_the_result_says_so(tm
     assert {path.name for path in (tmp_path / "s1-data").iterdir()} >= {"journal"}
 
 
-async def test_what_a_step_left_broken_is_healed_by_a_later_one_or_at_the_end(tmp_path: Path) -> None:
+async def test_a_node_that_a_step_left_broken_is_healed_by_a_later_one_or_at_the_end(tmp_path: Path) -> None:
     target = Watched(tmp_path)
     steps = (
         Step(FaultKind.PAUSE, "s1"),

@@ -72,7 +72,7 @@ def test_a_gauntlet_draws_every_kind_for_times_between_its_bounds_and_never_all_
     }
 
 
-def test_what_cannot_be_had_is_not_drawn() -> None:
+def test_a_fault_that_cannot_be_had_is_not_drawn() -> None:
     random = Random(1)
     assert {draw(GAUNTLET, [FaultKind.KILL], 3, random).kind for _ in range(50)} == {FaultKind.KILL}
 

@@ -41,7 +41,7 @@ def simulated(seed: int, count: int) -> list[Known[int]]:
 
 @settings(max_examples=300, deadline=None)
 @given(seed=st.integers(0, 2**32), count=st.integers(1, 40))
-def test_what_a_register_really_did_is_explained(seed: int, count: int) -> None:
+def test_a_history_that_a_register_really_did_is_explained(seed: int, count: int) -> None:
     assert explained(simulated(seed, count))
 
 

@@ -78,7 +78,7 @@ def test_each_field_that_our_own_server_answers_is_known(view: type[msgspec.Stru
     assert read(dict.fromkeys(names) | {"ID": "v"}).volumes == [{"ID": "v"}]
 
 
-def test_what_the_server_computes_is_left_out_of_a_status() -> None:
+def test_a_field_that_the_server_computes_is_left_out_of_a_status() -> None:
     file = read(VOLUME | COMPUTED)
     assert (file.volumes, file.warnings) == ([VOLUME], [])
 
@@ -90,7 +90,7 @@ def test_the_modes_of_a_volume_without_capabilities_are_its_own() -> None:
     ]
 
 
-def test_what_a_status_hides_is_warned_of() -> None:
+def test_a_field_that_a_status_hides_is_warned_of() -> None:
     file = read(VOLUME | COMPUTED | {"Secrets": None, "MountOptions": None})
     assert file.volumes == [{key: value for key, value in VOLUME.items() if key not in ("Secrets", "MountOptions")}]
     assert file.warnings == [
@@ -118,7 +118,7 @@ def test_what_a_status_hides_is_warned_of() -> None:
         ([{"ID": "v", "CurrentReaders": 0}], 'volume "v" is a row of a list, which lacks capabilities'),
     ],
 )
-def test_what_would_lose_or_forge_something_is_refused(value: Any, expected: str) -> None:
+def test_input_that_would_lose_or_forge_something_is_refused(value: Any, expected: str) -> None:
     with pytest.raises(VolumeFileError, match=re.escape(expected)):
         read(value)
 

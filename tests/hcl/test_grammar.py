@@ -60,7 +60,7 @@ def test_a_text_has_these_items(text: str, items: dict[str, Any]) -> None:
         "a = <E\nE\n", "a = <<E x\nE\n", "a = <<E\nE,\n", "a\0 = 1", "a\f= 1", "a; b", "a: 1", "\ufeffa = 1",
     ],
 )  # fmt: skip
-def test_what_is_no_hcl_is_refused(text: str) -> None:
+def test_input_that_is_no_hcl_is_refused(text: str) -> None:
     with pytest.raises(HclError):
         parser.parse(text)
 
@@ -73,7 +73,7 @@ def test_what_is_no_hcl_is_refused(text: str) -> None:
         "{'a':1}", '{"a":[1,]}', '{"a":[1 2]}', "[]", "1", '{"a":tru', "{\xa0}",
     ],
 )  # fmt: skip
-def test_what_is_no_json_object_is_refused(text: str) -> None:
+def test_input_that_is_no_json_object_is_refused(text: str) -> None:
     with pytest.raises(HclError):
         json_form.parse(text)
 

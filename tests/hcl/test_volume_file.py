@@ -257,7 +257,7 @@ def test_json_is_read_by_the_same_rules(members: dict[str, Any], field: str, exp
      'context { a "b" { } }', 'topology_request "x" { }', "topology_request { required { topology { rack = 1 } } }",
      "capability { access_mode = [1] }"],
 )  # fmt: skip
-def test_what_nomad_refuses_or_drops_is_refused(text: str) -> None:
+def test_input_that_nomad_refuses_or_drops_is_refused(text: str) -> None:
     with pytest.raises(VolumeFileError, match=r"^v\.hcl:\d+:\d+: "):
         parse((START.replace('id = "v"\n', "") if text.startswith("id") else START) + text, "v.hcl")
 

@@ -112,7 +112,7 @@ secrets {
     )
 
 
-def test_what_an_answer_computes_or_leaves_empty_is_no_part_of_the_definition() -> None:
+def test_a_field_that_an_answer_computes_or_leaves_empty_is_no_part_of_the_definition() -> None:
     answer = {
         "Name": "",
         "Schedulable": True,

@@ -53,7 +53,7 @@ async def test_the_cluster_story_goes_as_recorded_until_servers_die(api: Api) ->
 @pytest.mark.parametrize(
     ("story", "bodies"), [("cli-0.11.3.jsonl", ("/v1/volume", "/v1/plugin")), ("cli-1.1.0.jsonl", ())]
 )
-async def test_what_the_nomad_commands_send_is_answered_as_they_need_it(
+async def test_a_request_that_the_nomad_commands_send_is_answered_as_they_need_it(
     api: Api, story: str, bodies: tuple[str, ...]
 ) -> None:
     comparison = Comparison(compares=lambda path: path.startswith(bodies))

@@ -24,7 +24,7 @@ def _snapshot(fleet: Fleet, method: str, body: bytes | None = None) -> bytes:
         connection.close()
 
 
-def test_what_a_restored_registry_does_not_list_stays_mounted_and_is_adopted(fleet: Fleet) -> None:
+def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_adopted(fleet: Fleet) -> None:
     one, two = fleet.host("h1"), fleet.host("h2")
     for host in (one, two):
         host.start()

@@ -14,7 +14,7 @@ from volstore.node.mounting import Mounting
 from volstore.node.sockets import make_room
 
 
-async def test_who_stays_connected_does_not_keep_the_agent_from_stopping(tmp_path: Path) -> None:
+async def test_a_client_that_stays_connected_does_not_keep_the_agent_from_stopping(tmp_path: Path) -> None:
     path, serves = tmp_path / "node.sock", asyncio.Event()
     control = Control(path, cast(Mounting, None), lambda: {"Problem": ""})
     serving = asyncio.create_task(control.serve(serves.set))

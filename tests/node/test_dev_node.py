@@ -19,7 +19,7 @@ exec sleep infinity
 """
 
 
-def test_what_it_says_to_try_next_works_at_once_also_when_it_is_started_again(tmp_path: Path) -> None:
+def test_the_suggested_commands_work_at_once_also_after_a_restart(tmp_path: Path) -> None:
     own = ["unshare", "--net", "--mount", "--propagation", "private", "sh", "-c", _OWN]
     with subprocess.Popen(own, stdout=subprocess.PIPE, text=True) as place:
         assert place.stdout is not None

@@ -202,7 +202,7 @@ def test_nothing_is_gone_while_a_dead_drivers_child_still_mounts_it(world: World
     world.gone()
 
 
-def test_what_a_driver_mounted_late_before_it_died_is_undone_when_it_is_back(world: World) -> None:
+def test_a_mount_that_a_driver_mounted_late_before_it_died_is_undone_when_it_is_back(world: World) -> None:
     """Until then nobody could unmount it."""
     world.volume()
     world.driver_settings.makes_parents = True

@@ -65,7 +65,7 @@ def test_a_volume_goes_from_host_to_host(fleet: Fleet) -> None:
     assert nodes == ["storage-h1", "storage-h2"]
 
 
-def test_who_repeats_a_mount_and_hangs_up_unmounts_nothing(fleet: Fleet) -> None:
+def test_a_client_that_repeats_a_mount_and_hangs_up_unmounts_nothing(fleet: Fleet) -> None:
     host = one_host(fleet)
     path = host.mount()
     with socket.socket(socket.AF_UNIX) as client:
@@ -77,7 +77,7 @@ def test_who_repeats_a_mount_and_hangs_up_unmounts_nothing(fleet: Fleet) -> None
     assert (path / "data").exists()
 
 
-def test_a_path_that_can_not_be_mounted_on_is_refused_before_the_claim(fleet: Fleet) -> None:
+def test_a_path_that_cannot_be_mounted_on_is_refused_before_the_claim(fleet: Fleet) -> None:
     host = one_host(fleet)
     (host.user / "full").mkdir()
     (host.user / "full" / "file").touch()
@@ -295,7 +295,7 @@ def test_an_agent_that_has_not_heard_what_is_claimed_does_not_call_it_unmounted(
     nothing_left(host)
 
 
-def test_a_mount_that_can_not_be_undone_at_once_is_undone_later(fleet: Fleet) -> None:
+def test_a_mount_that_cannot_be_undone_at_once_is_undone_later(fleet: Fleet) -> None:
     host = one_host(fleet)
     fleet.faults(Fault(call="NodePublishVolume", kind="dies"))
     code, _, err = host.run("mount", "--wait", "2s", "db1", str(host.user / "db1"))

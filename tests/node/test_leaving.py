@@ -156,7 +156,7 @@ def test_force_leaves_no_file_system_of_a_disk_to_a_reader(world: World) -> None
     until(lambda: world.state("a1") == "gone", world.error)
 
 
-def test_what_a_driver_leaves_in_the_staging_directory_holds_no_volume(world: World) -> None:
+def test_a_file_that_a_driver_leaves_in_the_staging_directory_holds_no_volume(world: World) -> None:
     world.driver_settings.stage_mounts = world.driver_settings.stages_below = True
     data = world.volume() / "data"
     mounted(world)

@@ -214,7 +214,7 @@ def test_force_does_not_take_a_volume_from_under_a_writer(world: World, how: str
     world.gone()
 
 
-def test_what_a_user_mounted_inside_is_not_unmounted(world: World) -> None:
+def test_a_mount_that_a_user_mounted_inside_is_not_unmounted(world: World) -> None:
     (world.volume() / "inside").mkdir()
     world.start_driver()
     world.start_agent()

@@ -116,7 +116,7 @@ def test_a_driver_that_dies_in_attach_leaves_an_outcome_that_says_unknown(world:
     assert outcome(world, 2)["Outcome"]["Code"] == "OK"
 
 
-def test_what_the_plugin_does_not_advertise_is_not_called(world: World) -> None:
+def test_a_call_that_the_plugin_does_not_advertise_is_not_called(world: World) -> None:
     world.volume()
     world.start_driver()
     world.want()

@@ -38,7 +38,7 @@ def test_the_base_changes_only_while_nothing_is_mounted(tmp_path: Path) -> None:
     check(tmp_path, Place(machine="one", base_dir="/srv/other"), NOTHING)
 
 
-def test_a_file_that_can_not_be_read_is_no_leave(tmp_path: Path) -> None:
+def test_a_file_that_cannot_be_read_is_no_leave(tmp_path: Path) -> None:
     check(tmp_path, HERE, NOTHING)
     load_identity(tmp_path)
     (tmp_path / "place.json").write_text("{")

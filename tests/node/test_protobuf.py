@@ -47,7 +47,7 @@ GOLDEN = Path(__file__).parent / "wire.jsonl"
 
 
 @given(VALUES)
-def test_what_is_encoded_is_decoded(value: dict[str, Any]) -> None:
+def test_a_value_that_is_encoded_is_decoded(value: dict[str, Any]) -> None:
     assert EVERYTHING.decode(EVERYTHING.encode(value)) == value
 
 
@@ -93,7 +93,7 @@ def test_packed_and_single_numbers_are_the_same() -> None:
         ("00", "number 0"),
     ],
 )
-def test_what_is_no_message_is_refused(data: str, what: str) -> None:
+def test_input_that_is_no_message_is_refused(data: str, what: str) -> None:
     with pytest.raises(WireError, match=what):
         EVERYTHING.decode(bytes.fromhex(data))
 

@@ -29,7 +29,7 @@ def test_a_host_is_described_by_file_variables_and_flags(tmp_path: Path) -> None
     assert load({"meta": ("rack=r2",)}, {}, str(file)).meta == {"rack": "r2"}
 
 
-def test_what_is_no_pair_is_refused() -> None:
+def test_input_that_is_no_pair_is_refused() -> None:
     with pytest.raises(SettingsError, match="write it as KEY=VALUE"):
         load({"meta": ("rack",)}, {}, None)
 

@@ -35,7 +35,7 @@ def address(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     return f"{request.getfixturevalue('s3')}/of/volstore"
 
 
-def test_what_is_written_is_listed_read_and_removed(address: str) -> None:
+def test_a_file_that_is_written_is_listed_read_and_removed(address: str) -> None:
     there = place(address)
     assert there.kept() == []
     there.write(OLD, b"one")
@@ -67,7 +67,7 @@ def test_old_backups_go_by_the_age_that_the_newest_one_gives_them(tmp_path: Path
     assert [one.name for one in there.kept()] == [NEW, "mine.snap"]
 
 
-def test_what_another_program_keeps_there_neither_goes_nor_counts(tmp_path: Path) -> None:
+def test_a_file_that_another_program_keeps_there_neither_goes_nor_counts(tmp_path: Path) -> None:
     there = place(str(tmp_path))
     for name, written in ((OLD, 1000), (NEW, 2000), ("etcd.snap", 9000)):
         there.write(name, b"1")
@@ -161,7 +161,9 @@ def last_answer(status: str, body: bytes = b"") -> bytes:
     ],
     ids=["a website", "a proxy", "a redirection"],
 )
-def test_what_is_no_storage_is_not_believed(s3: str, monkeypatch: pytest.MonkeyPatch, answer: bytes, why: str) -> None:
+def test_a_server_that_is_no_storage_is_not_believed(
+    s3: str, monkeypatch: pytest.MonkeyPatch, answer: bytes, why: str
+) -> None:
     there = place(s3)
     with breaking_off(monkeypatch, answer, whole=True):
         for use in (lambda: there.write(OLD, b"1"), there.kept, lambda: there.read(OLD)):

@@ -68,7 +68,7 @@ async def _put(client: Client, node: Agent, name: str) -> None:
     await client.put(f"{node.url}/v1/namespace/{name}", {"Name": name})
 
 
-async def test_an_agent_says_when_its_audit_file_can_not_be_opened_and_does_not_start(tmp_path: Path) -> None:
+async def test_an_agent_says_when_its_audit_file_cannot_be_opened_and_does_not_start(tmp_path: Path) -> None:
     with agents(tmp_path, 1, "--audit-file", str(tmp_path / "none" / "audit")) as (node,):
         node.start()
         assert node.process is not None

@@ -76,7 +76,7 @@ def shown(node: Agent) -> list[str]:
     return list(verify_journal(node.folder / node.name)["keys"])
 
 
-async def test_keys_that_can_not_be_used_stop_a_start_and_leave_a_running_node_as_it_was(tmp_path: Path) -> None:
+async def test_keys_that_cannot_be_used_stop_a_start_and_leave_a_running_node_as_it_was(tmp_path: Path) -> None:
     keys = tmp_path / "keys"
     keys.write_text("nonsense")
     with agents(tmp_path, 1, "--encryption-key-file", str(keys)) as (node,):

@@ -228,7 +228,7 @@ async def _waiting(session: aiohttp.ClientSession, node: Agent) -> bool:
         return "volstore_blocking_queries 1.0" in await response.text()
 
 
-async def test_what_is_no_backup_is_refused_and_changes_nothing(tmp_path: Path) -> None:
+async def test_a_file_that_is_no_backup_is_refused_and_changes_nothing(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (nodes, session):
         async with session.put(f"{nodes[0].url}/v1/volume/csi/v", json={"Volumes": [volume("v")]}) as response:
             assert response.status == 200

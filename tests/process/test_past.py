@@ -96,7 +96,7 @@ async def test_any_earlier_moment_is_built_again_to_the_byte(tmp_path: Path, enc
             assert (await backup(session, node, state.index)).digest() == state.digest()
 
 
-async def test_what_a_mistake_removed_comes_back(tmp_path: Path) -> None:
+async def test_a_volume_that_a_mistake_removed_comes_back(tmp_path: Path) -> None:
     with agents(tmp_path, 3, *SNAPSHOTS) as nodes:
         for node in nodes:
             node.start()

@@ -205,7 +205,7 @@ async def test_a_node_that_fails_while_its_log_breaks_ends(
         await _fails_in_time(one, session, tmp_path, writer)
 
 
-async def test_a_node_that_fails_says_why_and_ends_though_it_can_not_be_stopped_in_order(
+async def test_a_node_that_fails_says_why_and_ends_though_it_cannot_be_stopped_in_order(
     one: Agent, session: aiohttp.ClientSession, tmp_path: Path
 ) -> None:
     for how, forced in (("well", False), ("hangs", True)):

@@ -215,7 +215,7 @@ async def test_members_ask_each_other_over_https_and_a_new_one_joins_so(tmp_path
             assert await leader(session, nodes) is follower
 
 
-async def test_who_is_no_server_gets_no_further_than_the_handshake(tmp_path: Path) -> None:
+async def test_a_peer_that_is_no_server_gets_no_further_than_the_handshake(tmp_path: Path) -> None:
     ca, other = authority(tmp_path / "ca"), authority(tmp_path / "other")
     for role in (Role.CLIENT, Role.CLI):
         issue(ca, role, "s2", tmp_path / role.value)
@@ -273,7 +273,7 @@ async def test_a_revoked_certificate_opens_no_port_and_its_connections_end(tmp_p
             ]
 
 
-async def test_what_puts_a_node_at_risk_is_told_at_each_start(tmp_path: Path) -> None:
+async def test_a_setting_that_puts_a_node_at_risk_is_told_at_each_start(tmp_path: Path) -> None:
     ca = authority(tmp_path / "ca")
     with secured(tmp_path, 1, ca) as (node,):
         own = tmp_path / "tls-s1"
@@ -289,7 +289,7 @@ async def test_what_puts_a_node_at_risk_is_told_at_each_start(tmp_path: Path) ->
             assert node.stop() == 0
 
 
-async def test_files_that_can_not_be_used_stop_a_start_and_leave_a_running_node_as_it_was(tmp_path: Path) -> None:
+async def test_files_that_cannot_be_used_stop_a_start_and_leave_a_running_node_as_it_was(tmp_path: Path) -> None:
     ca = authority(tmp_path / "ca")
     with secured(tmp_path, 1, ca) as (node,):
         certificate = tmp_path / "tls-s1" / "cert.pem"

@@ -114,7 +114,7 @@ def test_nothing_of_a_dead_process_runs_any_more() -> None:
     assert seen == []
 
 
-def test_what_asyncio_would_only_log_is_told() -> None:
+def test_an_error_that_asyncio_would_only_log_is_told() -> None:
     scheduler = Scheduler()
     told: list[BaseException] = []
     loop = NodeLoop(scheduler, failed=told.append)

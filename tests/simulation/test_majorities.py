@@ -120,7 +120,7 @@ def test_an_entry_that_a_follower_dropped_again_is_not_held(formed: Formed) -> N
     assert formed.world.violation == ("on a majority's disks", f"entry {formed.index} is committed with 1 of 3 disks")
 
 
-def test_who_has_no_majority_of_votes_does_not_lead(formed: Formed) -> None:
+def test_a_node_that_has_no_majority_of_votes_does_not_lead(formed: Formed) -> None:
     """Repeating one, or promising one, gives no other."""
     other, term = formed.other, formed.term
     for frame in (["vote", term, True, True], ["vote", term, False, False], ["vote", term - 1, True, False]):

@@ -79,7 +79,7 @@ def test_bytes_arrive_in_order(pair: Pair) -> None:
     assert b"".join(pair.got) == bytes(range(200))
 
 
-def test_what_is_written_to_a_cut_link_arrives_when_it_is_whole_again(pair: Pair) -> None:
+def test_data_that_is_written_to_a_cut_link_arrives_when_it_is_whole_again(pair: Pair) -> None:
     stream = pair.connect()
     pair.wire.block("a", "b")
     stream.write(b"late")
@@ -187,7 +187,7 @@ def test_a_slow_link_holds_the_sender_back(pair: Pair) -> None:
     assert left[1] > began + 60
 
 
-def test_what_was_sent_before_a_clean_close_arrives(pair: Pair) -> None:
+def test_data_that_was_sent_before_a_clean_close_arrives(pair: Pair) -> None:
     stream = pair.connect()
     stream.write(b"goodbye")
     stream.close()

@@ -60,7 +60,7 @@ ONCE = (
 
 
 @pytest.mark.parametrize("once", ONCE, ids=lambda once: once.way.__name__)
-def test_what_was_done_wrong_is_found_by_seeds_that_pass_now(once: Once, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_old_faults_are_found_by_seeds_that_pass_now(once: Once, monkeypatch: pytest.MonkeyPatch) -> None:
     for seed in once.seeds:
         with monkeypatch.context() as patch:
             once.way(patch)

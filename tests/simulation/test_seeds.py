@@ -101,12 +101,12 @@ def _check(seed: int, plan: Plan | None = None) -> Result:
 
 
 @pytest.mark.parametrize("seed", FOUND)
-def test_what_was_found_once_stays_mended(seed: int) -> None:
+def test_a_fault_that_was_found_once_stays_mended(seed: int) -> None:
     _check(seed)
 
 
 @pytest.mark.parametrize("found", FOUND_AMONG, ids=lambda found: found.what)
-def test_what_was_found_among_few_kinds_of_faults_stays_mended(found: Found) -> None:
+def test_a_fault_that_was_found_among_few_kinds_of_faults_stays_mended(found: Found) -> None:
     _check(found.seed, draw_plan(found.seed, kinds=lambda _random: dict(found.kinds), changes=found.changes))
 
 
@@ -141,7 +141,7 @@ def test_a_seed_gives_the_same_trace_to_the_byte_whatever_the_hash_seed() -> Non
     assert first == _trace_in_a_process(103, "4242")
 
 
-def test_what_ran_before_changes_nothing() -> None:
+def test_earlier_runs_change_nothing() -> None:
     alone = run(draw_plan(103), trace=True).trace
     run(draw_plan(104))
     assert run(draw_plan(103), trace=True).trace == alone

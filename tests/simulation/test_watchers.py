@@ -176,7 +176,7 @@ def test_a_mistake_in_the_way_of_a_read_is_found_by_seeds_that_pass_without_it(
     pytest.fail(f"none of {SEEDS} finds it")
 
 
-def test_who_follows_something_is_woken_by_changes_and_hangs_up_at_times() -> None:
+def test_a_client_that_follows_something_is_woken_by_changes_and_hangs_up_at_times() -> None:
     """Otherwise nobody would find the mistakes above."""
     result = without_a_mistake(SEEDS[0], tuple(BEHIND.items()))
     assert result.violation is None

@@ -68,7 +68,7 @@ def test_the_death_of_a_leader_is_seen(browser: Browser, nodes: list[Agent]) -> 
     page.context.close()
 
 
-def test_what_is_known_is_shown_while_nobody_leads(browser: Browser, nodes: list[Agent]) -> None:
+def test_a_state_that_is_known_is_shown_while_nobody_leads(browser: Browser, nodes: list[Agent]) -> None:
     page = at(browser, nodes[0])
     with killed(*nodes[1:]):
         expect(page.locator(".banner")).to_contain_text("knows of no leader")

@@ -43,7 +43,7 @@ def test_lists_are_searched_in_any_case_and_by_odd_texts(page: Page) -> None:
     expect(page.get_by_text("Nothing found")).to_be_visible()
 
 
-def test_what_is_down_is_told_first_and_lists_narrow_to_it(page: Page, nodes: list[Agent]) -> None:
+def test_problems_come_first_and_lists_narrow_to_them(page: Page, nodes: list[Agent]) -> None:
     plugins = {"aws-ebs0": {"Healthy": True, "HealthDescription": "healthy"}}
     lost = {"SecretID": node_id(901), "Name": "lost.example.net", "Status": "down", "CSINodePlugins": plugins}
     job = {**allocation(901, volumes(1)[0]), "NodeID": node_id(901), "ClientStatus": "lost"}
@@ -110,7 +110,7 @@ def test_something_is_seen_before_the_modules_come(page: Page) -> None:
     expect(page.get_by_text("volstore", exact=True)).to_be_visible()
 
 
-def test_whoever_chooses_by_keyboard_stays_where_they_are(page: Page) -> None:
+def test_choosing_by_keyboard_keeps_the_focus(page: Page) -> None:
     page.goto("#/volumes")
     chip = page.get_by_role("link", name="In use")
     chip.focus()

@@ -99,7 +99,7 @@ def test_a_token_that_may_only_list_is_told_so_before_it_fills_a_form_or_waits(v
     expect(visitor.get_by_role("main")).to_contain_text("Your token doesn’t allow this")
 
 
-def test_what_a_policy_says_is_read_beside_its_name(visitor: Page, guarded: Guarded) -> None:
+def test_a_rule_that_a_policy_says_is_read_beside_its_name(visitor: Page, guarded: Guarded) -> None:
     visitor.goto("")
     sign_in(visitor, guarded.token)
     visitor.goto("#/access")

@@ -44,7 +44,7 @@ def namespaces(node: str) -> list[str]:
         return [one["Name"] for one in json.load(answer)]
 
 
-def test_a_page_of_another_site_can_not_use_a_node(browser: Browser, site: str) -> None:
+def test_a_page_of_another_site_cannot_use_a_node(browser: Browser, site: str) -> None:
     with serving(InProcessRegistry()) as (node, _):
         context = browser.new_context()
         page = context.new_page()
@@ -64,7 +64,7 @@ def test_a_page_of_another_site_can_not_use_a_node(browser: Browser, site: str) 
             assert namespaces(node) == ["default", "stolen"]  # any program may do it
 
 
-def test_a_page_whose_name_leads_to_a_node_can_not_make_its_first_token(browser: Browser) -> None:
+def test_a_page_whose_name_leads_to_a_node_cannot_make_its_first_token(browser: Browser) -> None:
     registry = InProcessRegistry()
     with serving(registry, acl=True) as (node, _), browser.new_context() as context:
         page = context.new_page()

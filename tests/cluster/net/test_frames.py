@@ -101,7 +101,7 @@ BODIES = {
 
 
 @pytest.mark.parametrize("body", BODIES.values(), ids=BODIES.keys())
-def test_what_is_no_frame_is_refused_with_a_reason(body: bytes) -> None:
+def test_input_that_is_no_frame_is_refused_with_a_reason(body: bytes) -> None:
     with pytest.raises(FrameError) as refusal:
         decode(body, LIMITS)
     assert len(str(refusal.value)) > 5

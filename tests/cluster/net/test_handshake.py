@@ -80,7 +80,7 @@ def test_versions_that_overlap_agree_on_the_highest_in_common() -> None:
     assert judge_hello(newer, PLAIN, NONCE) == Accept(handshake.HIGHEST_VERSION)
 
 
-def test_what_one_side_writes_the_other_reads() -> None:
+def test_a_message_that_one_side_writes_the_other_reads() -> None:
     invitation = Invitation(HELLO.card, NONCE)
     assert read_invitation(invitation_frame(invitation)) == invitation
     assert read_hello(hello_frame(HELLO)) == HELLO

@@ -90,7 +90,7 @@ def test_a_removal_is_believed_of_a_voter_that_knows_a_later_configuration(
     assert removal_counts(ME, OURS, sender, index, follows=False, rival=rival) is believed
 
 
-def test_who_is_named_by_nothing_that_it_knows_believes_the_leader_that_it_follows() -> None:
+def test_a_node_that_is_named_by_nothing_that_it_knows_believes_the_leader_that_it_follows() -> None:
     for ours in (Configuration(()), OURS):
         me = ("s1", b"a new disk, which catches up")
         assert removal_counts(me, ours, "s2", 10, follows=True, rival=False)
@@ -276,7 +276,9 @@ async def test_of_one_that_a_member_vouched_for_nothing_is_taken_but_raft_and_it
     assert all(b"a stranger's command" not in machine.items for machine in three.machines.values())
 
 
-async def test_who_lags_hears_a_leader_that_it_has_never_heard_of_once_a_member_vouches_for_it(three: Members) -> None:
+async def test_a_node_that_lags_hears_a_leader_that_it_has_never_heard_of_once_a_member_vouches_for_it(
+    three: Members,
+) -> None:
     await three.fill("s1", 5)
     await three.stop("s1")
     new = await three.join("s4")
@@ -291,7 +293,7 @@ async def test_who_lags_hears_a_leader_that_it_has_never_heard_of_once_a_member_
     await three.agree()
 
 
-async def test_who_waits_to_be_added_hears_those_alone_who_were_introduced_to_it(
+async def test_a_node_that_waits_to_be_added_hears_those_alone_who_were_introduced_to_it(
     three: Members, strange: Callable[..., Stranger]
 ) -> None:
     await three.fill("s1", 5)
@@ -478,7 +480,7 @@ async def test_however_many_come_under_names_of_their_own_none_is_heard_and_each
         await members.stop()
 
 
-async def test_who_returns_when_all_disks_were_replaced_hears_a_majority_of_the_names_and_no_fewer(
+async def test_a_node_that_returns_when_all_disks_were_replaced_hears_a_majority_of_the_names_and_no_fewer(
     three: Members, strange: Callable[..., Stranger]
 ) -> None:
     await three.fill("s1", 5)

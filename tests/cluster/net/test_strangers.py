@@ -15,7 +15,7 @@ from cluster.net.handshake import Card, Hello, Identity, hello_frame, read_invit
 from tests.cluster.node.members import QUICK, Member, Start, Witness, contexts, introduce_all, until_connected
 
 
-async def test_who_is_not_admitted_is_told_why_and_both_sides_log_it(start: Start, witness: Witness) -> None:
+async def test_a_peer_that_is_not_admitted_is_told_why_and_both_sides_log_it(start: Start, witness: Witness) -> None:
     one, two = await start("n1"), await start("n2")
     one.admits["n2"] = "n2 was removed from this cluster"
     introduce_all(one, two)

@@ -78,7 +78,9 @@ async def test_bytes_arrive_in_both_directions_and_the_end_is_seen(door: Door) -
     assert await there.read(10) == b""
 
 
-async def test_what_comes_is_handed_over_in_order_from_what_came_before_it_was_asked_for_to_the_end(door: Door) -> None:
+async def test_data_that_comes_is_handed_over_in_order_from_what_came_before_it_was_asked_for_to_the_end(
+    door: Door,
+) -> None:
     here = await door.network.connect(door.listener.address())
     there = await door.accepted.get()
     there.write(b"0123456789" * 100_000)
@@ -231,7 +233,7 @@ def one_sided(authority: trustme.CA) -> ssl.SSLContext:
 
 
 @pytest.mark.parametrize("stranger", ["another authority", "no certificate", "no name", "another role", "no TLS"])
-async def test_who_cannot_prove_a_name_never_reaches_serve_and_is_logged_once(
+async def test_a_peer_that_cannot_prove_a_name_never_reaches_serve_and_is_logged_once(
     authority: trustme.CA, stranger: str
 ) -> None:
     door = Door(replace(contexts(authority, "n1", "member.test"), every_member="member.test"))
@@ -295,7 +297,7 @@ async def test_a_certificate_with_nothing_but_names_of_all_is_refused(authority:
     assert "names no member" in door.log.named("stranger_refused")[0]["reason"]
 
 
-def test_what_comes_early_is_part_of_the_handshake_on_the_loop_that_agents_run_on(authority: trustme.CA) -> None:
+def test_data_that_comes_early_is_part_of_the_handshake_on_the_loop_that_agents_run_on(authority: trustme.CA) -> None:
     async def handshakes() -> None:
         door = Door(contexts(authority, "n1"), handshake_timeout=10.0)
         host, port = (await door.open()).split(":")

@@ -168,7 +168,9 @@ async def test_a_frame_that_leaves_at_once_is_gone_before_the_loop_turns(start: 
     assert [frame[1] for _, frame in two.messages] == [1, 2, 3]
 
 
-async def test_what_is_sent_at_once_to_a_peer_that_does_not_read_is_queued_within_the_limit(start: Start) -> None:
+async def test_a_message_that_is_sent_at_once_to_a_peer_that_does_not_read_is_queued_within_the_limit(
+    start: Start,
+) -> None:
     limits = replace(QUICK, queue_bytes=64 << 20)
     one, two = await start("n1", limits=limits), await start("n2", limits=limits)
     wire = Wire(two.address)
@@ -287,7 +289,7 @@ async def test_set_peers_drops_who_is_gone_and_redials_who_moved(start: Start, w
     await wire.close()
 
 
-async def test_who_came_with_another_disk_than_is_known_now_loses_its_connections(
+async def test_a_peer_that_came_with_another_disk_than_is_known_now_loses_its_connections(
     start: Start, witness: Witness
 ) -> None:
     one, two = await start("n1"), await start("n2")

@@ -58,7 +58,7 @@ async def test_many_questions_at_once_get_their_own_answers(three: Answering) ->
     assert not three["s1"]._node.leader_questions._asked
 
 
-async def test_a_leader_that_can_not_answer_yet_is_asked_again(three: Answering) -> None:
+async def test_a_leader_that_cannot_answer_yet_is_asked_again(three: Answering) -> None:
     leader = (await three.led()).options.name
     other = next(name for name in three.logs if name != leader)
     for name in (leader, other):

@@ -28,7 +28,7 @@ def test_one_that_catches_up_grows_old_though_it_hears_the_leader() -> None:
     assert fresh.age(9.0) == 8.0
 
 
-def test_what_was_awaited_counts_from_when_it_was_heard_of() -> None:
+def test_an_index_that_was_awaited_counts_from_when_it_was_heard_of() -> None:
     fresh = Freshness(0.0, heartbeat=0.1)
     fresh.heard(1.0, commit_index=9, applied=5, same_term=True)
     fresh.heard(3.0, commit_index=12, applied=8, same_term=True)
@@ -47,7 +47,7 @@ def test_a_new_leader_doesn_t_know_yet_what_is_committed() -> None:
     assert fresh.age(9.0) == 0.0
 
 
-def test_what_arrives_late_is_as_old_as_the_last_answer_that_the_leader_had() -> None:
+def test_a_message_that_arrives_late_is_as_old_as_the_last_answer_that_the_leader_had() -> None:
     fresh = Freshness(0.0, heartbeat=0.1)
     fresh.round_came(7, 1.0)
     fresh.round_came(8, 5.0)

@@ -85,7 +85,7 @@ async def test_a_lone_client_waits_for_nobody_who_was_there_before(
     assert turns == 20
 
 
-async def test_what_comes_to_a_follower_in_one_turn_goes_to_the_leader_in_one_message(
+async def test_a_follower_forwards_the_proposals_of_one_turn_in_one_message(
     three: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked = follower(three, await three.led())
@@ -95,7 +95,7 @@ async def test_what_comes_to_a_follower_in_one_turn_goes_to_the_leader_in_one_me
     await three.agree()
 
 
-async def test_what_a_follower_forwards_is_cut_where_an_entry_would_be(
+async def test_a_batch_that_a_follower_forwards_is_cut_where_an_entry_would_be(
     three: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     asked = follower(three, await three.led())
@@ -107,7 +107,7 @@ async def test_what_a_follower_forwards_is_cut_where_an_entry_would_be(
     await three.agree()
 
 
-async def test_what_waits_to_be_forwarded_while_its_member_is_elected_is_applied_once(three: Members) -> None:
+async def test_a_command_that_waits_to_be_forwarded_while_its_member_is_elected_is_applied_once(three: Members) -> None:
     leader = await three.led()
     asked = follower(three, leader)
     proposing = [asyncio.create_task(three.propose(asked.options.name, b"%d" % n)) for n in range(10)]
@@ -146,7 +146,7 @@ async def test_a_follower_acknowledges_before_it_applies_and_puts_that_off_once(
     assert set(steps) == {(True, False)}
 
 
-async def test_what_fails_while_proposals_are_forwarded_ends_the_node(
+async def test_work_that_fails_while_proposals_are_forwarded_ends_the_node(
     three: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They leave in a turn of their own, outside of any step; the loop would only log it."""
@@ -162,7 +162,7 @@ async def test_what_fails_while_proposals_are_forwarded_ends_the_node(
     assert isinstance(await proposal, Unknown)
 
 
-async def test_what_fails_after_a_removal_ends_the_node(three: Members, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_work_that_fails_after_a_removal_ends_the_node(three: Members, monkeypatch: pytest.MonkeyPatch) -> None:
     """A timer closes the connection of a removed member, outside of any step."""
     leader = await three.led()
     gone = follower(three, leader).options.name
@@ -191,7 +191,9 @@ async def test_no_member_proposes_in_the_session_of_another(three: Members) -> N
     assert b"forged" not in three.machines[other].items
 
 
-async def test_who_was_only_just_elected_is_asked_again_soon(three: Members, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_member_that_was_only_just_elected_is_asked_again_soon(
+    three: Members, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Otherwise a planned restart costs writers on the third node a quarter of a second."""
     asker = follower(three, await three.led())
     intake, sent = asker._node.intake, list[Frame]()

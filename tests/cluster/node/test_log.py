@@ -104,7 +104,7 @@ async def test_proposals_wait_for_a_new_leader_and_are_applied_once(three: Membe
     assert sorted(three.machines[other].items) == sorted(b"%d" % n for n in range(50))
 
 
-async def test_what_nobody_waits_for_any_more_is_brought_to_no_leader(three: Members) -> None:
+async def test_a_command_that_nobody_waits_for_any_more_is_brought_to_no_leader(three: Members) -> None:
     """Its client may have undone it through another member, as one that is cancelled releases its claim."""
     await three.led()
     await until(lambda: three["s1"]._node.intake.open)
@@ -247,7 +247,7 @@ async def test_a_wiped_disk_under_an_old_name_is_refused_and_stops(three: Member
     ("change", "text"),
     [("remove", "'s9' is not a member of this cluster"), ("hand over", "'s9' is not a connected voter")],
 )
-async def test_a_change_of_members_that_can_not_be_made_says_why(three: Members, change: str, text: str) -> None:
+async def test_a_change_of_members_that_cannot_be_made_says_why(three: Members, change: str, text: str) -> None:
     leader = await three.led()
     with pytest.raises(LogError, match=text):
         await (leader.remove_member if change == "remove" else leader.transfer_leadership)("s9", later(5))

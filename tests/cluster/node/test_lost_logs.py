@@ -45,7 +45,7 @@ def judged(logs: LostLogs, name: str, incarnation: bytes, extent: Extent, engine
     return logs.judge(name, incarnation, extent, engine, logs.known(engine))
 
 
-def test_what_was_said_before_an_entry_was_committed_proves_nothing_of_that_entry() -> None:
+def test_a_handshake_from_before_a_commit_proves_nothing_of_that_entry() -> None:
     logs, before, after = LostLogs(), node(100, matches={"b": 100}), node(200, matches={"b": 200, "c": 200})
     known = logs.known(before)
     for name in ("b", "c"):
@@ -53,7 +53,7 @@ def test_what_was_said_before_an_entry_was_committed_proves_nothing_of_that_entr
     assert judged(logs, "b", b"", Extent(5, 150), after) is not None
 
 
-def test_what_a_member_says_of_its_log_is_read_again_and_nonsense_is_nothing() -> None:
+def test_the_extent_of_a_members_log_is_read_back_and_nonsense_is_ignored() -> None:
     assert read(HandshakeMeta({"raft": "a:1"}, lambda: Extent(3, 1082))) == Extent(3, 1082)
     for nonsense in ("", "3", "3:", "3:x", "3:-1", "3:4:5", "³:4", "3:" + "9" * 30):
         assert read({"log": nonsense}) is None
@@ -72,7 +72,7 @@ def test_a_leader_of_the_past_does_not_judge_what_a_later_one_replaced() -> None
     assert judged(LostLogs(), "b", b"", Extent(6, 1080), node(1000, matches={"b": 1082})) is None
 
 
-def test_what_is_committed_and_was_acknowledged_counts_in_every_later_term() -> None:
+def test_an_entry_that_is_committed_and_was_acknowledged_counts_in_every_later_term() -> None:
     known = LostLogs()
     known.note(node(1000, matches={"b": 1082, "c": 900}))
     later_on = node(1000, term=9)

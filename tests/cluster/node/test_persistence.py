@@ -52,7 +52,7 @@ async def test_an_acknowledgement_waits_for_the_sync_of_what_it_says_is_there(fo
     assert follower.acknowledged == [(["ack", 1, 1, True, 1], 1)]
 
 
-async def test_what_is_held_while_the_disk_syncs_leaves_after_that_sync_and_waits_for_no_other(
+async def test_a_message_that_is_held_while_the_disk_syncs_leaves_after_that_sync_and_waits_for_no_other(
     follower: Follower,
 ) -> None:
     follower.disk.delay = 0.05
@@ -63,7 +63,7 @@ async def test_what_is_held_while_the_disk_syncs_leaves_after_that_sync_and_wait
     assert follower.acknowledged == [(["ack", 1, 1, True, 1], 1), (["ack", 1, 2, True, 1], 1)]
 
 
-async def test_what_is_held_for_a_later_entry_waits_for_the_sync_of_that_one(follower: Follower) -> None:
+async def test_a_message_that_is_held_for_a_later_entry_waits_for_the_sync_of_that_one(follower: Follower) -> None:
     follower.disk.delay = 0.05
     follower.hears(["app", 1, 1, 0, 0, 0, [[1, b"\1"]], None])
     follower.hears(["app", 1, 2, 1, 1, 0, [[1, b"\1"]], None])

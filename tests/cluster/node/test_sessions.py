@@ -33,7 +33,7 @@ def test_a_proposal_that_comes_twice_is_applied_once_and_has_one_outcome() -> No
     assert machine.items == [b"x", b"y"]
 
 
-def test_what_the_sender_has_answers_for_is_forgotten_and_refused_when_it_comes_late() -> None:
+def test_a_command_that_the_sender_has_answers_for_is_forgotten_and_refused_when_it_comes_late() -> None:
     state, machine = opened()
     outcomes(state, 2, proposal(A, 1, 1, b"x"), proposal(A, 3, 3, b"z"))
     assert state.outcome(A, 1) is None

@@ -147,7 +147,7 @@ async def test_a_command_that_waits_for_long_is_written_once(
     assert {written(leader)[command] for command in commands} == {1}
 
 
-async def test_what_is_sent_again_after_a_lost_connection_is_not_written_again(
+async def test_a_command_that_is_sent_again_after_a_lost_connection_is_not_written_again(
     three: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leader, asked = await three.led(), follower(three)
@@ -165,7 +165,7 @@ async def test_what_is_sent_again_after_a_lost_connection_is_not_written_again(
     assert not leader._node.intake._held
 
 
-async def test_what_an_earlier_leader_wrote_is_not_written_by_the_next(
+async def test_a_command_that_an_earlier_leader_wrote_is_not_written_by_the_next(
     three: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its member sends it again to the new leader, which has the entry and can't know yet that it is committed."""
@@ -319,7 +319,7 @@ async def _catches_up(members: Members) -> None:
 
 
 @pytest.mark.parametrize("error", [errno.EMFILE, errno.ENFILE, errno.EIO, errno.ENOSPC])
-async def test_a_leader_that_can_not_read_its_snapshot_for_a_while_goes_on(
+async def test_a_leader_that_cannot_read_its_snapshot_for_a_while_goes_on(
     lagging: Members, monkeypatch: pytest.MonkeyPatch, error: int
 ) -> None:
     leader = await lagging.led()

@@ -114,7 +114,7 @@ async def test_an_answer_to_what_was_asked_before_a_leadership_elects_nobody_aft
     assert one.term == 1
 
 
-async def test_who_sends_a_snapshot_leads_its_term_whether_that_was_known_or_not() -> None:
+async def test_a_node_that_sends_a_snapshot_leads_its_term_whether_that_was_known_or_not() -> None:
     talk = Conversation("abc")
     one = talk["a"]
     assert one.heard_in_term(1.0, "b", 3)
@@ -133,7 +133,7 @@ async def test_a_cluster_forms_only_with_all_its_first_members() -> None:
     assert talk.leaders() == []
 
 
-async def test_a_node_that_can_not_write_neither_leads_nor_votes() -> None:
+async def test_a_node_that_cannot_write_neither_leads_nor_votes() -> None:
     talk = Conversation("abc")
     await talk.elect("a")
     for name in "bc":

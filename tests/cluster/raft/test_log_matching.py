@@ -65,7 +65,7 @@ def test_an_append_is_cut_down_to_what_the_log_lacks(
     assert verify_append(Terms(log), previous, previous_term, new, committed=0) == expected
 
 
-def test_what_a_snapshot_covers_is_taken_as_the_leaders() -> None:
+def test_an_entry_that_a_snapshot_covers_is_taken_as_the_leaders() -> None:
     log = Terms([1, 1, 1, 2], base_index=3)
     assert verify_append(log, 1, 1, entries(1), committed=3) == Verified(4, 2, (), 2)
     assert verify_append(log, 1, 1, entries(1, 1, 2, 2), committed=3) == Verified(4, 2, tuple(entries(2)), 5)

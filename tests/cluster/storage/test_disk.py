@@ -29,7 +29,7 @@ def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Disk]:
     real.close()
 
 
-def test_what_is_appended_is_read_back_from_any_place(disk: Disk) -> None:
+def test_data_that_is_appended_is_read_back_from_any_place(disk: Disk) -> None:
     file = disk.open("a", create=True)
     file.append(b"hello ")
     file.append(b"world")
@@ -233,7 +233,7 @@ async def test_closing_finishes_the_work_that_was_given(tmp_path: Path) -> None:
         await disk.run(lambda: None)
 
 
-def test_a_file_that_can_not_be_looked_at_does_not_count_as_removed(tmp_path: Path) -> None:
+def test_a_file_that_cannot_be_looked_at_does_not_count_as_removed(tmp_path: Path) -> None:
     """That would end the node. `Path.exists` hides this error, and since Python 3.14 those of a failing disk, too."""
     (tmp_path / "member").symlink_to("member")
     disk = RealDisk(tmp_path)

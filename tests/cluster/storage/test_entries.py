@@ -82,7 +82,7 @@ def test_an_index_outside_the_log_is_refused_naming_what_there_is() -> None:
     assert log.term_at(16) is None
 
 
-def test_what_a_snapshot_covers_is_not_truncated_and_what_is_not_there_not_dropped() -> None:
+def test_truncating_into_a_snapshot_and_dropping_beyond_the_log_are_refused() -> None:
     log = filled(5, base=10)
     with pytest.raises(ValueError, match="covered by the snapshot at 10"):
         log.truncate_from(10)

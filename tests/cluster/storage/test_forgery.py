@@ -199,7 +199,7 @@ def upgraded(disk: MemoryDisk) -> tuple[int, str | None, list[bytes], list[bytes
 EXPECTED = (2, "s2", [b"entry %d" % number for number in range(3, 8)], [b"state at 3"])
 
 
-def test_a_directory_that_an_older_build_sealed_is_sealed_anew_wherever_the_power_is_cut() -> None:
+def test_a_directory_that_an_older_build_sealed_is_sealed_again_wherever_the_power_is_cut() -> None:
     for power in range(1000):
         disk = format_1()
         disk.power = power

@@ -182,7 +182,7 @@ async def test_term_and_vote_outlive_the_segment_they_were_written_in() -> None:
     assert (journal.term, journal.voted_for) == (4, "n3")
 
 
-async def test_what_is_committed_is_known_after_restarts_and_in_later_segments() -> None:
+async def test_an_entry_that_is_committed_is_known_after_restarts_and_in_later_segments() -> None:
     disk = MemoryDisk()
     journal = await filled(disk, 10)
     assert journal.committed_index == 0
@@ -200,7 +200,7 @@ async def test_what_is_committed_is_known_after_restarts_and_in_later_segments()
     assert journal.committed_index == 9
 
 
-async def test_a_log_that_was_written_anew_needs_no_earlier_file() -> None:
+async def test_a_log_that_was_written_again_needs_no_earlier_file() -> None:
     disk = MemoryDisk()
     journal = await filled(disk, 20, segment_bytes=200)
     journal.set_vote(3, "n2")
@@ -232,7 +232,7 @@ async def test_an_entry_that_covered_others_in_a_dropped_segment_is_still_read()
     assert [entry.data for entry in journal.slice(41, 45, 999)] == [b"other"] * 4
 
 
-async def test_what_would_break_raft_is_refused_and_changes_nothing() -> None:
+async def test_a_change_that_would_break_raft_is_refused_and_changes_nothing() -> None:
     journal = await filled(MemoryDisk(), 5)
     journal.set_vote(3, "n1")
     journal.drop_to(2)
@@ -274,7 +274,7 @@ async def test_a_closed_journal_takes_no_more() -> None:
     assert open_journal(disk).last_index == 1
 
 
-async def test_a_close_that_can_not_sync_says_so() -> None:
+async def test_a_close_that_cannot_sync_says_so() -> None:
     disk = MemoryDisk()
     journal = open_journal(disk)
     journal.append(b"unsynced", 1)
@@ -283,7 +283,7 @@ async def test_a_close_that_can_not_sync_says_so() -> None:
         await journal.close()
 
 
-async def test_a_segment_size_that_can_not_work_is_refused() -> None:
+async def test_a_segment_size_that_cannot_work_is_refused() -> None:
     for size in (0, 2 << 30):
         with pytest.raises(ValueError, match="segments can have"):
             open_journal(MemoryDisk(), size)

@@ -35,7 +35,7 @@ async def test_after_an_error_every_sync_fails_until_the_journal_is_reopened(ope
     assert journal.durable_index == journal.last_index
 
 
-async def test_a_tail_whose_sync_failed_counts_only_after_it_was_written_anew() -> None:
+async def test_a_tail_whose_sync_failed_counts_only_after_it_was_written_again() -> None:
     """fsyncgate: the next fsync succeeds and the cache shows the data, but the disk never got it."""
     disk = MemoryDisk()
     journal = await filled(disk, 3)

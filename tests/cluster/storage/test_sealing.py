@@ -109,7 +109,7 @@ async def test_a_sealed_journal_is_verified_and_dumped_without_any_key() -> None
     assert {one["key"] for one in shown(disk)} == set(report.keys)
 
 
-def test_keys_that_can_not_be_keys_are_refused_and_none_is_shown() -> None:
+def test_keys_that_cannot_be_keys_are_refused_and_none_is_shown() -> None:
     with pytest.raises(ValueError, match="a key has 32 bytes, not 31"):
         Keyring([OLD[1:]])
     with pytest.raises(ValueError, match="the same key twice"):
@@ -190,7 +190,7 @@ def test_a_file_of_a_newer_format_or_of_an_unknown_key_is_refused_and_a_plain_on
     assert SECRET not in bytes(raw)
 
 
-def test_a_sealed_file_can_not_be_lengthened_by_zeros() -> None:
+def test_a_sealed_file_cannot_be_lengthened_by_zeros() -> None:
     sealed_file(disk := MemoryDisk(Random(1)), b"content")
     with pytest.raises(OSError, match="can't be lengthened to 8"):
         SealedDisk(disk, Keyring([OLD])).open("f").truncate(8)

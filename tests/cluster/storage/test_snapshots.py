@@ -165,7 +165,7 @@ async def test_a_newer_format_is_refused_naming_both_versions(monkeypatch: pytes
     assert f"knows {FORMAT_VERSION}" in str(damaged)
 
 
-async def test_what_can_not_be_read_is_damaged() -> None:
+async def test_a_snapshot_that_cannot_be_read_is_damaged() -> None:
     disk = MemoryDisk()
     await loaded(disk).write(META, CHUNKS)
     disk.failures["read"] = [errno.EIO]
@@ -294,7 +294,7 @@ async def test_another_transfer_takes_the_place_of_an_unfinished_one() -> None:
     assert disk.list("snapshots") == ["11-2.snap"]
 
 
-async def test_what_arrives_damaged_is_refused_and_can_be_sent_again() -> None:
+async def test_a_snapshot_that_arrives_damaged_is_refused_and_can_be_sent_again() -> None:
     source, disk = loaded(MemoryDisk()), MemoryDisk()
     target = loaded(disk)
     meta = await source.write(META, CHUNKS)
@@ -356,7 +356,7 @@ async def test_pieces_that_come_at_once_are_taken_one_after_the_other() -> None:
     assert await incoming.finish() == meta
 
 
-async def test_what_a_failed_write_left_behind_does_no_harm() -> None:
+async def test_a_file_that_a_failed_write_left_behind_does_no_harm() -> None:
     disk = MemoryDisk()
     store = loaded(disk)
     disk.failures = {"sync": [errno.EIO], "remove": [errno.EIO]}

@@ -32,7 +32,7 @@ async def test_a_snapshot_that_came_from_the_leader_leaves_a_gap_before_it() -> 
     assert [reaches(disk, after) for after in (20, 49, 50, 80)] == [False, False, True, True]
 
 
-async def test_a_log_that_was_written_anew_still_tells_what_was_before() -> None:
+async def test_a_log_that_was_written_again_still_tells_what_was_before() -> None:
     disk = MemoryDisk()
     journal = open_journal(KeepingDisk(disk), segment_bytes=200)
     commands = [b"%d" % number for number in range(1, 21)]
@@ -44,7 +44,7 @@ async def test_a_log_that_was_written_anew_still_tells_what_was_before() -> None
     assert [data for _, data in batches(disk, Keyring(), 0, 20)] == commands
 
 
-async def test_what_somebody_else_wrote_into_it_is_not_told_as_the_past() -> None:
+async def test_data_that_somebody_else_wrote_into_it_is_not_told_as_the_past() -> None:
     disk, keys = MemoryDisk(), Keyring([bytes(32)])
     journal = Journal.open(disk, reserve_bytes=0, keys=keys)
     for number in range(1, 4):

@@ -76,7 +76,7 @@ async def test_it_can_be_repeated() -> None:
     assert (second.lost, second.last_index) == ((), first.last_index + 1)
 
 
-async def test_what_is_no_survivor_is_refused() -> None:
+async def test_a_disk_that_is_no_survivor_is_refused() -> None:
     with pytest.raises(LogError, match="holds no identity"):
         await plan(MemoryDisk(Random(1)), PLAIN)
     members = Members(["a", "b", "c"])

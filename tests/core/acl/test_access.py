@@ -293,7 +293,7 @@ def test_a_command_is_done_for_those_who_may_and_else_changes_nothing(command: C
             assert [table.sum for table in fresh.state._tables()] == tables
 
 
-def test_who_may_have_it_done_is_decided_and_tested_for_every_command() -> None:
+def test_the_rights_for_every_command_are_decided_and_tested() -> None:
     """One that is forgotten is management's alone, and fails here."""
     every = set(get_args(Command))
     assert every == ALLOWED.keys() | MANAGEMENT_ALONE
@@ -421,7 +421,7 @@ def test_a_bad_command_is_refused_and_changes_nothing(
     assert [table.sum for table in machine.state._tables()] == tables
 
 
-def test_all_that_is_wrong_is_told_at_once_as_go_lists_it(machine: Machine) -> None:
+def test_all_errors_are_listed_at_once_as_go_lists_them(machine: Machine) -> None:
     outcome = machine.do(PutAclToken("x", b"h", "x" * 300, "other"))
     assert outcome.text == (
         "token 0 invalid: 2 errors occurred:\n\t* token name too long\n\t* token type must be client or management\n\n"
@@ -452,7 +452,7 @@ def test_expired_tokens_leave_when_tokens_are_written_a_few_at_a_time(machine: M
     assert machine.fsm.digest() == other.fsm.digest()
 
 
-def test_what_is_kept_survives_a_restore(machine: Machine) -> None:
+def test_data_that_is_kept_survives_a_restore(machine: Machine) -> None:
     other = machine.restored()
     assert other.fsm.digest() == machine.fsm.digest()
     assert other.state.access.token_of(hashed("secret of write"), 0) == machine.state.access.token("write")
@@ -472,7 +472,7 @@ def test_what_is_kept_survives_a_restore(machine: Machine) -> None:
         (TOKEN, "new", lambda m: put_token(m, "new", "read")),
     ],
 )
-def test_what_changed_has_moved_and_the_rest_has_not(
+def test_a_row_that_changed_has_moved_and_the_rest_has_not(
     machine: Machine, kind: str, id: str, change: Callable[[Machine], object]
 ) -> None:
     index = machine.state.index

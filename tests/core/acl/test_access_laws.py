@@ -199,7 +199,7 @@ def test_two_machines_agree_though_one_is_restored_on_its_way(done: list[Stamped
 
 @settings(max_examples=100, deadline=None)
 @given(steps)
-def test_who_is_denied_changes_nothing_and_only_management_changes_rights(done: list[Stamped]) -> None:
+def test_a_caller_that_is_denied_changes_nothing_and_only_management_changes_rights(done: list[Stamped]) -> None:
     fsm = Fsm()
     for step in done:
         access = fsm.state.access

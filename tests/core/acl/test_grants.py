@@ -105,7 +105,7 @@ def test_a_secret_is_one_tokens_or_one_nodes() -> None:
         assert machine.do(OfferSession("write", hashed(taken))).status == 409
 
 
-def test_what_says_nothing_new_can_be_said_to_members_of_level_two() -> None:
+def test_a_command_that_says_nothing_new_can_be_said_to_members_of_level_two() -> None:
     newer: list[Command] = [
         GrantAclToken("a", b"h", "n", "client", ("p",), ttl=5, lasts=5),
         GrantAclToken("a", b"h", "n", "client", ("p",), (RoleName("r"),)),
@@ -136,7 +136,7 @@ def test_rows_are_read_back_as_the_command_that_wrote_them_made_them() -> None:
     assert type(machine.state.access.policies.rows["job"]) is AclPolicy
 
 
-def test_who_logs_in_gets_nothing_by_a_method_or_rule_that_changed_meanwhile() -> None:
+def test_a_user_that_logs_in_gets_nothing_by_a_method_or_rule_that_changed_meanwhile() -> None:
     machine = prepared()
     method = machine.done(PutAuthMethod("m", "JWT", "global", HOUR, MethodConfig(), b"key")).index
     rule = machine.done(PutBindingRule("r", "", "m", "", "management", "", True)).index

@@ -152,6 +152,6 @@ def test_nothing_is_granted_beside_a_denial(policies: list[Rules], name: str) ->
 
 
 @given(st.lists(rules, max_size=3), names, st.sampled_from(sorted(CAPABILITIES)))
-def test_what_no_policy_names_is_granted_nowhere(policies: list[Rules], name: str, capability: str) -> None:
+def test_a_right_that_no_policy_names_is_granted_nowhere(policies: list[Rules], name: str, capability: str) -> None:
     named = any(capability in rule.capabilities for policy in policies for rule in policy.namespaces)
     assert named or not Acl(policies).allows(capability, name)

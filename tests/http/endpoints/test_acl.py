@@ -48,7 +48,7 @@ async def api() -> AsyncIterator[Api]:
         yield one
 
 
-def test_what_every_endpoint_needs_is_decided() -> None:
+def test_every_endpoint_declares_its_rights() -> None:
     """Of those that management alone may do, and those that everybody may; those of an operated node are among them."""
     unused: Any = None
     routes = (*API, *operator_routes(unused), metrics_route(lambda: ()), document_route("", API))
@@ -101,7 +101,7 @@ def test_what_every_endpoint_needs_is_decided() -> None:
 
 
 @pytest.mark.parametrize(("kind", "member"), [(Read, "ask"), (Local, "reply"), (Operation, "reply")])
-def test_an_endpoint_without_a_need_can_not_be_declared(kind: Any, member: str) -> None:
+def test_an_endpoint_without_a_need_cannot_be_declared(kind: Any, member: str) -> None:
     with pytest.raises(TypeError, match="'need'"):
         kind(name="x", summary="x", **{member: None})
 
@@ -144,7 +144,7 @@ HOSTILE = (
 
 
 @pytest.mark.parametrize("token", HOSTILE, ids=range(len(HOSTILE)))
-async def test_whatever_is_no_token_is_refused_with_one_text(api: Api, token: str) -> None:
+async def test_every_invalid_token_is_refused_with_one_text(api: Api, token: str) -> None:
     raw = token.encode("utf-8", "surrogateescape")
     host, port = api.url.removeprefix("http://").split(":")
     for header in (b"X-Nomad-Token: ", b"Authorization: Bearer "):

@@ -131,7 +131,7 @@ async def test_a_browser_logs_in_and_gets_what_the_rules_say(api: Api, provider:
     assert (await api.get("/v1/volume/csi/of-default", **with_token(token["SecretID"])))[0] == 200
 
 
-async def test_who_is_in_no_group_that_counts_gets_no_token(api: Api, provider: str) -> None:
+async def test_a_user_that_is_in_no_group_that_counts_gets_no_token(api: Api, provider: str) -> None:
     await make(api, provider)
     _, answer = await begin(api)
     count = len(api.registry.state.access.tokens)
@@ -139,7 +139,7 @@ async def test_who_is_in_no_group_that_counts_gets_no_token(api: Api, provider: 
     assert len(api.registry.state.access.tokens) == count
 
 
-async def test_what_belongs_to_another_login_is_refused(api: Api, provider: str) -> None:
+async def test_a_callback_that_belongs_to_another_login_is_refused(api: Api, provider: str) -> None:
     await make(api, provider)
     status, text = await begin(api, RedirectURI="https://evil.example/")
     assert (status, text.startswith("unauthorized redirect_uri")) == (400, True)

@@ -102,7 +102,7 @@ async def test_a_waiting_list_answers_when_its_reader_may_see_something_else(
         assert (status, answer) == seen
 
 
-async def test_who_has_no_token_is_woken_by_the_anonymous_policy(api: Api) -> None:
+async def test_a_caller_that_has_no_token_is_woken_by_the_anonymous_policy(api: Api) -> None:
     put_policy(api, "anonymous", SEES_PROD)
     asked = asyncio.create_task(api.get(f"{EVERYWHERE}&index={api.registry.state.index}&wait=60s"))
     await waiting(api)
@@ -143,7 +143,7 @@ async def test_a_waiting_list_does_not_answer_for_the_rights_of_others(api: Api)
         ("/v1/namespace/new", lambda api: api.registry.apply(PutNamespace("new"))),
     ],
 )
-async def test_who_waits_for_policies_tokens_and_namespaces_is_woken(
+async def test_a_client_that_waits_for_policies_tokens_and_namespaces_is_woken(
     api: Api, path: str, change: Callable[[Api], Any]
 ) -> None:
     index = api.registry.state.index
@@ -194,7 +194,7 @@ async def test_stale_reads_use_the_tables_of_this_node(api: Api) -> None:
     assert behind.late is not None
 
 
-async def test_a_node_that_can_not_tell_how_old_its_tables_are_denies_no_stale_read_for_good(api: Api) -> None:
+async def test_a_node_that_cannot_tell_how_old_its_tables_are_denies_no_stale_read_for_good(api: Api) -> None:
     known = client(api, 1, 'namespace "default" { policy = "read" }')
     api.registry.cut_off = True
     assert (await api.get(f"{VOLUMES}&stale", **with_token(known)))[0] == 200
@@ -229,7 +229,7 @@ async def test_a_denied_request_without_a_leader_is_denied_by_what_this_node_kno
 
 
 @pytest.mark.parametrize("path", ["/v1/agent/health", "/v1/status/leader", "/v1/status/peers", "/v1/regions"])
-async def test_what_needs_nothing_is_answered_to_an_unknown_token_too(api: Api, path: str) -> None:
+async def test_a_route_that_needs_nothing_is_answered_to_an_unknown_token_too(api: Api, path: str) -> None:
     assert (await api.get(path, **with_token("unknown")))[0] == 200
 
 
@@ -256,7 +256,7 @@ async def test_a_token_that_asks_too_much_is_told_when_to_come_back_and_others_a
         assert (await api.get(VOLUMES, **with_token(client(api, 2, SEES_PROD))))[0] == 403
 
 
-async def test_who_guesses_secrets_is_limited_by_address() -> None:
+async def test_a_client_that_guesses_secrets_is_limited_by_address() -> None:
     async for api in served(requests_per_second=0.01):
         found = [(await api.get(VOLUMES, **with_token(f"guess {n}")))[0] for n in range(3)]
         assert found == [403, 429, 429]

@@ -158,7 +158,7 @@ WRITES = [
 
 
 @pytest.mark.parametrize(("method", "path", "endpoint"), WRITES, ids=lambda value: getattr(value, "name", str(value)))
-async def test_whoever_has_no_right_is_refused_every_write_and_changes_nothing(
+async def test_a_caller_that_has_no_right_is_refused_every_write_and_changes_nothing(
     api: Api, method: str, path: str, endpoint: Endpoint
 ) -> None:
     reader = client(api, 1, 'namespace "*" { policy = "read" } plugin { policy = "read" } node { policy = "read" }')

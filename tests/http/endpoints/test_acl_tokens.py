@@ -50,7 +50,7 @@ async def test_an_operators_own_bootstrap_secret_is_the_tokens() -> None:
         assert (await api.get("/v1/acl/tokens", **with_token(CHOSEN)))[0] == 200
 
 
-async def test_what_ansible_reads_is_in_every_answer(api: Api) -> None:
+async def test_a_field_that_ansible_reads_is_in_every_answer(api: Api) -> None:
     _, made = await make(api, Name="dev")
     for token in (
         made,
@@ -109,7 +109,7 @@ async def test_a_token_asked_to_expire_at_a_date_does(api: Api) -> None:
         ({"Type": "management", "Policies": [], "NodeID": "n1"}, "NodeID is for client tokens"),
     ],
 )
-async def test_what_can_not_be_honoured_is_refused(api: Api, body: dict[str, Any], error: str) -> None:
+async def test_input_that_cannot_be_honoured_is_refused(api: Api, body: dict[str, Any], error: str) -> None:
     tables = [table.sum for table in api.registry.state._tables()]
     status, text = await make(api, **body)
     assert (status in (400, 404, 409), error in text) == (True, True), text
@@ -128,7 +128,7 @@ async def test_a_token_with_given_ids_is_stored_as_given_and_its_secret_stays(ap
 
 
 @pytest.mark.parametrize("asked", ["global", "global=", "global=true"])
-async def test_who_asks_for_global_tokens_gets_no_others(api: Api, asked: str) -> None:
+async def test_a_client_that_asks_for_global_tokens_gets_no_others(api: Api, asked: str) -> None:
     await make(api, Name="here")
     await make(api, Name="everywhere", Global=True)
     named = {one["Name"] for one in (await api.get(f"/v1/acl/tokens?{asked}", **with_token(MANAGEMENT)))[2]}
@@ -297,7 +297,7 @@ async def test_where_the_operator_wants_it_management_reads_a_secret_again_and_o
         assert after == {**read, "ModifyIndex": after["ModifyIndex"]}
 
 
-async def test_whoever_gets_a_secret_that_is_kept_nowhere_is_told() -> None:
+async def test_a_caller_that_gets_a_secret_that_is_kept_nowhere_is_told() -> None:
     secrets = TokenSecrets(Keyring([b"k" * 32]))
     async for api in served():
         _, made = await make(api)
@@ -309,7 +309,7 @@ async def test_whoever_gets_a_secret_that_is_kept_nowhere_is_told() -> None:
         assert "SecretID" not in (await api.get(path, **with_token(first["SecretID"])))[2]
 
 
-async def test_a_secret_that_can_not_be_opened_is_not_taken_for_none() -> None:
+async def test_a_secret_that_cannot_be_opened_is_not_taken_for_none() -> None:
     keys = Keyring([b"k" * 32])
     async for api in served(token_secrets=TokenSecrets(keys)):
         _, made = await make(api)

@@ -157,7 +157,7 @@ for _ in range(40):
         ({"NodeID": "n" * 257}, "NodeID: 257 bytes are too long"),
     ],
 )
-async def test_what_would_break_a_go_client_or_a_member_is_refused(
+async def test_input_that_would_break_a_go_client_or_a_member_is_refused(
     api: Api, changes: dict[str, Any], text: str
 ) -> None:
     status, answer = await put(api, {**stub("a1"), **changes})
@@ -246,7 +246,7 @@ async def test_an_allocation_read_alone_has_what_the_nomad_commands_look_into(ap
     assert (len(found["Job"]["TaskGroups"]), found["Metrics"]) == (1, {"NodesEvaluated": 2})
 
 
-async def test_what_a_report_leaves_out_is_there_and_empty(api: Api) -> None:
+async def test_a_field_that_a_report_leaves_out_is_there_and_empty(api: Api) -> None:
     """Typed clients and scripts read `allocation["TaskStates"]` without asking whether it is there."""
     await api.report_node()
     await api.allocate("a1", AllocatedResources={"Tasks": {}})

@@ -146,7 +146,7 @@ async def test_a_bad_claim_is_a_400_that_says_what_is_wrong_and_changes_nothing(
     assert (read["ReadClaims"], read["WriteClaims"]) == ({}, {})
 
 
-async def test_what_is_not_there_is_a_404_and_what_another_holds_a_409(claimable: Api) -> None:
+async def test_a_missing_volume_is_a_404_and_a_held_one_a_409(claimable: Api) -> None:
     assert (await claimable.claim("none", "a1")) == (404, "volume not found: none")
     assert (await claimable.claim("v", "none")) == (
         404,
@@ -184,7 +184,7 @@ async def test_detaching_needs_a_node_and_frees_what_has_ended_there(claimable: 
     assert (await claimable.get(VOLUME))[2]["WriteClaims"] == {}
 
 
-async def test_whoever_waits_for_a_volume_sees_it_claimed_and_freed(claimable: Api) -> None:
+async def test_a_client_that_waits_for_a_volume_sees_it_claimed_and_freed(claimable: Api) -> None:
     async def waits(path: str, separator: str) -> asyncio.Task[Any]:
         _, headers, _ = await claimable.get(path)
         before = len(claimable.registry.watch)

@@ -92,7 +92,7 @@ async def test_files_are_packed_for_those_who_take_it(api: Api) -> None:
 @pytest.mark.parametrize(
     "path", ["/ui/0123456789abcdef/main.js", "/ui/x/..%2f__init__.py", "/ui/a/b/c/d", "/ui/main.js"]
 )
-async def test_what_is_no_file_of_this_build_is_not_there(api: Api, path: str) -> None:
+async def test_a_file_that_is_no_file_of_this_build_is_not_there(api: Api, path: str) -> None:
     assert (await api.get(path))[0] == 404
 
 

@@ -175,7 +175,7 @@ async def policies_and_tokens(api: Api) -> None:
         assert (await api.get(f"/v1/acl/tokens?{urlencode({'filter': f'{field} matches `.`'})}", **root))[0] == 400
 
 
-async def test_who_may_only_list_filters_by_what_a_list_shows() -> None:
+async def test_a_caller_that_may_only_list_filters_by_what_a_list_shows() -> None:
     async for api in served():
         lists = client(api, 1, 'namespace "default" { capabilities = ["csi-list-volume"] }')
         reads = client(api, 2, 'namespace "default" { capabilities = ["csi-read-volume"] }')
@@ -291,7 +291,7 @@ async def test_a_parameter_that_a_route_does_not_know_is_refused_by_name(api: Ap
             assert f'the query parameter "{name}" means nothing here' in text, (method, path, text)
 
 
-async def test_what_clients_send_everywhere_is_taken_everywhere(api: Api) -> None:
+async def test_a_parameter_that_clients_send_everywhere_is_taken_everywhere(api: Api) -> None:
     for method, path, _ in operations():
         query = "region=global&namespace=default&pretty" + ("&stale=false&consistent" if method == "GET" else "")
         status, _, text = await api.do(method, f"{path.replace('{id}', 'v')}?{query}")
@@ -353,7 +353,7 @@ SHARED = ("access_mode", "attachment_mode", "allocation_id", "node_id", "mode", 
 """The fields of capabilities and claims in rows and views."""
 
 
-def test_what_is_had_of_a_node_without_a_view_is_what_its_view_shows() -> None:
+def test_a_nodes_fields_without_a_view_match_its_view() -> None:
     row = ReportedNode(
         id="n", name="m", datacenter="d", node_class="c", status="ready", create_index=3, modify_index=4,
         node_pool="gpu", attributes={"a": "b"}, meta={"c": "d"}, http_addr="h:1",

@@ -111,7 +111,7 @@ def restore(api: Api, backup: bytes) -> int:
     return api.registry.state.index
 
 
-async def test_what_a_restore_removed_is_not_denied(api: Api) -> None:
+async def test_a_row_that_a_restore_removed_is_not_denied(api: Api) -> None:
     await api.report_node()
     backup = b"".join(api.registry.fsm.capture().chunks())
     registered = await api.register("plain")

@@ -115,7 +115,7 @@ def test_a_pattern_matches_nothing_that_would_take_it_too_long() -> None:
     assert not found_in("(.{1,9}){1,30}0", "1234567890" * 25_000)
 
 
-async def test_what_an_agent_could_not_make_is_told_and_forgotten(api: Api) -> None:
+async def test_a_host_volume_that_an_agent_could_not_make_is_told_and_forgotten(api: Api) -> None:
     """A client that polls until a volume is ready would otherwise poll for ever."""
     await report(api, ManagesVolumes=True, SecretID="s")
     asked = asyncio.create_task(api.do("PUT", CREATE, json=VOLUME))

@@ -65,7 +65,7 @@ def rename(registry: InProcessRegistry, name: str, ids: list[str] = IDS) -> None
 
 @pytest.mark.parametrize("page", PAGES)
 @pytest.mark.parametrize("writes", range(6))
-async def test_what_is_taken_in_slices_is_of_one_moment(
+async def test_a_list_that_is_taken_in_slices_is_of_one_moment(
     registry: InProcessRegistry, monkeypatch: pytest.MonkeyPatch, page: Page, writes: int
 ) -> None:
     """Everything is renamed between two slices."""
@@ -98,7 +98,7 @@ async def test_a_list_that_always_changes_is_still_read_in_slices(
     assert not registry.state._volumes._earlier
 
 
-async def test_a_write_elsewhere_does_not_begin_a_long_list_anew(
+async def test_a_write_elsewhere_does_not_begin_a_long_list_again(
     registry: InProcessRegistry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lists, "TAKEN", 6)
@@ -184,7 +184,7 @@ async def test_a_kept_list_is_given_back_until_something_in_it_moves(registry: I
     assert (await kept.page(registry.state, PAGES[0])) is not whole
 
 
-async def test_what_is_kept_does_not_hold_a_state_that_was_replaced(registry: InProcessRegistry) -> None:
+async def test_the_cache_does_not_hold_a_state_that_was_replaced(registry: InProcessRegistry) -> None:
     kept = VolumeLists()
     await kept.page(registry.state, PAGES[0])
     replaced = weakref.ref(registry.state)
@@ -193,7 +193,7 @@ async def test_what_is_kept_does_not_hold_a_state_that_was_replaced(registry: In
     assert replaced() is None
 
 
-async def test_what_is_kept_is_bounded(registry: InProcessRegistry, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_cache_is_bounded(registry: InProcessRegistry, monkeypatch: pytest.MonkeyPatch) -> None:
     size = len((await VolumeLists().page(registry.state, PAGES[0])).json.raw)
     monkeypatch.setattr(lists, "KEPT_BYTES", 4 * size)
     kept = VolumeLists()

@@ -57,7 +57,7 @@ async def test_lines_come_as_they_are_written(api: Api) -> None:
         ("server_id=server2", 'this is server1: ask "server2" itself'),
     ],
 )
-async def test_what_it_can_not_show_is_refused(api: Api, query: str, text: str) -> None:
+async def test_unsupported_options_are_refused(api: Api, query: str, text: str) -> None:
     status, _, answer = await api.get(f"{MONITOR}?{query}")
     assert (status, answer[: len(text)]) == (400, text)
 

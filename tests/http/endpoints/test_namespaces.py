@@ -45,7 +45,7 @@ async def test_a_namespace_comes_back_as_it_was_given(api: Api) -> None:
         ({"RequiredExtraClaims": {"a": "b"}}, "RequiredExtraClaims: unknown field"),
     ],
 )
-async def test_what_would_not_count_is_refused(api: Api, body: dict[str, Any], error: str) -> None:
+async def test_input_that_would_not_count_is_refused(api: Api, body: dict[str, Any], error: str) -> None:
     status, _, text = await api.do("PUT", "/v1/namespace/x", json=body)
     assert (status, error in text) == (400, True), text
     assert (await api.get("/v1/namespace/x"))[0] == 404

@@ -81,7 +81,7 @@ async def test_work_is_all_that_a_node_needs_and_for_it_alone(fleet: Api) -> Non
         assert (status, text) == DENIED
 
 
-async def test_who_may_read_nodes_learns_of_others_volumes_only_that_they_are_there(fleet: Api) -> None:
+async def test_a_caller_that_may_read_nodes_learns_of_others_volumes_only_that_they_are_there(fleet: Api) -> None:
     modes = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
     disk = {"ID": "db", "ExternalID": "disk-9", "PluginID": "plugin-id1", "RequestedCapabilities": [modes]}
     assert (await put(fleet, "/v1/volumes", {"Volumes": [disk]}, MANAGEMENT))[0] == 200

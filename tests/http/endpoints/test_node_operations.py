@@ -45,7 +45,7 @@ async def test_a_drain_ends_with_the_last_claim_on_its_node(api: Api) -> None:
     assert found["SchedulingEligibility"] == "ineligible"
 
 
-async def test_whoever_waits_for_the_end_of_an_empty_nodes_drain_sees_it(api: Api) -> None:
+async def test_a_client_that_waits_for_the_end_of_an_empty_nodes_drain_sees_it(api: Api) -> None:
     """`nomad node drain -enable` waits for a change after the index of its own write."""
     await api.report_node()
     _, headers, _ = await api.do("PUT", "/v1/node/node-1/drain", json=DRAIN)
@@ -76,7 +76,7 @@ async def test_a_drain_can_be_called_off(api: Api) -> None:
     assert (found["LastDrain"]["Status"], found["LastDrain"]["Meta"]) == ("canceled", {"by": "me"})
 
 
-async def test_what_operators_say_is_told_and_no_sign_of_life(api: Api) -> None:
+async def test_an_operators_change_is_reported_and_is_no_sign_of_life(api: Api) -> None:
     await use(api)
     deadline = api.registry.heartbeats._deadlines["node-1"]
     async with listen(api, "topic=Node") as stream:

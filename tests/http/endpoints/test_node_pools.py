@@ -59,7 +59,7 @@ async def test_a_pool_comes_with_its_first_node_and_keeps_it(api: Api) -> None:
         ("PUT", "/v1/node/n1", {"Name": "n", "NodePool": "all"}, 'modifying node pool "all" is not allowed'),
     ],
 )
-async def test_what_no_pool_can_be_is_refused(api: Api, method: str, path: str, body: Any, fault: str) -> None:
+async def test_an_invalid_pool_is_refused(api: Api, method: str, path: str, body: Any, fault: str) -> None:
     status, _, text = await api.do(method, path, json=body)
     assert (status, fault in text) == (400, True), text
     assert await names(api) == ["all", "default"]

@@ -162,7 +162,7 @@ async def test_a_plugin_shows_its_instances_by_node(api: Api) -> None:
     assert [plugin[count] for count in counts] == [0, 1, 0, 1]
 
 
-async def test_what_a_report_leaves_out_has_the_value_that_clients_expect(api: Api) -> None:
+async def test_a_field_that_a_report_leaves_out_has_the_value_that_clients_expect(api: Api) -> None:
     await api.do("PUT", "/v1/node/n1", json={"CSINodePlugins": {"p": {}}})
     _, _, plugin = await api.get("/v1/plugin/csi/p")
     seen = plugin["Nodes"]["n1"]
@@ -237,7 +237,7 @@ async def test_a_heartbeat_without_a_leader_did_not_count(api: Api) -> None:
     assert (status, text, headers["Retry-After"]) == (503, "No cluster leader", "1")
 
 
-async def test_what_is_asked_of_a_node_names_none(api: Api) -> None:
+async def test_the_name_of_a_nodes_subresource_is_no_node_id(api: Api) -> None:
     ends = {route.path.rpartition("/")[2] for route in API if route.path.startswith("/v1/node/{id}/")}
     assert ends == NO_NODES
     for id in (*ends, "%2E%2E"):

@@ -19,7 +19,7 @@ async def test_lists_of_what_is_not_here_are_empty(api: Api, path: str) -> None:
     assert (status, "failed to read filter expression" in text) == (400, True)
 
 
-async def test_who_waits_for_a_job_waits_as_long_as_they_said(api: Api) -> None:
+async def test_a_query_for_a_job_waits_as_long_as_it_asked_to(api: Api) -> None:
     _, headers, _ = await api.get("/v1/jobs")
     began = time.monotonic()
     waiting = asyncio.create_task(api.get(f"/v1/jobs?index={headers['X-Nomad-Index']}&wait=50ms"))
@@ -29,7 +29,7 @@ async def test_who_waits_for_a_job_waits_as_long_as_they_said(api: Api) -> None:
     assert time.monotonic() - began >= 0.05
 
 
-async def test_what_is_not_here_is_said_in_a_sentence(api: Api) -> None:
+async def test_a_feature_that_is_not_here_is_said_in_a_sentence(api: Api) -> None:
     status, _, text = await api.get("/v1/job/web/allocations")
     assert (status, text) == (
         404,

@@ -104,7 +104,9 @@ async def test_a_member_is_named_by_id_name_or_address(node: Node) -> None:
         ("PUT", "transfer-leadership?id=nope", 404, 'id "nope" was not found'),
     ],
 )
-async def test_who_is_not_there_is_not_changed(node: Node, method: str, path: str, status: int, text: str) -> None:
+async def test_a_member_that_is_not_there_is_not_changed(
+    node: Node, method: str, path: str, status: int, text: str
+) -> None:
     found, answer = await node.do(method, f"/v1/operator/raft/{path}")
     assert (found, answer[: len(text)]) == (status, text)
     assert node.operations.done == []
@@ -129,14 +131,14 @@ async def test_a_new_member_says_who_it_is(node: Node, said: dict[str, Any], lev
         ({"Level": "2"}, "Level: expected a number"),
     ],
 )
-async def test_a_new_member_that_can_not_be_one_is_refused(node: Node, changes: dict[str, Any], text: str) -> None:
+async def test_a_new_member_that_cannot_be_one_is_refused(node: Node, changes: dict[str, Any], text: str) -> None:
     status, answer = await node.do("PUT", "/v1/operator/raft/peer", json=NEW_PEER | changes)
     assert status == 400
     assert text in answer
     assert node.operations.done == []
 
 
-async def test_what_the_leader_must_do_is_sent_on_to_it_with_its_token(node: Node, leader: Node) -> None:
+async def test_a_request_for_the_leader_is_forwarded_with_its_token(node: Node, leader: Node) -> None:
     node.registry.leads = leader.url.removeprefix("http://")
     headers = {"X-Nomad-Token": "secret", "X-Request-Id": "req-1"}
     async with node.session.put(f"{node.url}/v1/operator/raft/peer", json=NEW_PEER, headers=headers) as response:
@@ -157,7 +159,7 @@ async def test_nodes_that_take_each_other_for_the_leader_do_not_send_on_for_ever
     )
 
 
-async def test_a_leader_that_can_not_be_reached_is_named(node: Node) -> None:
+async def test_a_leader_that_cannot_be_reached_is_named(node: Node) -> None:
     node.registry.leads = "127.0.0.1:1"
     status, answer = await node.do("DELETE", "/v1/operator/raft/peer?id=server1")
     assert status == 503

@@ -30,6 +30,8 @@ async def test_a_file_becomes_volumes_as_a_register_takes_them(api: Api) -> None
         ("x" * (LONGEST + 1), 400, str(LONGEST)),
     ],
 )
-async def test_what_is_no_volume_file_is_refused_with_its_place(api: Api, source: str, status: int, said: str) -> None:
+async def test_input_that_is_no_volume_file_is_refused_with_its_place(
+    api: Api, source: str, status: int, said: str
+) -> None:
     answered, _, text = await api.do("PUT", PARSE, json={"Source": source})
     assert (answered, said in text) == (status, True), text

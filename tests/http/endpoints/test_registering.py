@@ -53,7 +53,7 @@ async def test_the_lists_path_registers_volumes_of_several_namespaces_all_or_non
     assert (status, [row["Namespace"] for row in answer["Volumes"]]) == (200, ["default", "prod"])
 
 
-async def test_who_writes_in_one_namespace_registers_there_whatever_the_request_says(guarded: Api) -> None:
+async def test_a_caller_that_writes_in_one_namespace_registers_there_whatever_the_request_says(guarded: Api) -> None:
     token = with_token(client(guarded, 1, TO_WRITE_PROD))
     count = guarded.registry.state.volume_count()
     for path in ("/v1/volume/csi/new", "/v1/volume/csi/new?namespace=prod"):
@@ -64,7 +64,7 @@ async def test_who_writes_in_one_namespace_registers_there_whatever_the_request_
     assert guarded.registry.state.volume_count() == count + 1
 
 
-async def test_who_writes_nowhere_is_refused_before_the_body(guarded: Api) -> None:
+async def test_a_caller_that_writes_nowhere_is_refused_before_the_body(guarded: Api) -> None:
     reader = 'namespace "*" { policy = "read" } plugin { policy = "read" }'
     token = with_token(client(guarded, 2, reader))
     for path in ("/v1/volumes", "/v1/volume/csi/new"):
@@ -81,7 +81,7 @@ async def test_of_many_volumes_on_one_disk_a_warning_names_one_and_counts_some(a
         assert f'of namespace "default"{more} of the same plugin has' in answer["Warnings"]
 
 
-async def test_what_a_user_should_know_is_warned_of(api: Api) -> None:
+async def test_a_risk_that_a_user_should_know_is_warned_of(api: Api) -> None:
     await api.report_node()
     assert (await put(api, volume("v")))[1]["Warnings"] == ""
     request = {"Required": [{"Segments": {"zone": "a"}}]}
@@ -111,7 +111,7 @@ async def test_a_volume_in_a_namespace_that_the_caller_may_not_see_is_not_named(
     assert "hidden" not in answer["Warnings"]
 
 
-async def test_what_a_read_shows_can_be_registered_as_it_is(api: Api) -> None:
+async def test_a_definition_that_a_read_shows_can_be_registered_as_it_is(api: Api) -> None:
     await api.report_node()
     options = {"FSType": "ext4", "MountFlags": ["user=xyzzy"]}
     await api.register("v", MountOptions=options, RequestedTopologies={"Required": [{"Segments": {"zone": "a"}}]})

@@ -128,7 +128,7 @@ async def test_a_repeat_under_a_key_gets_them_only_while_the_claim_is_held(api: 
     assert (status, shows_secrets(answer)) == (200, False)
 
 
-async def test_who_has_no_right_to_mount_gets_none(api: Api) -> None:
+async def test_a_caller_that_has_no_right_to_mount_gets_none(api: Api) -> None:
     without = (READS_PROD, 'namespace "prod" { policy = "write" }', 'node { policy = "write" }')
     for number, rules in enumerate(without, 1):
         secret = client(api, number, rules)

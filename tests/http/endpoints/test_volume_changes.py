@@ -95,7 +95,7 @@ async def test_only_what_moved_is_sent(api: Api) -> None:
     assert (await api.get(f"{path}&index={now}&wait=1ms"))[2] == {"Changed": [], "Removed": []}
 
 
-async def test_what_comes_while_changes_are_collected_is_left_to_the_next_answer(
+async def test_a_change_that_comes_while_changes_are_collected_is_left_to_the_next_answer(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(volume_changes, "COMPARED", 1)
@@ -114,13 +114,13 @@ async def test_what_comes_while_changes_are_collected_is_left_to_the_next_answer
 @pytest.mark.parametrize(
     "more", ["", "&index=0", "&index=5&per_page=1", "&index=5&reverse=true", "&index=5&next_token=a"]
 )
-async def test_what_makes_no_sense_with_changes_is_refused(api: Api, more: str) -> None:
+async def test_a_parameter_that_makes_no_sense_with_changes_is_refused(api: Api, more: str) -> None:
     status, _, text = await api.get(f"/v1/volumes?type=csi&changes=true{more}")
     assert status == 400, text
     assert (await api.get("/v1/volumes?type=host&changes=true&index=5"))[0] == 400
 
 
-async def test_what_is_forgotten_is_a_410(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_index_that_is_forgotten_is_a_410(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(departures, "KEPT", 2)
     await api.report_node()
     index = await api.register(*"abcd")

@@ -108,7 +108,7 @@ async def test_the_order_holds_across_slices(api: Api, monkeypatch: pytest.Monke
         ("state=lost", "expected in-use, free"),
     ],
 )
-async def test_what_is_beyond_a_bound_or_unknown_is_refused_with_what_would_be_right(
+async def test_input_that_is_beyond_a_bound_or_unknown_is_refused_with_what_would_be_right(
     api: Api, query: str, said: str
 ) -> None:
     status, _, text = await api.get(f"{FIND}?{query}")

@@ -124,7 +124,7 @@ async def test_a_volume_of_another_plugin_or_in_conflict_is_refused_with_409(api
     assert "cannot be updated" in text
 
 
-async def test_what_volstore_does_not_do_says_so_with_501(api: Api) -> None:
+async def test_a_feature_that_volstore_does_not_do_says_so_with_501(api: Api) -> None:
     for method, path in (
         ("PUT", "/v1/volume/csi/v/create"),
         ("DELETE", "/v1/volume/csi/v/delete"),

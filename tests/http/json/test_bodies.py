@@ -125,7 +125,7 @@ async def test_a_malformed_report_is_refused_naming_the_place(api: Api, body: by
     assert api.registry.state.node_count() == 0
 
 
-def test_what_go_clients_send_besides_is_no_mistake() -> None:
+def test_a_field_that_go_clients_send_besides_is_no_mistake() -> None:
     """Zero values, nulls and fields that are the server's, as Nomad 1.1 sends them."""
     (read,) = read_volumes(
         bodies(

@@ -166,7 +166,7 @@ def test_a_thousand_volumes_are_taken_and_one_more_is_not() -> None:
         (b'{"Volumes":[{"ID":"v"}', "the JSON document ends early, in Volumes"),
     ],
 )
-def test_what_is_wrong_in_a_large_body_is_told_with_its_place(body: bytes, text: str) -> None:
+def test_an_error_in_a_large_body_names_its_place(body: bytes, text: str) -> None:
     assert text in str(outcome(body, REGISTER))
 
 
@@ -197,14 +197,14 @@ def test_depth_has_one_bound_everywhere(levels: int) -> None:
         ({"MountOptions": {"MountFlags": ["f"] * (MOST_MEMBERS + 1)}}, "Volumes[0].MountOptions.MountFlags: 1001 el"),
     ],
 )
-def test_what_is_stored_of_a_volume_has_bounds(fields: dict[str, Any], place: str) -> None:
+def test_a_stored_volume_has_bounds(fields: dict[str, Any], place: str) -> None:
     with pytest.raises(InvalidBody) as refused:
         read_volumes(json.dumps({"Volumes": [volume("v", **fields)]}).encode())
     assert place in refused.value.text
     assert "at most 1000 are taken" in refused.value.text
 
 
-def test_what_is_kept_unread_of_an_allocation_has_bounds() -> None:
+def test_data_that_is_kept_unread_of_an_allocation_has_bounds() -> None:
     with pytest.raises(InvalidBody, match=r"Unknown.a: 1001 members are too many, at most 1000 are taken"):
         read_allocation(json.dumps(stub("a", Unknown={"a": [0] * 1001})).encode())
     with pytest.raises(InvalidBody, match=r"too many values: at most 10000 are taken"):
@@ -250,7 +250,7 @@ def test_a_text_about_a_body_is_short() -> None:
 # The budget.
 
 
-def test_what_is_under_way_has_a_budget_of_which_a_part_is_for_the_small() -> None:
+def test_bodies_in_flight_have_a_budget_with_a_part_for_small_ones() -> None:
     bodies = Bodies(4 * SMALL, Pace().bulk)
     large, other, small = bodies.share("a"), bodies.share("b"), bodies.share("c")
     large.grow(2 * SMALL)
@@ -427,7 +427,7 @@ async def test_whom_the_body_may_entitle_is_heard(guarded: Api) -> None:
     assert (await guarded.do("PUT", "/v1/namespace/new", data=b"{", **with_token(MANAGEMENT)))[0] == 400
 
 
-async def test_what_follows_a_body_that_was_refused_unread_is_no_request(guarded: Api) -> None:
+async def test_data_that_follows_a_body_that_was_refused_unread_is_no_request(guarded: Api) -> None:
     """Its body is drained if it comes, and the connection is good for more; nothing in it is taken for a request."""
     host, port = guarded.url.removeprefix("http://").split(":")
     for size in (300, 100_000, 700_000):

@@ -97,7 +97,7 @@ def by_the_table(body: bytes) -> object:
 @example(b'{"Volumes":[{"ID":"a","Namespace":"a"}],"Namespace":""}')
 @example(b'{"Volumes":[{"ID":"a","namespace":"a"}]}')
 @example(b'{"Volumes":[{"ID":"a","namespace":"a","Namespace":"b"}]}')
-def test_what_is_read_into_structs_is_what_the_table_reads(body: bytes) -> None:
+def test_a_body_that_is_read_into_structs_is_what_the_table_reads(body: bytes) -> None:
     found = _typed.read(body)
     if found is not None:
         assert found == by_the_table(body)
@@ -117,7 +117,7 @@ def test_what_is_read_into_structs_is_what_the_table_reads(body: bytes) -> None:
         b'{"Volumes":[{"ID":"v","Topologies":[{"Segments":{"a":"b"}},{"rack":"R1"},{}]}]}',
     ],
 )
-def test_what_clients_send_is_read_into_structs(body: bytes) -> None:
+def test_a_body_that_clients_send_is_read_into_structs(body: bytes) -> None:
     found = _typed.read(body)
     assert found is not None
     assert found == by_the_table(body)

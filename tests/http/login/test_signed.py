@@ -124,6 +124,6 @@ async def test_other_algorithms_count_where_the_method_names_them(key: Any, alg:
 @pytest.mark.parametrize(
     "pem", ["", "x", "-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----", OWN.as_pem(private=True).decode()]
 )
-def test_what_is_no_public_key_is_refused(pem: str) -> None:
+def test_input_that_is_no_public_key_is_refused(pem: str) -> None:
     with pytest.raises(ValueError, match="public key"):
         public_key(pem)

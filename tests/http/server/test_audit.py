@@ -74,7 +74,7 @@ async def test_writes_and_denied_requests_are_noted_and_reads_are_not(api: Api) 
     assert (unknown["outcome"], unknown["action"], "accessor_id" in unknown) == ("denied", "listNodes", False)
 
 
-async def test_who_reads_a_token_is_noted_as_its_secret_may_be_shown(api: Api) -> None:
+async def test_a_caller_that_reads_a_token_is_noted_as_its_secret_may_be_shown(api: Api) -> None:
     await api.get("/v1/acl/token/accessor-of-11111111", **with_token(MANAGEMENT))
     (entry,) = await noted(api)
     assert (entry["action"], entry["object"], entry["outcome"]) == ("readAclToken", "accessor-of-11111111", "done")
@@ -169,7 +169,7 @@ async def test_a_write_whose_client_hung_up_is_noted_as_unknown(api: Api) -> Non
     assert [entry["outcome"] for entry in await noted(api)] == ["unknown"]
 
 
-async def test_a_write_that_can_not_be_noted_first_is_refused_where_that_must_be(
+async def test_a_write_that_cannot_be_noted_first_is_refused_where_that_must_be(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = api.server.audit
@@ -258,7 +258,7 @@ async def test_more_than_so_many_never_wait(tmp_path: Path, monkeypatch: pytest.
     assert (tmp_path / "a").read_text().count("\n") == 3
 
 
-def test_a_file_that_can_not_be_opened_is_said_at_once(tmp_path: Path) -> None:
+def test_a_file_that_cannot_be_opened_is_said_at_once(tmp_path: Path) -> None:
     with pytest.raises(OSError, match=os.strerror(errno.ENOENT)):
         AuditLog(tmp_path / "none" / "a", enforce=False)
 

@@ -167,7 +167,7 @@ async def test_a_waiter_whose_client_hung_up_is_freed(api: Api) -> None:
     assert not api.registry.watch._groups
 
 
-async def test_a_stopping_server_answers_who_waits_with_what_there_is(api: Api) -> None:
+async def test_a_stopping_server_answers_its_waiters_with_the_present_state(api: Api) -> None:
     await api.report_node()
     await api.register("v")
     tasks = [await waiting(api, READ), await waiting(api, LIST), await waiting(api, "/v1/volume/csi/w")]
@@ -210,7 +210,7 @@ async def test_bad_indexes_and_waits_are_refused(api: Api, query: str, text: str
 @pytest.mark.parametrize(
     "query", ["index=", "index=0", "wait=", "wait=1m30s", "wait=500ms", "wait=0", "index=0&wait=9h"]
 )
-async def test_what_does_not_ask_to_wait_is_answered_at_once(api: Api, query: str) -> None:
+async def test_a_query_that_does_not_ask_to_wait_is_answered_at_once(api: Api, query: str) -> None:
     assert (await api.get(f"/v1/volumes?type=csi&{query}"))[0] == 200
 
 

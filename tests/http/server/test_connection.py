@@ -14,7 +14,7 @@ from volstore.http.server.pace import Pace
 from volstore.http.server.settings import HttpSettings
 
 
-async def test_what_is_private_in_aiohttp_means_what_it_did() -> None:
+async def test_a_name_that_is_private_in_aiohttp_means_what_it_did() -> None:
     handling, go_on = asyncio.Event(), asyncio.Event()
 
     async def handle(_request: Any) -> web.Response:

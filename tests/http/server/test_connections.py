@@ -227,7 +227,7 @@ async def test_a_body_that_trickles_in_is_408(strict: Api) -> None:
     close((reader, writer))
 
 
-async def test_who_takes_nothing_of_a_large_answer_is_dropped(strict: Api) -> None:
+async def test_a_client_that_takes_nothing_of_a_large_answer_is_dropped(strict: Api) -> None:
     await strict.report_node()
     for n in range(0, 3000, 500):
         await strict.register(*(f"volume-{m}" for m in range(n, n + 500)))

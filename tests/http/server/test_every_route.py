@@ -195,7 +195,7 @@ async def test_no_id_is_special(api: Api, path: str) -> None:
 
 
 @pytest.mark.parametrize("path", ["/v1/volume/csi/%FF", "/v1/node/a%C3", "/v1/volumes?type=csi&prefix=%FF"])
-async def test_what_is_not_utf8_in_a_path_or_query_is_refused(api: Api, path: str) -> None:
+async def test_input_that_is_not_utf8_in_a_path_or_query_is_refused(api: Api, path: str) -> None:
     status, _, text = await api.get(path)
     assert (status, text.endswith("is not UTF-8")) == (400, True)
 

@@ -126,7 +126,7 @@ async def test_chunks_that_lie_about_their_size_change_nothing(api: Api, chunks:
         bytes(range(256)) * 100,
     ],
 )
-async def test_what_is_hardly_http_gets_a_refusal_at_most(api: Api, request_bytes: bytes) -> None:
+async def test_input_that_is_hardly_http_gets_a_refusal_at_most(api: Api, request_bytes: bytes) -> None:
     index = await with_victim(api)
     with structlog.testing.capture_logs() as logged:
         received = await answers(api, request_bytes)
@@ -138,7 +138,7 @@ async def test_what_is_hardly_http_gets_a_refusal_at_most(api: Api, request_byte
 
 @pytest.mark.parametrize("shape", sorted(SHAPES))
 @pytest.mark.parametrize("chunked", [False, True])
-async def test_what_follows_a_body_that_is_made_to_cost_is_answered_or_nothing(
+async def test_data_that_follows_a_body_that_is_made_to_cost_is_answered_or_nothing(
     api: Api, shape: str, chunked: bool
 ) -> None:
     """For any framed body: one answer to it, and one to the next request, or the end of the connection."""

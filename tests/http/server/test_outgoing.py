@@ -62,7 +62,7 @@ async def test_a_body_that_many_take_counts_once_and_comes_whole(monkeypatch: py
     assert (outgoing.held, outgoing.closed) == (0, 0)
 
 
-async def test_who_has_been_at_it_longest_makes_room() -> None:
+async def test_a_client_that_has_been_at_it_longest_makes_room() -> None:
     outgoing, bodies = Outgoing(most=250), [bytes(100) + bytes([n]) for n in range(4)]
     first, second, again = (_Reader().begin(outgoing, bodies[n]) for n in (0, 1, 0))
     await asyncio.sleep(0)
@@ -76,7 +76,7 @@ async def test_who_has_been_at_it_longest_makes_room() -> None:
     assert outgoing.closed == 4
 
 
-async def test_whoever_holds_most_makes_room_and_not_who_was_there_first() -> None:
+async def test_the_client_that_holds_most_makes_room_and_not_the_oldest() -> None:
     outgoing = Outgoing(most=450)
     slow = _Reader().begin(outgoing, bytes(100), "192.0.2.1")
     await asyncio.sleep(0)

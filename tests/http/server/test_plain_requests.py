@@ -166,7 +166,7 @@ def _comparable(received: bytes) -> tuple[bytes, set[bytes], bytes]:
     return first, set(headers), re.sub(rb'"(Index|ModifyIndex|ModifyTime)":\d+', b"", body)
 
 
-def test_an_answer_can_not_be_split_by_its_headers() -> None:
+def test_an_answer_cannot_be_split_by_its_headers() -> None:
     with pytest.raises(ValueError, match="line break"):
         encode_head(Answer(200, {"X": "a\r\nSet-Cookie: b"}, b""))
 
@@ -233,7 +233,7 @@ async def test_a_hang_up_behind_more_than_is_read_frees_the_waiter(api: Api, han
     await until(lambda: len(api.registry.watch) == 0 and api.server.admission.connections == 0, 5)
 
 
-async def test_what_was_left_unread_is_read_after_the_answer(api: Api) -> None:
+async def test_data_that_was_left_unread_is_read_after_the_answer(api: Api) -> None:
     await api.report_node()
     index = await api.register("v")
     connected = await connect(api)
@@ -247,7 +247,7 @@ async def test_what_was_left_unread_is_read_after_the_answer(api: Api) -> None:
     connected[1].close()
 
 
-async def test_the_server_answers_who_waits_before_it_closes(api: Api) -> None:
+async def test_the_server_answers_its_waiters_before_it_closes(api: Api) -> None:
     waiting, idle = await connect(api), await connect(api)
     await answer(idle, request("GET", "/v1/regions"))
     waiting[1].write(request("GET", WAIT))

@@ -52,7 +52,7 @@ async def test_claims_go_on_for_longer_and_can_always_be_repeated_and_released(a
     assert await put(api, writer, "volume/csi/a/claim", {**claim, "Mode": "release"}) == 200
 
 
-async def test_a_node_can_not_stuff_its_allocations_but_can_end_them(api: Api) -> None:
+async def test_a_node_cannot_stuff_its_allocations_but_can_end_them(api: Api) -> None:
     assert await put(api, MANAGEMENT, "allocation/a", stub("a", NodeID="n1")) == 200
     for id, status in (("alloc-default", 200), ("a", 413)):
         assert await put(api, NODE_SECRET, f"allocation/{id}", stub(id, NodeID="n1", Other=MUCH)) == status
@@ -66,7 +66,7 @@ async def test_host_volumes_have_the_bound_too(api: Api) -> None:
         assert await put(api, writer, "volume/host/register", body) == status
 
 
-async def test_a_short_batch_can_not_have_many_large_volumes_rewritten(
+async def test_a_short_batch_cannot_have_many_large_volumes_rewritten(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(room, "REWRITTEN_BYTES", 5000)

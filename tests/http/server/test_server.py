@@ -100,7 +100,7 @@ async def test_a_client_that_leaves_in_the_middle_of_its_body_changes_nothing_an
         b"PUT /v1/volume/csi/v HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n{}",
     ],
 )
-async def test_what_is_not_http_is_refused_and_the_log_stays_calm(api: Api, request_bytes: bytes) -> None:
+async def test_input_that_is_not_http_is_refused_and_the_log_stays_calm(api: Api, request_bytes: bytes) -> None:
     with structlog.testing.capture_logs() as logged:
         answer = await raw(api, request_bytes)
     assert answer.startswith((b"HTTP/1.1 400 ", b"HTTP/1.0 400 "))

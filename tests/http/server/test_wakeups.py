@@ -121,7 +121,7 @@ BEGINNING: list[Command] = [
 
 @given(st.lists(STEPS, min_size=1, max_size=12))
 @settings(max_examples=150, deadline=None)
-def test_whoever_waits_is_answered_at_every_change_of_the_answer_and_at_hardly_another(
+def test_a_client_that_waits_is_answered_at_every_change_of_the_answer_and_at_hardly_another(
     steps: list[Command | Restore],
 ) -> None:
     asyncio.run(_play(steps))

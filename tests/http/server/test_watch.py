@@ -64,7 +64,7 @@ TOPICS: dict[Topic, str] = {
 LISTS_OF_V = {WHOLE, ALL, VolumeQuery("default", prefix="v"), VolumeQuery("default", plugin_id="p")}
 
 
-async def test_who_waits_longest_is_woken_first() -> None:
+async def test_a_client_that_waits_longest_is_woken_first() -> None:
     watch, woken = Watch(), []
 
     async def wait(number: int) -> None:
@@ -159,7 +159,7 @@ async def test_a_wait_ends_at_its_time_and_not_before() -> None:
     assert all(end >= until for end, until in zip(ended, untils, strict=True))
 
 
-async def test_a_waiter_of_a_volume_made_anew_is_woken_by_its_new_plugin() -> None:
+async def test_a_waiter_of_a_volume_made_again_is_woken_by_its_new_plugin() -> None:
     watch = Watch()
     old = _waiter(watch, THIS, "p1")
     await _started(watch, 1)

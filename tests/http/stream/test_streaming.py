@@ -70,7 +70,7 @@ async def test_the_life_of_a_volume_is_told_in_words(api: Api) -> None:
         ]
 
 
-async def test_what_went_is_shown_as_it_was(api: Api) -> None:
+async def test_a_volume_that_went_is_shown_as_it_was(api: Api) -> None:
     await api.report_node()
     await api.register("db", Name="of many")
     async with listen(api, f"index={api.registry.state.index + 1}") as stream:
@@ -105,7 +105,7 @@ async def test_a_reader_that_is_ahead_of_this_node_hears_nothing_twice(api: Api)
         assert (await stream.told())["Index"] == index + 2
 
 
-async def test_what_left_the_buffer_is_said_first(api: Api) -> None:
+async def test_an_event_that_left_the_buffer_is_said_first(api: Api) -> None:
     await api.report_node()
     api.registry.events.most_indexes = 2
     indexes = [await api.register(f"v{number}") for number in range(4)]
