@@ -313,7 +313,7 @@ SETTINGS: tuple[Setting, ...] = (
         "log_retention",
         "DURATION",
         between(parse_duration, "0", "9000h"),
-        "How long what snapshots cover of the log is kept, for backups of earlier moments; 0: not at all.",
+        "How long to keep the log behind snapshots, for backups of earlier moments; 0: not at all.",
         "168h",
     ),
     Setting(

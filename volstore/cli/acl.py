@@ -125,7 +125,7 @@ def policy_info(client: SyncClient, name: str, form: Form) -> None:
 
 
 @policy.command("apply")
-@click.option("--description", metavar="TEXT", default="", help="What the policy is for.")
+@click.option("--description", metavar="TEXT", default="", help="The policy's purpose.")
 @_NAME
 @click.argument("file", metavar="FILE")
 @connected

@@ -53,7 +53,7 @@ def role_info(client: SyncClient, name: str, form: Form) -> None:
 
 @role.command("create")
 @click.argument("name", metavar="NAME")
-@click.option("--description", metavar="TEXT", default="", help="What the role is for.")
+@click.option("--description", metavar="TEXT", default="", help="The role's purpose.")
 @_POLICIES
 @output_options
 @connected

@@ -29,7 +29,7 @@ _DIFFERS = 2
 _REFUSED = "refused"
 
 
-@click.command(cls=SingleDash, short_help="Make volumes be what files say.")
+@click.command(cls=SingleDash, short_help="Make volumes match their files.")
 @click.argument("paths", metavar="FILE|DIR…", nargs=-1, required=True, type=click.Path(allow_dash=True))
 @click.option("--dry-run", is_flag=True, help="Change nothing; exit 2 if something would change.")
 @click.option("--prune", is_flag=True, help="Deregister volumes of the same namespaces that are in no file.")

@@ -24,7 +24,11 @@ _ALLOCATION = click.argument("allocation_id", metavar="ALLOCATION")
 @_VOLUME
 @_ALLOCATION
 @click.option(
-    "--mode", type=click.Choice(["read", "write"]), default="read", show_default=True, help="What the allocation does."
+    "--mode",
+    type=click.Choice(["read", "write"]),
+    default="read",
+    show_default=True,
+    help="How the allocation uses it.",
 )
 @click.option("--access-mode", metavar="MODE", default="", help="Which of the volume's access modes it is used in.")
 @click.option("--attachment-mode", metavar="MODE", default="", help="file-system or block-device.")

@@ -14,7 +14,7 @@ from volstore.client import SyncClient
 from volstore.text import printable
 from volstore.topics import TOPICS
 
-_HELP = f"""Follow what changes in the registry, until you interrupt it.
+_HELP = f"""Follow the changes in the registry, until you interrupt it.
 
 Topics: {", ".join(TOPICS)}. A key is an ID or a name; of volumes also a plugin's ID.
 
@@ -22,9 +22,11 @@ When its server is lost, it goes on at another member, and misses nothing.
 """
 
 
-@click.command(cls=SingleDash, short_help="Follow what changes, as it happens.", help=_HELP)
+@click.command(cls=SingleDash, short_help="Follow changes as they happen.", help=_HELP)
 @click.option("--topic", "topics", metavar="TOPIC[:KEY]", multiple=True, help="Only this; repeat it for more.")
-@click.option("--index", metavar="N", type=click.IntRange(min=0), help="Begin at this index; 0: with all that is kept.")
+@click.option(
+    "--index", metavar="N", type=click.IntRange(min=0), help="Begin at this index; 0: at the oldest one kept."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print the API's lines of JSON.")
 @connected
 def events(client: SyncClient, topics: tuple[str, ...], index: int | None, as_json: bool) -> None:

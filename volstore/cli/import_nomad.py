@@ -52,7 +52,7 @@ def _of_nomad(function: Callable[..., Any]) -> Callable[..., Any]:
 @_of_nomad
 @click.option("--namespace", metavar="NAME", default="*", help="Only volumes of this namespace. [all]")
 @click.option("--into", metavar="URL", help="The volstore. [VOLSTORE_ADDR, …, or the context]")
-@click.option("--secrets", "files", metavar="FILE|DIR", help="Volume files, for what Nomad doesn't tell.")
+@click.option("--secrets", "files", metavar="FILE|DIR", help="Volume files with the fields that Nomad hides.")
 @click.option(
     "--access-mode",
     metavar="MODE",

@@ -33,7 +33,9 @@ _wait = click.option(
 @click.option("--ro", "read_only", is_flag=True, help="To read only.")
 @click.option("--mode", default="", metavar="MODE", help="One of the volume's access modes, as single-node-writer.")
 @click.option("--attachment", type=click.Choice(["file-system", "block-device"]), help="If the volume can be both.")
-@click.option("--job", default="mount", show_default=True, help="What it is for: writers of one job share a volume.")
+@click.option(
+    "--job", default="mount", show_default=True, help="The job that uses it: writers of one job share a volume."
+)
 @_wait
 @_namespace
 @socket_option

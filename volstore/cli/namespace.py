@@ -60,7 +60,7 @@ def inspect(client: SyncClient, name: str, template: str | None) -> None:
 
 
 @namespace.command()
-@click.option("--description", metavar="TEXT", help="What it is for. Without this option the old text stays.")
+@click.option("--description", metavar="TEXT", help="Its purpose. Without this option the old text stays.")
 @_NAME
 @connected
 def apply(client: SyncClient, name: str, description: str | None) -> None:

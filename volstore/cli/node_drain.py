@@ -75,7 +75,7 @@ def drain(
         raise click.UsageError("give one of --deadline, --no-deadline and --force")
     if monitor:
         if on is not None or ends or ignore_system or keep_ineligible or message or meta or detach:
-            raise click.UsageError("--monitor changes nothing: leave out what begins, describes or ends a drain")
+            raise click.UsageError("--monitor changes nothing: leave out options that begin, describe or end a drain")
         with failing("monitoring the drain"):
             _wait_for_end(client, _chosen(client, node_id, own))
         return

@@ -56,7 +56,7 @@ def ask(path: Path, request: dict[str, Any]) -> Iterator[dict[str, Any]]:
                 f"Error: no node agent answers at {path} ({error.strerror or error}): start it with volstore node run"
             ) from None
         except ValueError:
-            raise Failed(f"Error: what answers at {path} is no node agent") from None
+            raise Failed(f"Error: the program at {path} is no node agent") from None
     raise Failed("Error: the node agent broke off its answer; see its log, and repeat")
 
 

@@ -18,7 +18,7 @@ INSTEAD = {
     "job": _SCHEDULED,
     "node config": "the servers of a node agent are in its configuration: volstore node run -h",
     "node meta": (
-        "what a node says of itself is `meta` in the configuration of its agent; volstore node status -verbose shows it"
+        "a node's metadata is `meta` in the configuration of its agent; volstore node status -verbose shows it"
     ),
     "system gc": "it happens by itself every minute; to have it now: volstore operator api -X PUT /v1/system/gc",
     "volume list": "volstore volume status lists them",

@@ -47,7 +47,7 @@ def check(state_dir: Path, here: Place, table: MountTable) -> None:
         if left := [point for part in ("s", "p") for point in table.below(f"{here.base_dir}/{part}")]:
             raise WrongPlace(
                 f"{state_dir} is new, and another agent's volumes are still mounted here ({', '.join(left[:3])}): "
-                "bring back that agent's state_dir. If it is lost, end what uses them, unmount them, and fence the old "
+                "bring back that agent's state_dir. If it is lost, stop their users, unmount them, and fence the old "
                 "node"
             )
     elif file.exists():

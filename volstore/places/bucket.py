@@ -32,7 +32,7 @@ _WHY = {
 
 _USER = re.compile(r"//[^/\s]*@")
 """Name and password in an endpoint's address."""
-_NO_STORAGE = "what answers there is no S3-compatible storage"
+_NO_STORAGE = "that server is no S3-compatible storage"
 _REDIRECTS = f"{_NO_STORAGE}: it redirects (AWS_ENDPOINT_URL)"
 
 

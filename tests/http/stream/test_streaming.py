@@ -296,7 +296,7 @@ async def test_a_reader_that_falls_behind_the_buffer_is_let_go(api: Api) -> None
     await api.register("w")
     with capture_logs() as logs:
         assert await stream.read() == b""
-    assert logs[0]["reason"] == "its reader is too slow: what comes next left the buffer"
+    assert logs[0]["reason"] == "its reader is too slow: the next events left the buffer"
     stream.close()
     assert events.streams == 0
 

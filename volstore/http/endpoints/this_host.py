@@ -109,7 +109,7 @@ HOST = Local(
 STATS = Local(
     name="clientStats",
     need=Need(area=("node", "read")),
-    summary="What this node's host has and uses: memory and the disk of its data",
+    summary="Size and use of the host's memory, and of the disk with this node's data",
     answer=dict[str, Any],
     parameters=("node_id",),
     statuses=(404,),

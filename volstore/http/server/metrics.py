@@ -123,7 +123,7 @@ def _raft(node: NodeView) -> Iterator[Metric]:
     yield gauge("raft_applied_index", "The last entry that was applied", node.applied_index)
     yield gauge("raft_snapshot_index", "The last entry in the newest snapshot", node.snapshot_index)
     yield gauge("raft_last_contact_seconds", "Since the leader was heard, 0 on the leader", node.last_contact)
-    yield gauge("raft_last_sync_seconds", "What the latest sync of the log took", node.last_sync_seconds)
+    yield gauge("raft_last_sync_seconds", "Duration of the latest sync of the log", node.last_sync_seconds)
     yield gauge("raft_fault", "1 while this node acknowledges nothing", bool(node.fault))
     yield counter("log_lines_dropped", "Lines of the node's log that could not be written", node.log_dropped)
     yield gauge("log_fault", "1 while the node's log can't be written, or lately couldn't", bool(node.log_fault))
@@ -132,7 +132,7 @@ def _raft(node: NodeView) -> Iterator[Metric]:
     yield gauge("disk_free_inodes", "Files that can still be made there", node.disk_free_inodes)
     yield gauge("disk_inodes", "Files that the file system can have", node.disk_inodes)
     yield gauge("raft_has_reserve", "1 while the log has room in reserve on its disk", node.has_reserve)
-    yield gauge("raft_caught_up", "1 once this node had all that was committed since it started", node.caught_up)
+    yield gauge("raft_caught_up", "1 once this node has caught up since it started", node.caught_up)
     yield gauge("raft_voters", "Members with a vote", sum(peer.server.voter for peer in node.peers))
 
 
@@ -174,7 +174,7 @@ def _requests(requests: RequestFigures, admission: Admission | None) -> Iterator
         refused = (((str(status),), count) for status, count in sorted(admission.refused.items()))
         yield gauge("http_connections", "Connections that are open", admission.connections)
         yield gauge("http_connections_limit", "Connections that may be open at a time", admission.most)
-        yield counts("http_refused", "What was refused before any route saw it, by status", ("code",), refused)
+        yield counts("http_refused", "Requests refused before routing, by status", ("code",), refused)
     durations = _Durations("http_request_seconds", "From a request's first byte to its answer", ("route", "method"))
     for (route, method), histogram in sorted(requests.durations.items(), key=lambda item: item[0]):
         durations.add(histogram, route=route, method=method)

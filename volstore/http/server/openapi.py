@@ -23,7 +23,7 @@ _REASONS = {
     404: "Not there",
     405: "Invalid method",
     408: "The body did not come in time",
-    409: "In conflict with what is there",
+    409: "In conflict with the present state",
     410: "The history doesn't reach back that far; the text says how far it does",
     413: "The body is too large",
     429: "A limit of this node; nothing was done",

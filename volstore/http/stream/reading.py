@@ -94,7 +94,7 @@ class EventStream:
                 if missed := self._missed():
                     return missed
             if self._next < buffer.first:
-                self._say(_log.warning, "its reader is too slow: what comes next left the buffer")
+                self._say(_log.warning, "its reader is too slow: the next events left the buffer")
                 return b""
             if piece := self._piece():
                 return piece
