@@ -261,7 +261,7 @@ def test_a_restart_does_not_make_a_disk_that_went_back_a_good_one() -> None:
 
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(engine, "receive", received)
-            await until(lambda: len(votes) >= 2)
+            await until(lambda: len(votes) >= 2 or members.leader())
         assert not any(votes)
         assert members.leader() is None
 
