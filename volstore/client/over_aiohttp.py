@@ -19,9 +19,12 @@ class OverAiohttp:
     If a reused connection turns out closed, aiohttp sends the same request once more, as Nomad's Go clients do.
     """
 
-    def __init__(self, tls: ssl.SSLContext | None, tls_server_name: str = "") -> None:
-        """`tls`: None trusts the system's authorities. `tls_server_name`: the certificates', if not the address."""
+    def __init__(self, tls: ssl.SSLContext | None, tls_server_name: str = "", *, decompress: bool = True) -> None:
+        """`tls`: None trusts the system's authorities. `tls_server_name`: the certificates', if not the address.
+        Without `decompress`, bodies stay as they came.
+        """
         self._tls = tls
+        self._decompress = decompress
         self._session: aiohttp.ClientSession | None = None
         self._closed = False
         self._name = tls_server_name or None
@@ -58,7 +61,7 @@ class OverAiohttp:
             trace = aiohttp.TraceConfig()
             trace.on_request_headers_sent.append(_note_sent)
             connector = aiohttp.TCPConnector(limit=0, ssl=self._tls or True)
-            self._session = aiohttp.ClientSession(connector=connector, trace_configs=[trace])
+            self._session = aiohttp.ClientSession(connector=connector, trace_configs=[trace], auto_decompress=self._decompress)
         return self._session
 
 

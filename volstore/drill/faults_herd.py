@@ -14,9 +14,10 @@ import random
 import sys
 from collections.abc import Callable, Mapping, Sequence
 
-import aiohttp
-
-from volstore.client.connection import from_environment, tls_context
+from volstore.client.connection import Connection, from_environment, tls_context
+from volstore.client.errors import ClientError
+from volstore.client.exchange import Transport, accepted, request_of
+from volstore.client.over_aiohttp import OverAiohttp
 from volstore.drill.local_node import LocalNode
 from volstore.drill.target import Fault, TargetError
 from volstore.drill.volumes import NAMESPACE
@@ -24,7 +25,7 @@ from volstore.drill.volumes import NAMESPACE
 _READY_WITHIN = 60.0
 _REST = 1.0
 """Seconds from an answer to the next query, so that all wait again when the next write wakes them."""
-_TIMEOUT = aiohttp.ClientTimeout(total=90, sock_connect=5)
+_TIMEOUT = 90.0
 
 
 class Herd:
@@ -88,22 +89,21 @@ async def _why_ended(herd: asyncio.subprocess.Process) -> str:
     return f"the watchers ended: {said[-1] if said else 'no reason given'}"
 
 
-async def _watch(session: aiohttp.ClientSession, urls: Sequence[str], has_list: Callable[[], None]) -> None:
+async def _watch(transport: Transport, connection: Connection, urls: Sequence[str], has_list: Callable[[], None]) -> None:
     """Watch for ever. A failed query goes to the next node, without a pause in the first round."""
     index = failed = 0
     while True:
         where = {"type": "csi", "namespace": NAMESPACE, "index": str(index), "wait": "60s"}
+        request = request_of(connection, "GET", "/v1/volumes", where.items(), seconds=_TIMEOUT)
         try:
-            async with session.get(f"{urls[failed % len(urls)]}/v1/volumes", params=where) as answer:
-                answer.raise_for_status()
-                await answer.read()
-        except (aiohttp.ClientError, TimeoutError):
+            headers = accepted(await transport.send(urls[failed % len(urls)], request), connection).headers
+        except ClientError:
             failed += 1
             await asyncio.sleep(random.uniform(0.0, _REST) if failed % len(urls) == 0 else 0.0)
             continue
         if not index:
             has_list()
-        index = int(answer.headers["X-Nomad-Index"])
+        index = int(headers["X-Nomad-Index"])
         await asyncio.sleep(_REST)
 
 
@@ -118,19 +118,14 @@ async def main(watchers: int, urls: Sequence[str]) -> None:
             sys.stdout.flush()
 
     connection = from_environment()
-    tls = tls_context(connection)
     # Request compressed lists, as browsers do, but don't decompress them: leave the machine's time to the nodes.
-    async with (
-        aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0, ssl=tls),
-            headers={"X-Nomad-Token": connection.token} if connection.token else {},
-            timeout=_TIMEOUT,
-            auto_decompress=False,
-        ) as session,
-        asyncio.TaskGroup() as herd,
-    ):
-        for _ in range(watchers):
-            herd.create_task(_watch(session, urls, has_list))
+    transport = OverAiohttp(tls_context(connection), decompress=False)
+    try:
+        async with asyncio.TaskGroup() as herd:
+            for _ in range(watchers):
+                herd.create_task(_watch(transport, connection, urls, has_list))
+    finally:
+        await transport.close()
 
 
 if __name__ == "__main__":
