@@ -290,3 +290,16 @@ async def test_how_an_unused_volume_may_be_used_is_more_than_nomad_1_1_tells(
         row = empty.state.volume("default", "volume-id1-j")
         assert row is not None
         assert (row.name, row.requested_capabilities[0].access_mode) == ("json volume", mode)
+
+
+@pytest.mark.parametrize("answer", [{"json": [{"Namespace": "db", "Name": "scratch"}]}, {}, {"status": 403}])
+async def test_host_volumes_that_stay_behind_are_named(
+    server: RecordedServer, empty: InProcessRegistry, cli: Cli, answer: dict[str, Any]
+) -> None:
+    volume = recorded("cli-1.1.0.jsonl", "/v1/volume/csi/volume-id1-j")[0]["json"]
+    serve_recorded(server, "cli-1.1.0.jsonl", volume, json=[{"Name": "default"}])
+    server.knows_host_volumes = True
+    server.will_answer("GET", "/v1/volumes?namespace=%2A&type=host", **answer)
+    copied = await cli("import", "nomad")
+    assert copied.code == 0, copied
+    assert ("1 dynamic host volume(s) aren't copied: db/scratch." in copied.stderr) is ("json" in answer)

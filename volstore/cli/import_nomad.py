@@ -74,7 +74,7 @@ def nomad(
     """Copy CSI volumes, their plugins' nodes, and the allocations that use them, from a Nomad into a volstore.
 
     Nothing changes in Nomad. Existing copies are left alone, so this can be repeated, and continues after an
-    interruption. With --follow, changes in Nomad reach volstore within a moment.
+    interruption. With --follow, changes in Nomad reach volstore within a moment. Dynamic host volumes aren't copied.
 
     Nomad tells no secrets and mount flags; Nomad 1.1 no mount options either, and of a volume that isn't in use not how
     it may be used. Volume files contain all of these: name them with --secrets.
@@ -97,20 +97,30 @@ def nomad(
         with progress(f"Copying from {source.address}"):
             follower.copy_once()
             surplus = [name for one in follower.namespaces for name in copy.surplus(one)]
+            of_hosts = origin.host_volumes()
     except ClientError as error:
         raise Failed(
             f"Error copying from {source.address} to {client.connection.address}: {error}; run it again to go on"
         ) from None
     _say(copy, access_mode, alive=follow)
     if surplus:
-        shown = ", ".join(surplus[:_SHOWN]) + ("…" if len(surplus) > _SHOWN else "")
+        shown = _some(surplus)
         complain(f"Warning: {len(surplus)} volume(s) of volstore aren't in Nomad, and stay with their claims: {shown}")
+    if of_hosts:
+        complain(
+            f"Warning: {len(of_hosts)} dynamic host volume(s) aren't copied: {_some(of_hosts)}. "
+            "Register them with `volume register` once their hosts run `node run`"
+        )
     for key in sorted(definitions.keys() - copy.unfinished):
         complain(f"Warning: {files} has a volume that isn't in Nomad: {'/'.join(key)}")
     if follow:
         follower.follow()
     if copy.refused:
         raise Failed(f"{copy.refused} thing(s) couldn't be copied")
+
+
+def _some(names: list[str]) -> str:
+    return ", ".join(names[:_SHOWN]) + ("…" if len(names) > _SHOWN else "")
 
 
 def _named(prefix: str) -> dict[str, str]:

@@ -73,6 +73,16 @@ class Nomad:
             rows, index = [{"Name": "default"}], NEVER_CHANGES
         return [row for row in rows if self.namespace in ("*", row["Name"])], index
 
+    def host_volumes(self) -> list[str]:
+        """The names of the dynamic host volumes that the token may see. Before 1.10 Nomad has none."""
+        try:
+            rows = self._client.get("/v1/volumes", type="host", namespace=self.namespace)
+        except HttpError as error:
+            if error.status not in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN):
+                raise
+            return []
+        return [f"{row['Namespace']}/{row['Name']}" for row in rows or ()]
+
     def changed_allocations(self) -> Iterator[set[str] | None]:
         """The IDs of allocations as they change, from the event stream. None: any may have changed, as before the
         stream began. Raises ClientError.
