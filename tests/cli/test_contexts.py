@@ -111,3 +111,11 @@ async def test_a_file_that_says_something_else_is_refused(text: str, told: str, 
     write(str(FILE), text)
     refused = await cli("namespace", "list")
     assert (refused.code, told in refused.stderr) == (1, True), refused.stderr
+
+
+async def test_contexts_are_filtered_and_sorted(cli: Cli) -> None:
+    assert (await cli("context", "list", "-filter=InUse == false")).code == 0
+    for name, host in (("a", "s3"), ("b", "s2"), ("c", "s1")):
+        await cli("context", "set", name, f"-address=https://{host}:4646")
+    shown = await cli("context", "list", "-filter=InUse == false", "-sort=address", "-t", "{{range .}}{{.Name}}{{end}}")
+    assert shown.stdout == "cb\n"

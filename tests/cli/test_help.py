@@ -51,11 +51,19 @@ def test_examples_are_taken_as_they_stand(words: str, tmp_path: Path, monkeypatc
             pass
 
 
-def test_a_command_that_shows_something_of_a_server_can_be_watched() -> None:
+def test_every_status_and_list_can_be_watched_and_every_list_filtered_and_sorted() -> None:
+    missing = {}
     for words, (command, _) in ALL.items():
-        options = {name for parameter in command.params for name in parameter.opts}
-        if words.rpartition(" ")[2] in ("history", "info", "list", "show", "status") and "--address" in options:
-            assert "--watch" in options, words
+        verb = words.rpartition(" ")[2]
+        of_one = words == "status" or any(parameter.required for parameter in command.params)
+        wanted = set()
+        if verb in ("list", "list-peers", "members", "mounts", "nodes", "volumes") or (verb == "status" and not of_one):
+            wanted = {"--watch", "--output", "--filter", "--sort"}
+        elif verb in ("health", "history", "info", "show", "status"):
+            wanted = {"--watch", "--output"}
+        if lacking := wanted - {name for parameter in command.params for name in parameter.opts}:
+            missing[words] = lacking
+    assert missing == {}
 
 
 async def test_lists_of_commands_cut_no_sentence(cli: Cli) -> None:

@@ -37,6 +37,7 @@ def test_a_file_is_made_for_its_owner_alone_and_rotated_with_the_old_keys_kept(c
     assert second[1:] == first
     assert len(set(second)) == 2
     assert cli("keys", "list", "keys").stdout.split() == [key_name(key_id_of(key)) for key in second]
+    assert cli("keys", "list", "-filter=Current == false", "keys").stdout.split() == [key_name(key_id_of(first[0]))]
     assert [file.name for file in Path().iterdir()] == ["keys"]
     assert Path("keys").stat().st_mode & 0o777 == 0o600
 

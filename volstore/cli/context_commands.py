@@ -8,9 +8,10 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from volstore.cli.arguments import Group, connection_options, output_options, read_file
+from volstore.cli.arguments import Group, connection_options, output_options, polled, read_file
 from volstore.cli.contexts import Contexts, load, save
 from volstore.cli.output import Failed, Form, complain, echo, fields, table
+from volstore.cli.paging import Paging, choice_options
 from volstore.client import Connection, SyncClient
 
 
@@ -42,14 +43,16 @@ _NAME = click.argument("name", metavar="NAME", shell_complete=_complete)
 
 
 @context.command("list")
+@choice_options
 @output_options
-def list_contexts(form: Form) -> None:
+@polled
+def list_contexts(paging: Paging, form: Form) -> None:
     """List contexts; a star marks the one in use."""
     contexts = load()
-    shown = [_view(contexts, name) for name in sorted(contexts.named)]
+    shown = paging.choose([_view(contexts, name) for name in sorted(contexts.named)])
     if form.prints(shown):
         return
-    if shown:
+    if contexts.named:
         rows = [["*" if one["InUse"] else " ", one["Name"], one["Address"], one["Namespace"]] for one in shown]
         table(["", "Name", "Address", "Namespace"], rows)
     else:
@@ -59,6 +62,7 @@ def list_contexts(form: Form) -> None:
 @context.command()
 @click.argument("name", metavar="[NAME]", required=False, shell_complete=_complete)
 @output_options
+@polled
 def show(name: str | None, form: Form) -> None:
     """Show a context, by default the one in use. Its token stays hidden."""
     contexts = load()

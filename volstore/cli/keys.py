@@ -6,8 +6,9 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.arguments import Group
-from volstore.cli.output import Failed, echo
+from volstore.cli.arguments import Group, output_options, polled
+from volstore.cli.output import Failed, Form, echo
+from volstore.cli.paging import Paging, choice_options
 
 
 @click.group(cls=Group, short_help="Create and rotate the keys of a node's data and of backups.")
@@ -56,7 +57,10 @@ def rotate(file: Path) -> None:
 
 @keys.command(name="list")
 @_FILE
-def list_names(file: Path) -> None:
+@choice_options
+@output_options
+@polled
+def list_names(file: Path, paging: Paging, form: Form) -> None:
     """Print the names of the keys in FILE, the current one first, but not the keys."""
     from volstore.agent import keys as encryption_keys
 
@@ -64,5 +68,7 @@ def list_names(file: Path) -> None:
         found = encryption_keys.names(file)
     except encryption_keys.KeysError as error:
         raise Failed(str(error)) from None
-    for name in found:
-        echo(name)
+    shown = paging.choose([{"Name": name, "Current": name == found[0]} for name in found])
+    if not form.prints(shown):
+        for key in shown:
+            echo(key["Name"])

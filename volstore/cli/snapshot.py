@@ -15,6 +15,7 @@ from volstore.backup.archive import BackupMeta, BadBackup, digest_header, unpack
 from volstore.cli.arguments import Group, connected, output_options, reading
 from volstore.cli.moment import MOMENT, read_moment
 from volstore.cli.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
+from volstore.cli.paging import Paging, choice_options
 from volstore.cli.progress import progress
 from volstore.client import ClientError, Headers, HttpError, SyncClient, members_of
 from volstore.places.places import PlaceError, located, new_name
@@ -124,9 +125,10 @@ def _of_past(client: SyncClient, path: str) -> tuple[bytes, Headers]:
 
 
 @snapshot.command("list")
+@choice_options
 @output_options
 @reading
-def list_reach(client: SyncClient, form: Form) -> None:
+def list_reach(client: SyncClient, paging: Paging, form: Form) -> None:
     """Show the earliest moment of which each server can save a backup."""
     with failing("querying the servers"):
         members = members_of(client)
@@ -136,6 +138,7 @@ def list_reach(client: SyncClient, form: Form) -> None:
             found.append(member.get("/v1/operator/snapshot/reach"))
         except ClientError as error:
             found.append({"Node": name, "Error": str(error)})
+    found = paging.choose(found)
     if form.prints(found):
         return
     table(

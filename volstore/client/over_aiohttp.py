@@ -61,7 +61,9 @@ class OverAiohttp:
             trace = aiohttp.TraceConfig()
             trace.on_request_headers_sent.append(_note_sent)
             connector = aiohttp.TCPConnector(limit=0, ssl=self._tls or True)
-            self._session = aiohttp.ClientSession(connector=connector, trace_configs=[trace], auto_decompress=self._decompress)
+            self._session = aiohttp.ClientSession(
+                connector=connector, trace_configs=[trace], auto_decompress=self._decompress
+            )
         return self._session
 
 

@@ -89,7 +89,9 @@ async def _why_ended(herd: asyncio.subprocess.Process) -> str:
     return f"the watchers ended: {said[-1] if said else 'no reason given'}"
 
 
-async def _watch(transport: Transport, connection: Connection, urls: Sequence[str], has_list: Callable[[], None]) -> None:
+async def _watch(
+    transport: Transport, connection: Connection, urls: Sequence[str], has_list: Callable[[], None]
+) -> None:
     """Watch for ever. A failed query goes to the next node, without a pause in the first round."""
     index = failed = 0
     while True:
