@@ -24,6 +24,7 @@ def import_structlog_alone() -> None:
 def import_aiohttp_without_authorities() -> None:
     """Import aiohttp without the system's file of certificate authorities: it reads that twice, in a seventh of a
     start. Afterwards each HTTPS request must bring its own context instead of `ssl=True`."""
+    importlib.import_module("mimetypes").knownfiles.clear()  # It would read the system's types too, for serving files.
     before = os.environ.get("SSL_CERT_FILE")
     os.environ["SSL_CERT_FILE"] = os.devnull
     try:

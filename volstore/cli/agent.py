@@ -64,8 +64,8 @@ def agent(
     file, and a list with commas in a variable. A flag without a value is true or false there. Durations are written
     like 50ms or 1m30s, sizes like 4MiB.
     """
-    # Collect rarely: nothing that the server imports is garbage, and collections take a tenth of the import time.
-    gc.set_threshold(50_000, 20, 100)
+    # Collect later: nothing that the server imports is garbage, and collections take a tenth of the import time.
+    gc.set_threshold(1_000_000)
     import_structlog_alone()
     import_aiohttp_without_authorities()
     from volstore.agent.offline import OfflineError, prepare_dev_directory
