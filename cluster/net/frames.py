@@ -8,10 +8,10 @@ map keys are text or bytes), so that reading a frame can build nothing but lists
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Any, NoReturn
 
 import msgpack
+from msgspec import Struct
 
 Frame = list[Any]
 """Immutable once it was sent."""
@@ -28,8 +28,7 @@ class FrameError(ValueError):
     longer."""
 
 
-@dataclass(frozen=True, slots=True)
-class FrameLimits:
+class FrameLimits(Struct, frozen=True):
     """A reader's limits: bytes of a frame's body, and elements of any array or map in it.
 
     An array's header alone makes msgpack allocate its list, at up to 1,024 levels of nesting: `max_items` bounds that.

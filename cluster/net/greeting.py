@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from cluster.net import handshake
 from cluster.net.frames import Decoder, Frame, encode
@@ -28,8 +29,7 @@ class Refused(Exception):
         self.peer = peer
 
 
-@dataclass(frozen=True, slots=True)
-class Greeted:
+class Greeted(Struct, frozen=True):
     """A finished handshake: the peer's card, and the decoder, which may hold bytes after the handshake."""
 
     card: Card

@@ -11,7 +11,8 @@ waits to be added knows no members. The cluster that adds it names them (`introd
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from cluster.api import Member
 from cluster.net.tcp import split_address
@@ -30,8 +31,7 @@ ANSWERS = frozenset({"no", "read", "told", "seen"})
 """Further messages taken once this node follows it: answers to this node's own messages."""
 
 
-@dataclass(frozen=True, slots=True)
-class Outsider:
+class Outsider(Struct, frozen=True):
     """An outsider's claims: `configuration` is the log index of its configuration, `meta` is its self-description."""
 
     address: str

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Mapping
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from cluster.net import handshake
 from cluster.net.accept import Reception
@@ -27,8 +28,7 @@ from cluster.ports import Listener, Network, Random, Stream
 __all__ = ["Frame", "FrameError", "Identity", "PeerInfo", "Transport", "TransportLimits"]
 
 
-@dataclass(frozen=True, slots=True)
-class PeerInfo:
+class PeerInfo(Struct, frozen=True):
     """A connected peer's data from its handshake."""
 
     incarnation: bytes

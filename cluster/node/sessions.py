@@ -13,6 +13,7 @@ from hashlib import blake2b
 from typing import Any
 
 import msgpack
+from msgspec import Struct
 
 from cluster.api import Applied, Captured, NotApplied, StateMachine
 
@@ -187,8 +188,7 @@ class ReplicatedState:
         return adopt
 
 
-@dataclass(frozen=True, slots=True)
-class CapturedState:
+class CapturedState(Struct, frozen=True):
     """One consistent view of a ReplicatedState; another thread may iterate over `chunks`."""
 
     sessions: bytes

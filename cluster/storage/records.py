@@ -18,10 +18,10 @@ from __future__ import annotations
 
 import enum
 import struct
-from dataclasses import dataclass
 from typing import NamedTuple
 
 from google_crc32c import extend, value
+from msgspec import Struct
 
 FORMAT_VERSION = 1
 SEALED_VERSION = 2
@@ -89,8 +89,7 @@ class Record(NamedTuple):
     end: int
 
 
-@dataclass(frozen=True, slots=True)
-class Segment:
+class Segment(Struct, frozen=True):
     """The data of a SEGMENT record.
 
     `base_index` and `base_term` are the journal's when the file was begun. Only the first `previous_end` bytes of the
@@ -185,8 +184,7 @@ def decode_vote(data: bytes) -> str | None:
     return data[1:].decode() if data else None
 
 
-@dataclass(frozen=True, slots=True)
-class Bad:
+class Bad(Struct, frozen=True):
     """The first place without a valid record. `damage`: it was synced once, so this is no torn write. `blank`: only
     zeros follow, as in a file that was lengthened in advance.
     """
@@ -197,8 +195,7 @@ class Bad:
     blank: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Scan:
+class Scan(Struct, frozen=True):
     """The good records from the start, where they end, and how far the segment was synced for certain."""
 
     records: list[Record]

@@ -10,8 +10,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Generator, Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
+
+from msgspec import Struct
 
 from cluster.ports import Disk
 from cluster.storage.snapshot_format import Encoder, SnapshotDamaged, SnapshotMeta, decode_chunks, decode_header
@@ -27,8 +29,7 @@ def snapshot_file(meta: SnapshotMeta, suffix: str = "snap") -> str:
     return f"{FOLDER}/{meta.index}-{meta.term}.{suffix}"
 
 
-@dataclass(frozen=True, slots=True)
-class Found:
+class Found(Struct, frozen=True):
     """The snapshots on the disk: `intact` ones, newest first, and the errors of the `damaged` ones.
 
     An older snapshot may replace a damaged one only if the log still reaches back to it. The caller knows the journal's

@@ -6,7 +6,7 @@ The new cluster has another id, so that it refuses members of the old one that c
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from cluster.api import LogError, Member
 from cluster.ports import Disk, Random
@@ -21,8 +21,7 @@ from cluster.storage.sealing import Keyring
 from cluster.storage.snapshots import SnapshotMeta, SnapshotStore
 
 
-@dataclass(frozen=True, slots=True)
-class Plan:
+class Plan(Struct, frozen=True):
     """The data that recovery would start from. `lost` are the other members, which the new cluster won't have.
     `last_index` and `last_term` are the log's last entry: of several survivors, the one with the greatest term, then
     index, has the most.

@@ -11,7 +11,8 @@ import hashlib
 import math
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from volstore.core.model import Node
 
@@ -28,8 +29,7 @@ def since_boot() -> float:
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
-@dataclass(frozen=True, slots=True)
-class HeartbeatSettings:
+class HeartbeatSettings(Struct, frozen=True):
     """As in Nomad's server block. `min_ttl` and `grace` are in seconds; `most_per_second` counts all nodes."""
 
     min_ttl: float = 10.0

@@ -8,10 +8,10 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
+from msgspec import Struct
 
 from cluster.storage.disk import RealDisk, Room
 from cluster.storage.kept import BEGINNING_BYTES, FOLDER, is_sealed
@@ -33,8 +33,7 @@ PATIENCE = 600.0
 _log = structlog.get_logger("volstore.retention")
 
 
-@dataclass(frozen=True, slots=True)
-class _File:
+class _File(Struct, frozen=True):
     path: Path
     written: float
     size: int

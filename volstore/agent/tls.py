@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import datetime
 import ssl
-from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
+from msgspec import Struct
 
 from cluster.net.tcp import TlsContexts
 from volstore.agent.config import AgentConfig
@@ -37,8 +37,7 @@ class TlsError(Exception):
     """A file can't be used; the text names it and says what would be right."""
 
 
-@dataclass(frozen=True, slots=True)
-class TlsFiles:
+class TlsFiles(Struct, frozen=True):
     """PEM files: the trusted authorities (two while one is replaced), our certificate with its chain, our key, and
     their lists of revoked certificates, if there are any."""
 
@@ -48,8 +47,7 @@ class TlsFiles:
     revoked: Path | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Tls:
+class Tls(Struct, frozen=True):
     """Contexts for new connections. `expires` is the end of our certificate. They refuse the certificates in
     `revocations`, which all contexts of a node share. `revoked`: its next content, set by `enforce`.
 

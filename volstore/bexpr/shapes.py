@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from operator import itemgetter
 from typing import Any
 
+from msgspec import Struct
+
 from volstore.bexpr.errors import EvaluationError
 from volstore.bexpr.literals import Unconvertible, parse_int, quote
 
@@ -27,8 +29,7 @@ class Scalar:
         return self.kind
 
 
-@dataclass(frozen=True, slots=True)
-class Sequence:
+class Sequence(Struct, frozen=True):
     """A list or tuple. An empty one counts as nil, as our rows don't distinguish them."""
 
     item: Shape
@@ -39,8 +40,7 @@ class Sequence:
         return f"[]{self.item.type_name}"
 
 
-@dataclass(frozen=True, slots=True)
-class Table:
+class Table(Struct, frozen=True):
     """A dictionary with strings for keys."""
 
     item: Shape
@@ -51,8 +51,7 @@ class Table:
         return f"map[string]{self.item.type_name}"
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Record:
+class Record(Struct, frozen=True, eq=False):
     """A struct: the shapes of its fields by name, and how to read each from a row."""
 
     fields: Mapping[str, tuple[Shape, Getter]]
@@ -60,8 +59,7 @@ class Record:
     kind = "struct"
 
 
-@dataclass(frozen=True, slots=True)
-class Nullable:
+class Nullable(Struct, frozen=True):
     """A pointer, which may be nil (None)."""
 
     target: Shape
@@ -75,8 +73,7 @@ class Nullable:
         return f"*{self.target.type_name}"
 
 
-@dataclass(frozen=True, slots=True)
-class Dynamic:
+class Dynamic(Struct, frozen=True):
     """A JSON value, whose shape depends on the value."""
 
     kind = "interface"

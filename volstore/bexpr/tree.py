@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
+
+from msgspec import Struct
 
 
 class Operator(Enum):
@@ -29,8 +30,7 @@ class Operator(Enum):
     NOT_MATCHES = "not matches", True
 
 
-@dataclass(frozen=True, slots=True)
-class Selector:
+class Selector(Struct, frozen=True):
     """A path into a row. `pointer`: it was written as a JSON pointer, which shows in how it reads as text."""
 
     path: tuple[str, ...]
@@ -40,30 +40,25 @@ class Selector:
         return ("/" if self.pointer else ".").join(self.path)
 
 
-@dataclass(frozen=True, slots=True)
-class Match:
+class Match(Struct, frozen=True):
     selector: Selector
     operator: Operator
     value: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Not:
+class Not(Struct, frozen=True):
     operand: Expression
 
 
-@dataclass(frozen=True, slots=True)
-class And:
+class And(Struct, frozen=True):
     operands: tuple[Expression, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Or:
+class Or(Struct, frozen=True):
     operands: tuple[Expression, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Binding:
+class Binding(Struct, frozen=True):
     """The names of a block's variables. `default`: an element of a list, a key of a map."""
 
     default: str = ""
@@ -71,8 +66,7 @@ class Binding:
     value: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Collection:
+class Collection(Struct, frozen=True):
     """`any SELECTOR as x { inner }`; `every` for `all`."""
 
     every: bool

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from volstore.http.cluster_admin import NodeView, PeerView
 from volstore.quorum import majority
@@ -20,8 +21,7 @@ LEAST_FREE_SHARE = 0.1
 """A disk is nearly full with fewer free bytes than this, or with a smaller share of its bytes or inodes free."""
 
 
-@dataclass(frozen=True, slots=True)
-class Report:
+class Report(Struct, frozen=True):
     """The answer of one member, or the reason why there is none."""
 
     name: str
@@ -29,8 +29,7 @@ class Report:
     why: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterHealth:
+class ClusterHealth(Struct, frozen=True):
     """`tolerance`: how many more voters may fail before writes stop. `problems` is empty in a healthy cluster."""
 
     healthy: bool

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import uuid
-from dataclasses import dataclass
 from operator import attrgetter
+
+from msgspec import Struct
 
 from volstore.core.acl.commands import DeleteBindingRule, PutBindingRule
 from volstore.core.acl.methods import RULE_NOT_FOUND, rule_refusal
@@ -33,8 +34,7 @@ _ORDER = Order(attrgetter("id"))
 _MISSING = "Missing Binding Rule ID"
 
 
-@dataclass(frozen=True, slots=True)
-class RuleBody:
+class RuleBody(Struct, frozen=True):
     id: str = ""
     description: str = ""
     method: str = ""

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 import uuid
 from collections.abc import Callable
-from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
+
+from msgspec import Struct
 
 from volstore.core.acl.commands import RoleName
 from volstore.core.acl.grants import MOST_POLICIES, MOST_ROLES
@@ -25,8 +26,7 @@ _DATE = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9})\d*)?(Z|[+-]\
 _NEVER = "0001-01-01T00:00:00Z"
 
 
-@dataclass(frozen=True, slots=True)
-class SecretBody:
+class SecretBody(Struct, frozen=True):
     """A body with only a secret; "" if it is missing."""
 
     secret: str = ""
@@ -93,8 +93,7 @@ class UuidKind:
         return {"type": ["string", "null"], "pattern": "^$|^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$"}
 
 
-@dataclass(frozen=True, slots=True)
-class TokenBody:
+class TokenBody(Struct, frozen=True):
     accessor_id: str = ""
     secret: str = ""
     name: str = ""
@@ -128,8 +127,7 @@ TOKEN: Object[TokenBody] = Object(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class RoleBody:
+class RoleBody(Struct, frozen=True):
     id: str = ""
     name: str = ""
     description: str = ""
@@ -152,8 +150,7 @@ ROLE: Object[RoleBody] = Object(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class PolicyBody:
+class PolicyBody(Struct, frozen=True):
     name: str = ""
     description: str = ""
     text: str = ""

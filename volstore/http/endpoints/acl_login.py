@@ -6,7 +6,6 @@ import asyncio
 import time
 import uuid
 from collections.abc import Mapping
-from dataclasses import dataclass
 from importlib import import_module
 from typing import Any
 
@@ -42,8 +41,7 @@ _LONG = Text(longest=64 * 1024, one_line=True)
 _log = structlog.get_logger("volstore.login")
 
 
-@dataclass(frozen=True, slots=True)
-class LoginBody:
+class LoginBody(msgspec.Struct, frozen=True):
     method: str = ""
     token: str = ""
 
@@ -56,8 +54,7 @@ _LOGIN: Object[LoginBody] = Object(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class OidcBody:
+class OidcBody(msgspec.Struct, frozen=True):
     """The body of both steps. In the first, state and code are empty."""
 
     method: str = ""

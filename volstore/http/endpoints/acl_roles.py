@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import uuid
-from dataclasses import dataclass
 from operator import attrgetter
+
+from msgspec import Struct
 
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import DeleteAclRole, PutAclRole
@@ -37,8 +38,7 @@ _ORDER = Order(attrgetter("id"))
 _MISSING = "Missing Role ID"
 
 
-@dataclass(frozen=True, slots=True)
-class ListRoles:
+class ListRoles(Struct, frozen=True):
     caller: HttpCaller
     prefix: str
     want: Asked
@@ -58,8 +58,7 @@ class ListRoles:
         return await answer(found, self.want, _ORDER, role_view, ACL_ROLE)
 
 
-@dataclass(frozen=True, slots=True)
-class ReadRole:
+class ReadRole(Struct, frozen=True):
     """Read a role by ID or by name; the other one is empty."""
 
     id: str = ""

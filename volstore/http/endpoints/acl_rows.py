@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeVar
+
+from msgspec import Struct
 
 from volstore.bexpr.shapes import Record
 from volstore.core.errors import ApiError
@@ -27,8 +28,7 @@ T = TypeVar("T")
 M = TypeVar("M", bound=_Made)
 
 
-@dataclass(frozen=True, slots=True)
-class Rows(Generic[T]):
+class Rows(Struct, Generic[T], frozen=True):
     """A table of access control (`kind`, as in acl/tables.py). `missing` is the error text for an unknown ID."""
 
     kind: str
@@ -37,8 +37,7 @@ class Rows(Generic[T]):
     missing: str
 
 
-@dataclass(frozen=True, slots=True)
-class ListRows(Generic[T]):
+class ListRows(Struct, Generic[T], frozen=True):
     """Lists all rows. `item` makes the view of a row in the list, of type `shape`."""
 
     rows: Rows[T]
@@ -58,8 +57,7 @@ class ListRows(Generic[T]):
         return await answer(found, self.want, self.order, self.item, self.shape)
 
 
-@dataclass(frozen=True, slots=True)
-class ReadRow(Generic[T]):
+class ReadRow(Struct, Generic[T], frozen=True):
     """Reads a row by its ID."""
 
     rows: Rows[T]

@@ -5,9 +5,10 @@ from __future__ import annotations
 import contextlib
 import time
 import uuid
-from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
+
+from msgspec import Struct
 
 from volstore.backup.token_secrets import SecretUnreadable, TokenSecrets
 from volstore.core.acl.callers import Rights
@@ -48,8 +49,7 @@ _AS_MADE = by_index_and(attrgetter("accessor_id"))
 _MISSING = "Missing Token Accessor"
 
 
-@dataclass(frozen=True, slots=True)
-class ListTokens:
+class ListTokens(Struct, frozen=True):
     caller: HttpCaller
     prefix: str
     only_global: bool
@@ -72,8 +72,7 @@ class ListTokens:
         return await answer(access.tokens, self.want, order, partial(token_view, access), ACL_TOKEN, only=is_listed)
 
 
-@dataclass(frozen=True, slots=True)
-class ReadToken:
+class ReadToken(Struct, frozen=True):
     """`accessor_id` None: the caller's own token. `secrets` decrypts stored copies of secrets, for callers that may
     read the token."""
 

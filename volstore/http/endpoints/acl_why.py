@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME
 from volstore.core.acl.check import PERMISSION_DENIED
@@ -56,8 +56,7 @@ class WhyView(View):
     volume: str
 
 
-@dataclass(frozen=True, slots=True)
-class Why:
+class Why(Struct, frozen=True):
     caller: HttpCaller
     accessor_id: str
     capability: str

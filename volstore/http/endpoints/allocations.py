@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass
 from functools import cache, partial
 from itertools import islice
 from operator import attrgetter
 from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.core.acl.callers import READ_JOB, Rights
@@ -57,8 +57,7 @@ _MISSING = "missing allocation ID"
 _SIFTED_AT_ONCE = 200
 
 
-@dataclass(frozen=True, slots=True)
-class ListAllocations:
+class ListAllocations(Struct, frozen=True):
     prefix: str
     namespace: str | None
     want: Asked
@@ -94,8 +93,7 @@ class ListAllocations:
         return stub
 
 
-@dataclass(frozen=True, slots=True)
-class ReadAllocation:
+class ReadAllocation(Struct, frozen=True):
     id: str
 
     def topic(self, state: State) -> tuple[Topic, str]:

@@ -6,8 +6,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import chain, islice
+
+from msgspec import Struct
 
 from volstore.core.acl.rights import Acl
 from volstore.core.errors import ApiError
@@ -51,8 +53,7 @@ LOOKED_AT = 5000
 """The most rows looked at for one page, including those of other plugins: some 10 ms of work."""
 
 
-@dataclass(frozen=True, slots=True)
-class ExternalVolumes:
+class ExternalVolumes(Struct, frozen=True):
     """`namespace` None: all namespaces that the caller may list."""
 
     plugin_id: str

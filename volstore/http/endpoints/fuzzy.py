@@ -9,6 +9,8 @@ from itertools import compress
 from operator import attrgetter
 from typing import Any
 
+from msgspec import Struct
+
 from volstore.core.acl.callers import HOST_VOLUME_READ, READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.errors import ApiError
@@ -51,8 +53,7 @@ LEAST = 2
 """The fewest characters of a search, as in Nomad."""
 
 
-@dataclass(frozen=True, slots=True)
-class FuzzyRequest:
+class FuzzyRequest(Struct, frozen=True):
     text: str = ""
     context: str = ""
 
@@ -64,8 +65,7 @@ BODY: Object[FuzzyRequest] = Object(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class _Kind:
+class _Kind(Struct, frozen=True):
     """How to search a kind of object. `rows`: a copy of its table, in any order; it is made in one turn of the loop, so
     it must not look at the rows of a large table. `texts`: the searched texts of a row. `shown`: its view. `order`:
     decides which matches are shown. `one_of`: the capabilities that show rows in their namespace, if they have one."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from volstore.core.acl.callers import HOST_VOLUME_READ
 from volstore.core.commands import Command
@@ -43,8 +43,7 @@ _ORDER = by_namespace_and_id()
 CLAIM = shape_of(GroupClaimView, "structs.TaskGroupHostVolumeClaim")
 
 
-@dataclass(frozen=True, slots=True)
-class ListGroupClaims:
+class ListGroupClaims(Struct, frozen=True):
     """The filters are exact, except `prefix`, which is a prefix of the ID. "" is no filter."""
 
     namespace: str

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
+
+from msgspec import Struct
 
 from volstore.core.errors import ApiError
 from volstore.core.history.changes import NODE, RESTORED, TOKEN, Change
@@ -108,8 +109,7 @@ def _token(text: str) -> tuple[int, Key]:
 _ORDER = Order(lambda entry: (entry.change.index, entry.key), lambda key: f"{key[0]}.{key[1][0]}.{key[1][1]}", _token)
 
 
-@dataclass(frozen=True, slots=True)
-class Moment:
+class Moment(Struct, frozen=True):
     """An index, or a date in nanoseconds since 1970; the other is None."""
 
     index: int | None
@@ -156,8 +156,7 @@ def not_found(state: State, namespace: str, id: str) -> str:
     return f"volume not found: {did} at {go_time(last.date)[:19]}Z{by} (index {last.index})"
 
 
-@dataclass(frozen=True, slots=True)
-class ReadHistory:
+class ReadHistory(Struct, frozen=True):
     namespace: str
     id: str
     since: Moment
@@ -180,8 +179,7 @@ class ReadHistory:
         return await answer(entries, self.want, _ORDER, _view, VOLUME)
 
 
-@dataclass(frozen=True, slots=True)
-class ListHistory:
+class ListHistory(Struct, frozen=True):
     """All volumes' changes after a moment, oldest first."""
 
     namespace: str
@@ -252,8 +250,7 @@ class ListHistory:
                     await next_slice()
 
 
-@dataclass(frozen=True, slots=True)
-class ReadPast:
+class ReadPast(Struct, frozen=True):
     """A volume at an earlier moment. Its allocations and its plugin's health at that time are unknown, so they aren't
     shown."""
 

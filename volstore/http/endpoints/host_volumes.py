@@ -10,11 +10,11 @@ import asyncio
 import time
 import uuid
 from collections.abc import Generator
-from dataclasses import dataclass
 from dataclasses import replace as replaced
 from functools import partial
 from typing import TypeVar
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.core.acl.callers import HOST_VOLUME_CREATE, HOST_VOLUME_READ, HOST_VOLUME_REGISTER, Rights
@@ -69,8 +69,7 @@ def by_namespace_and_id() -> Order:
 _ORDER = by_namespace_and_id()
 
 
-@dataclass(frozen=True, slots=True)
-class ListHostVolumes:
+class ListHostVolumes(Struct, frozen=True):
     """Lists host volumes of the namespaces in which the caller may read them. Without any, the list is empty, as in
     Nomad. `node_id` and `node_pool` are exact; `prefix` is a prefix of the ID or the name, `plugin_id` one of the
     plugin's ID.
@@ -109,8 +108,7 @@ class ListHostVolumes:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class ReadHostVolume:
+class ReadHostVolume(Struct, frozen=True):
     """`namespace`: if given, the volume must be in it. The ID alone is enough otherwise."""
 
     id: str

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.core.acl.apply import namespace_refusal
@@ -38,8 +38,7 @@ _ORDER = Order(attrgetter("name"))
 _MISSING = "Missing Namespace Name"
 
 
-@dataclass(frozen=True, slots=True)
-class ListNamespaces:
+class ListNamespaces(Struct, frozen=True):
     """Lists the namespaces in which the caller has any right."""
 
     caller: HttpCaller
@@ -62,8 +61,7 @@ class ListNamespaces:
         return await answer(shown, self.want, _ORDER, namespace_view, NAMESPACE)
 
 
-@dataclass(frozen=True, slots=True)
-class ReadNamespace:
+class ReadNamespace(Struct, frozen=True):
     name: str
 
     def topic(self, state: State) -> tuple[Topic, str]:

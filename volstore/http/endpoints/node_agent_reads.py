@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from volstore.core.attach.restored import call_waits, waits
 from volstore.core.attach.rows import ATTACH, ATTACHED, ATTACHING, DETACHING, Attachment, ControllerCall
@@ -35,8 +36,7 @@ from volstore.http.server.rights import READ_VOLUME
 from volstore.http.server.watch_topics import Topic, WorkTopic
 
 
-@dataclass(frozen=True, slots=True)
-class ReadWork:
+class ReadWork(Struct, frozen=True):
     """`now` is the loop's clock, in seconds; `log_now` is log time as measured by this node. `audited` gets the names
     of the volumes whose secrets are in the answer."""
 
@@ -175,8 +175,7 @@ def _capability(row: Attachment) -> dict[str, object]:
     return {"mount": mount, "access_mode": mode}
 
 
-@dataclass(frozen=True, slots=True)
-class ReadHost:
+class ReadHost(Struct, frozen=True):
     """For people. It hides the details of volumes in namespaces that the caller may not read: a disk's external ID is
     enough to register it elsewhere."""
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
+from msgspec import Struct
+
 from volstore.core.acl.callers import READ_JOB, Rights
 from volstore.core.commands import Command, DeleteNode
 from volstore.core.errors import ApiError
@@ -37,8 +39,7 @@ _AS_MADE = by_index_and(lambda allocation: str(allocation.id))
 ELIGIBILITIES = {"eligible": True, "ineligible": False}
 
 
-@dataclass(frozen=True, slots=True)
-class NodeAllocations:
+class NodeAllocations(Struct, frozen=True):
     """Lists a node's allocations in namespaces where the caller may read jobs. Empty for an unknown node, as in
     Nomad."""
 
@@ -102,8 +103,7 @@ DRAIN_REQUEST = _DrainKind(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class EligibilityRequest:
+class EligibilityRequest(Struct, frozen=True):
     node_id: str = ""
     eligibility: str = ""
 

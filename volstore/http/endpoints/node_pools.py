@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
 from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.core.commands import Command
@@ -55,8 +55,7 @@ _BY_ID = Order(attrgetter("id"))
 POOL = shape_of(NodePoolView, "structs.NodePool")
 
 
-@dataclass(frozen=True, slots=True)
-class ListPools:
+class ListPools(Struct, frozen=True):
     prefix: str
     want: Asked
 
@@ -70,8 +69,7 @@ class ListPools:
         return await answer(state.pools.all(self.prefix), self.want, _BY_NAME, pool_view, POOL)
 
 
-@dataclass(frozen=True, slots=True)
-class ReadPool:
+class ReadPool(Struct, frozen=True):
     name: str
 
     def topic(self, state: State) -> tuple[Topic, str]:
@@ -87,8 +85,7 @@ class ReadPool:
         return Reply(json=Json(encode(pool_view(pool))))
 
 
-@dataclass(frozen=True, slots=True)
-class PoolNodes:
+class PoolNodes(Struct, frozen=True):
     """Lists the nodes of a pool, in the form of node lists."""
 
     name: str

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
 
 import structlog
+from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.core.acl.callers import Rights, may_control, may_join
@@ -56,8 +56,7 @@ NO_NODES = frozenset(
 _log = structlog.get_logger("volstore.http")
 
 
-@dataclass(frozen=True, slots=True)
-class ListNodes:
+class ListNodes(Struct, frozen=True):
     prefix: str
     want: Asked
     os: bool = False
@@ -74,8 +73,7 @@ class ListNodes:
         return await answer(state.nodes(self.prefix), self.want, _ORDER, shown, NODE, itself)
 
 
-@dataclass(frozen=True, slots=True)
-class ReadNode:
+class ReadNode(Struct, frozen=True):
     id: str
 
     def topic(self, state: State) -> tuple[Topic, str]:

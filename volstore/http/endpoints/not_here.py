@@ -5,7 +5,7 @@ Common tools (`nomad status`, Nomad's web UI) read these lists first, and print 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from volstore.bexpr.shapes import Record
 from volstore.core.state import State
@@ -22,8 +22,7 @@ _NOBODY = WorkTopic("")
 """The topic of a node that doesn't exist, so nothing wakes its waiters."""
 
 
-@dataclass(frozen=True, slots=True)
-class _NeverAny:
+class _NeverAny(Struct, frozen=True):
     """An empty list. Blocking queries wait for their full time: otherwise clients would poll without a pause."""
 
     def topic(self, state: State) -> tuple[Topic, str]:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from volstore.core.errors import ApiError
 from volstore.hcl import volume_file
@@ -30,8 +31,7 @@ class ParsedView(View):
     warnings: list[str]
 
 
-@dataclass(frozen=True, slots=True)
-class ParseRequest:
+class ParseRequest(Struct, frozen=True):
     source: str = ""
 
     def __repr__(self) -> str:

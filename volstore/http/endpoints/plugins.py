@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from operator import attrgetter
+
+from msgspec import Struct
 
 from volstore.core.acl.callers import READ_JOB
 from volstore.core.errors import ApiError
@@ -24,8 +25,7 @@ from volstore.http.server.watch_topics import ALL_PLUGINS, PluginTopic, Topic
 _ORDER = Order(attrgetter("id"))
 
 
-@dataclass(frozen=True, slots=True)
-class ListPlugins:
+class ListPlugins(Struct, frozen=True):
     prefix: str
     want: Asked
 
@@ -40,8 +40,7 @@ class ListPlugins:
         return await answer(found, self.want, _ORDER, plugin_item, PLUGIN)
 
 
-@dataclass(frozen=True, slots=True)
-class ReadPlugin:
+class ReadPlugin(Struct, frozen=True):
     id: str
     caller: HttpCaller
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from functools import cache, lru_cache
 from itertools import compress
 from operator import itemgetter
@@ -50,8 +49,7 @@ class Wanted(Struct, frozen=True):
     offset: int = 0
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class _Traits:
+class _Traits(Struct, frozen=True, eq=False):
     """The fields of a volume that filters and counts read. Most volumes share one object with many others, and are
     counted by its identity. Two equal objects only cost time."""
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from dataclasses import replace as replaced
 from functools import partial
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, sees_allocation
@@ -64,8 +64,7 @@ NOT_OURS = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class ListVolumes:
+class ListVolumes(Struct, frozen=True):
     lists: VolumeLists
     page: Page
     caller: HttpCaller
@@ -91,8 +90,7 @@ class ListVolumes:
         return Reply(json=listed.json, headers=headers)
 
 
-@dataclass(frozen=True, slots=True)
-class ReadVolume:
+class ReadVolume(Struct, frozen=True):
     renderer: VolumeRenderer
     namespace: str
     id: str

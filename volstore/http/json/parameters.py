@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Any
 from urllib.parse import parse_qsl
+
+from msgspec import Struct
 
 from volstore.bexpr.literals import Unconvertible, parse_bool
 from volstore.core.errors import ApiError
@@ -171,8 +172,7 @@ class Query:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class Parameter:
+class Parameter(Struct, frozen=True):
     """A parameter in the OpenAPI document. `required`: the endpoint needs it."""
 
     describe: str

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import structlog
+from msgspec import Struct
 
 from volstore.bexpr import EvaluationError, Predicate, SyntaxFault, compile_filter
 from volstore.bexpr.shapes import STRING, Record, Sequence, Table
@@ -38,8 +39,7 @@ SHAPE = Record(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Bound:
+class Bound(Struct, frozen=True):
     """The result of the binding rules. `rules`: the matching ones, with their ModifyIndexes; `roles` are IDs."""
 
     rules: tuple[tuple[str, int], ...] = ()

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import ipaddress
 from collections import Counter
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from volstore.http.server.addresses import client_of
 
@@ -17,8 +18,7 @@ FEW = 10
 """Connections that any client may have while there are free places."""
 
 
-@dataclass(frozen=True, slots=True)
-class TurnedAway:
+class TurnedAway(Struct, frozen=True):
     """The answer to a refused connection."""
 
     status: int

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Mapping
-from dataclasses import dataclass
 
 import aiohttp
+from msgspec import Struct
 from yarl import URL
 
 
@@ -14,8 +14,7 @@ class MemberUnreachable(Exception):
     """No answer came; the text says why. The request may have taken effect all the same."""
 
 
-@dataclass(frozen=True, slots=True)
-class MemberAnswer:
+class MemberAnswer(Struct, frozen=True):
     """An HTTP response; `body` is all of it."""
 
     status: int

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import Acl
@@ -20,8 +21,7 @@ Rule = Callable[[Call, State, Rights], bool]
 """Whether these rights allow the call. Not called for management tokens, which may do everything."""
 
 
-@dataclass(frozen=True, slots=True)
-class Need:
+class Need(Struct, frozen=True):
     """Requires a right: one of `one_of` in the request's namespace, or the level of an area (any of them, if both are
     given). `node_secret`: any node's secret is enough, too.
     """

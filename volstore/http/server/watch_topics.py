@@ -2,91 +2,78 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from volstore.core.queries import VolumeQuery
 
 
-@dataclass(frozen=True, slots=True)
-class VolumeTopic:
+class VolumeTopic(Struct, frozen=True):
     """One volume, existing or not."""
 
     namespace: str
     id: str
 
 
-@dataclass(frozen=True, slots=True)
-class PluginTopic:
+class PluginTopic(Struct, frozen=True):
     """One plugin and its instances; the empty ID stands for the list of all."""
 
     id: str
 
 
-@dataclass(frozen=True, slots=True)
-class NodeTopic:
+class NodeTopic(Struct, frozen=True):
     """One node, existing or not."""
 
     id: str
 
 
-@dataclass(frozen=True, slots=True)
-class NodesTopic:
+class NodesTopic(Struct, frozen=True):
     """The nodes whose ID begins with `prefix`."""
 
     prefix: str
 
 
-@dataclass(frozen=True, slots=True)
-class AllocationTopic:
+class AllocationTopic(Struct, frozen=True):
     """One allocation, existing or not."""
 
     id: str
 
 
-@dataclass(frozen=True, slots=True)
-class AllocationsTopic:
+class AllocationsTopic(Struct, frozen=True):
     """The allocations of a namespace (None: of all) whose ID begins with `prefix`."""
 
     prefix: str
     namespace: str | None
 
 
-@dataclass(frozen=True, slots=True)
-class NamespacesTopic:
+class NamespacesTopic(Struct, frozen=True):
     """All namespaces, also for queries of a single one."""
 
 
-@dataclass(frozen=True, slots=True)
-class HostVolumeTopic:
+class HostVolumeTopic(Struct, frozen=True):
     """One host volume, existing or not."""
 
     id: str
 
 
-@dataclass(frozen=True, slots=True)
-class HostVolumesTopic:
+class HostVolumesTopic(Struct, frozen=True):
     """All host volumes."""
 
 
-@dataclass(frozen=True, slots=True)
-class GroupClaimsTopic:
+class GroupClaimsTopic(Struct, frozen=True):
     """Task groups' claims on host volumes."""
 
 
-@dataclass(frozen=True, slots=True)
-class PoolsTopic:
+class PoolsTopic(Struct, frozen=True):
     """All node pools, also for queries of a single one."""
 
 
-@dataclass(frozen=True, slots=True)
-class AccessTopic:
+class AccessTopic(Struct, frozen=True):
     """All rows of a table of access control (`kind`, as in acl/tables.py), also for queries of a single one."""
 
     kind: str
 
 
-@dataclass(frozen=True, slots=True)
-class WorkTopic:
+class WorkTopic(Struct, frozen=True):
     """The work of one node's agent."""
 
     node_id: str
