@@ -1,23 +1,27 @@
-"""The cost of a register in instructions, counted by valgrind: other work on the machine hardly affects it.
+"""The cost of requests in instructions, counted by valgrind: other work on the machine hardly affects it.
 
     python -m tests.bench.instructions [--clients 256]
 
 One node with its log, its disk and its HTTP, in one process. The connections are its own, but no sockets are behind
-them: each sends the next request when it gets an answer. The count is the difference of two runs, so that the start
-isn't in it. Times of the loop are in it (ticks, turns while a sync is under way), more of them the fewer clients there
-are: one part in a thousand at 256 clients, two in a hundred at one. Needs Debian's package valgrind.
+them: each sends the next request when it gets an answer. The loop's own work counts too (ticks, turns while a sync is
+under way), the more the fewer clients there are: one part in a hundred at 256 clients. Needs Debian's package valgrind.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
+import json
 import logging
+import os
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -26,7 +30,8 @@ import structlog
 import uvloop
 
 from tests.bench.bodies import as_go_sends_it
-from tests.process.agents import free_ports
+from tests.bench.connections import request
+from tests.process.agents import free_ports, volume
 from volstore.agent.agent import Agent
 from volstore.agent.config import load
 from volstore.agent.sample import sample_nodes
@@ -36,62 +41,78 @@ from volstore.http.server.pace import Pace
 from volstore.http.server.plain_requests import PlainConnection, PlainConnections
 from volstore.http.server.settings import HttpSettings
 
-_FEW, _MANY = 1_500, 4_500
+_EACH = 1_024
+_BATCHES, _BATCH = 4, 1_000
 _FILLER = "x" * 280
 """In an ExternalID, before the volume's ID: it makes commands of about 400 bytes, as in the other benches."""
-_BODY = as_go_sends_it("@", _FILLER + "@")
-"""Encoded once: the count is the node's, not the client's."""
 _PATIENCE = 600.0
+_ALLOCATION = "11111111-2222-3333-4444-555555555555"
 
 
-class _Registers:
+def _put(path: str, body: object) -> bytes:
+    return request("PUT", path, body.decode() if isinstance(body, bytes) else json.dumps(body))
+
+
+def _kinds(prefix: str, count: int) -> dict[str, list[bytes]]:
+    """`count` requests of each kind, in an order in which all succeed."""
+    paths = {f"{prefix}-{number:06}": f"/v1/volume/csi/{prefix}-{number:06}" for number in range(count)}
+    small = [_put(path, {"Volumes": [volume(id)]}) for id, path in paths.items()]
+
+    def claims(mode: str) -> list[bytes]:
+        return [_put(f"{path}/claim", {"AllocationID": _ALLOCATION, "Mode": mode}) for path in paths.values()]
+
+    return {
+        "register, six fields": small,
+        "register again": small,
+        "read": [request("GET", path) for path in paths.values()],
+        "claim": claims("write"),
+        "release": claims("release"),
+        "deregister": [request("DELETE", path) for path in paths.values()],
+        "register, as Go's client": [
+            _put(f"{path}g", as_go_sends_it(f"{id}g", _FILLER + id)) for id, path in paths.items()
+        ],
+    }
+
+
+class _Requests:
     """The requests still to be sent, and the answers to come."""
 
-    def __init__(self, count: int) -> None:
-        self.unsent = self.unanswered = count
+    def __init__(self, requests: list[bytes]) -> None:
+        self.unsent = iter(requests)
+        self._unanswered = len(requests)
         self.done = asyncio.get_running_loop().create_future()
 
-    def next(self) -> bytes | None:
-        if not self.unsent:
-            return None
-        self.unsent -= 1
-        id = f"volume-{self.unsent:06}"
-        body = _BODY.replace(b"@", id.encode())
-        head = f"PUT /v1/volume/csi/{id} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
-        return f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
-
-    def answered(self, data: bytes) -> None:
-        if not data.startswith(b"HTTP/1.1 200 "):
-            self.done.set_exception(RuntimeError(f"a register was answered by {data[:200]!r}"))
-        self.unanswered -= 1
-        if not self.unanswered:
+    def answered(self, head: bytes) -> None:
+        if not head.startswith(b"HTTP/1.1 200 "):
+            self.done.set_exception(RuntimeError(f"a request was answered by {head!r}"))
+        self._unanswered -= 1
+        if not self._unanswered:
             self.done.set_result(None)
 
 
 class _Client(asyncio.Transport):
     """A connection without a socket, whose client sends the next request as soon as it gets an answer."""
 
-    def __init__(self, registers: _Registers) -> None:
+    def __init__(self, connection: PlainConnection) -> None:
         super().__init__()
-        self._registers = registers
-        self._connection: PlainConnection | None = None
-
-    def begin(self, connection: PlainConnection) -> None:
         self._connection = connection
         connection.connection_made(self)
+
+    def begin(self, requests: _Requests) -> None:
+        self._requests = requests
         self._ask()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         return ("127.0.0.1", 1) if name == "peername" else default
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        self._registers.answered(bytes(data))
-        asyncio.get_running_loop().call_soon(self._ask)
+        if (head := bytes(data[:400])).startswith(b"HTTP/1.1 "):  # A large answer comes in pieces.
+            self._requests.answered(head)
+            asyncio.get_running_loop().call_soon(self._ask)
 
     def _ask(self) -> None:
-        request = self._registers.next()
-        if request is not None and self._connection is not None:
-            self._connection.data_received(request)
+        if data := next(self._requests.unsent, None):
+            self._connection.data_received(data)
 
     def abort(self) -> None:
         raise RuntimeError("the connection was given up")
@@ -100,71 +121,98 @@ class _Client(asyncio.Transport):
 
 
 def _no_other(_ticket: Ticket) -> asyncio.Protocol:
-    raise RuntimeError("a register wasn't taken for a plain request")
+    raise RuntimeError("a request wasn't taken for a plain one")
 
 
-async def _serve(clients: int, requests: int) -> None:
+async def _send(clients: list[_Client], requests: list[bytes]) -> None:
+    shared = _Requests(requests)
+    for client in clients:
+        client.begin(shared)
+    await shared.done
+    await asyncio.sleep(0)  # The last client finds that nothing is left.
+
+
+@contextmanager
+def _counted(name: str, count: int) -> Iterator[None]:
+    """Valgrind writes a file with its count whenever `getppid` is called."""
+    print(count, name, flush=True)
+    gc.collect()
+    os.getppid()
+    yield
+    os.getppid()
+
+
+async def _started(agent: Agent) -> Agent:
+    await agent.start()
+    agent.http.use(replace(agent.http._settings, deadline=_PATIENCE))
+    await agent.barrier(stale=False, deadline=asyncio.get_running_loop().time() + _PATIENCE)
+    return agent
+
+
+def _connect(agent: Agent, count: int) -> Iterator[_Client]:
+    connections = PlainConnections(agent.http.answer, _no_other, Outgoing(), Pace().bulk)
+    for _ in range(count):
+        ticket = agent.http.admission.admit("127.0.0.1")
+        assert isinstance(ticket, Ticket)
+        yield _Client(PlainConnection(connections, ticket, HttpSettings(head_deadline=600.0, idle_timeout=600.0)))
+
+
+async def _serve(count: int, folder: Path) -> None:
     http, raft = free_ports(2)
-    loop = asyncio.get_running_loop()
-    with tempfile.TemporaryDirectory() as folder:
-        given = {
-            "name": "s1",
-            "data_dir": str(Path(folder) / "data"),
-            "http_addr": f"127.0.0.1:{http}",
-            "raft_addr": f"127.0.0.1:{raft}",
-            # Under valgrind a sync may take longer than a disk may otherwise.
-            "heartbeat_interval": "500ms",
-            "election_timeout_min": "3s",
-            "election_timeout_max": "4s",
-            "min_heartbeat_ttl": "1h",
-        }
-        config, _ = load(given, {}, hostname="localhost")
-        agent = Agent(config, "instructions", None)
-        await agent.start()
-        agent.http.use(replace(agent.http._settings, deadline=_PATIENCE))
-        deadline = loop.time() + _PATIENCE
-        await agent.barrier(stale=False, deadline=deadline)
-        for command in sample_nodes():
-            await agent.submit(command, deadline)
-        registers = _Registers(requests)
-        connections = PlainConnections(agent.http.answer, _no_other, Outgoing(), Pace().bulk)
-        settings = HttpSettings(head_deadline=600.0, idle_timeout=600.0)
-        for _ in range(clients):
-            ticket = agent.http.admission.admit("127.0.0.1")
-            assert isinstance(ticket, Ticket)
-            _Client(registers).begin(PlainConnection(connections, ticket, settings))
-        await registers.done
-        await agent.stop()
-
-
-def _counted(clients: int, requests: int) -> subprocess.Popen[str]:
-    command = [sys.executable, "-m", "tests.bench.instructions", f"--clients={clients}", f"--requests={requests}"]
-    counting = ["valgrind", "--tool=callgrind", "--callgrind-out-file=/dev/null"]
-    return subprocess.Popen([*counting, *command], stderr=subprocess.PIPE, text=True)
-
-
-def _count(run: subprocess.Popen[str]) -> int:
-    _, told = run.communicate()
-    found = re.search(r"Collected : (\d+)", told)
-    if run.returncode != 0 or found is None:
-        raise SystemExit(f"a run under valgrind failed:\n{told[-2000:]}")
-    return int(found[1])
+    given = {
+        "name": "s1",
+        "data_dir": str(folder / "data"),
+        "http_addr": f"127.0.0.1:{http}",
+        "raft_addr": f"127.0.0.1:{raft}",
+        # Under valgrind a sync may take longer than a disk may otherwise.
+        "heartbeat_interval": "500ms",
+        "election_timeout_min": "30s",
+        "election_timeout_max": "40s",
+        "min_heartbeat_ttl": "1h",
+    }
+    config, _ = load(given, {}, hostname="localhost")
+    agent = await _started(Agent(config, "instructions", None))
+    for command in sample_nodes():
+        await agent.submit(command, asyncio.get_running_loop().time() + _PATIENCE)
+    bodies = ({"Volumes": [volume(f"bulk-{one}-{n:04}") for n in range(_BATCH)]} for one in range(_BATCHES))
+    batches, kinds = [_put("/v1/volume/csi/bulk", body) for body in bodies], _kinds("volume", _EACH)
+    gc.freeze()  # as in the agent's process
+    gc.set_threshold(10_000, 100, 100)
+    with _counted("a volume of a batch", _BATCHES * _BATCH):
+        await _send(list(_connect(agent, _BATCHES)), batches)
+    await agent.stop()
+    agent = Agent(config, "instructions", None)
+    with _counted("a volume of a restart", _BATCHES * _BATCH):
+        await _started(agent)
+    clients = list(_connect(agent, count))
+    stub = {"ID": _ALLOCATION, "NodeID": sample_nodes()[0].node.id, "ClientStatus": "running", "DesiredStatus": "run"}
+    await _send(clients, [_put(f"/v1/allocation/{_ALLOCATION}", {**stub, "JobID": "job"})])
+    for requests in _kinds("warm", 64).values():
+        await _send(clients, requests)
+    for name, requests in kinds.items():
+        with _counted(name, _EACH):
+            await _send(clients, requests)
+    await agent.stop()
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.bench.instructions", description=__doc__.splitlines()[0])
     parser.add_argument("--clients", type=int, default=256)
-    parser.add_argument("--requests", type=int, default=0, help="run so many here, without counting")
+    parser.add_argument("--here", type=Path, help="run in this empty directory, without counting")
     options = parser.parse_args()
-    if options.requests:
-        structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING))
-        uvloop.run(_serve(options.clients, options.requests))
+    if options.here:
+        structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
+        uvloop.run(_serve(options.clients, options.here))
         return
     if shutil.which("valgrind") is None:
         raise SystemExit("not found: valgrind; on Debian, as root: apt-get install valgrind")
-    few, many = [_counted(options.clients, requests) for requests in (_FEW, _MANY)]
-    each = (_count(many) - _count(few)) / (_MANY - _FEW)
-    print(f"{each:,.0f} instructions a register, at {options.clients} clients")
+    with tempfile.TemporaryDirectory() as folder:
+        counting = ["valgrind", "-q", "--tool=callgrind", "--dump-before=getppid", f"--callgrind-out-file={folder}/n"]
+        command = [sys.executable, "-m", "tests.bench.instructions", f"--clients={options.clients}", f"--here={folder}"]
+        for number, line in enumerate(subprocess.check_output([*counting, *command], text=True).splitlines(), 1):
+            count, _, name = line.partition(" ")
+            (total,) = re.findall(r"^totals: (\d+)", Path(f"{folder}/n.{2 * number}").read_text(), re.MULTILINE)
+            print(f"{int(total) // int(count):>9,}  {name}")
 
 
 if __name__ == "__main__":
