@@ -82,6 +82,7 @@ async def _costs(node: Agent, size: int) -> Costs:
     # Pages of as good as everything, each of another size: a whole answer that is kept would cost nothing.
     pages = (request("GET", f"/v1/volumes?type=csi&per_page={size - n}") for n in range(lists))
     used = await _used(node, pages)
+    await _quiet(node)  # While it sends a list, the node also holds its 480 bytes a volume.
     return {**found, "list, each volume": used / lists / size * 1e6, "rss_mib": resident_mib(_pids(node))}
 
 

@@ -178,6 +178,9 @@ async def _serve(count: int, folder: Path) -> None:
     batches, kinds = [_put("/v1/volume/csi/bulk", body) for body in bodies], _kinds("volume", _EACH)
     gc.freeze()  # as in the agent's process
     gc.set_threshold(10_000, 100, 100)
+    if "vgpreload" in os.environ.get("LD_PRELOAD", ""):  # Up to here valgrind is ten times as fast.
+        begin = ["vgdb", f"--pid={os.getpid()}", "instrumentation", "on"]
+        await asyncio.to_thread(subprocess.run, begin, check=True, capture_output=True)
     with _counted("a volume of a batch", _BATCHES * _BATCH):
         await _send(list(_connect(agent, _BATCHES)), batches)
     await agent.stop()
@@ -207,7 +210,8 @@ def main() -> None:
     if shutil.which("valgrind") is None:
         raise SystemExit("not found: valgrind; on Debian, as root: apt-get install valgrind")
     with tempfile.TemporaryDirectory() as folder:
-        counting = ["valgrind", "-q", "--tool=callgrind", "--dump-before=getppid", f"--callgrind-out-file={folder}/n"]
+        counting = ["valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", "--dump-before=getppid"]
+        counting.append(f"--callgrind-out-file={folder}/n")
         command = [sys.executable, "-m", "tests.bench.instructions", f"--clients={options.clients}", f"--here={folder}"]
         for number, line in enumerate(subprocess.check_output([*counting, *command], text=True).splitlines(), 1):
             count, _, name = line.partition(" ")

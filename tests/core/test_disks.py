@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.core.disks import Disks
 from volstore.core.model import Claim, Key, Volume
+from volstore.core.queries import VolumeIndex
 
 IDS, DISKS, PLUGINS = ("a", "b", "c", "d"), ("", "x", "y"), ("p", "q")
 CLAIM = {"alloc": Claim(allocation_id="alloc", node_id="node", mode=0)}
@@ -23,7 +23,8 @@ CLAIM = {"alloc": Claim(allocation_id="alloc", node_id="node", mode=0)}
 def test_whatever_happens_to_volumes_those_of_one_disk_find_each_other(
     changes: list[tuple[str, tuple[str, str, bool] | None]],
 ) -> None:
-    disks, rows = Disks(), dict[Key, Volume]()
+    index, rows = VolumeIndex(), dict[Key, Volume]()
+    disks = index.disks
     for id, becomes in changes:
         key, old = ("default", id), rows.pop(("default", id), None)
         new = None
@@ -31,7 +32,7 @@ def test_whatever_happens_to_volumes_those_of_one_disk_find_each_other(
             disk, plugin, used = becomes
             claims = CLAIM if used else {}
             new = rows[key] = Volume(id=id, namespace="default", external_id=disk, plugin_id=plugin, read_claims=claims)
-        disks.replace(key, old, new)
+        index.replace(key, old, new)
         for row in rows.values():
             same = [
                 other

@@ -70,6 +70,7 @@ def shared(row: Volume) -> Volume:
     return replace(
         row,
         namespace=namespace,
+        name=row.id if row.name == row.id else row.name,
         plugin_id=plugin_id,
         access_mode=access,
         attachment_mode=attachment,

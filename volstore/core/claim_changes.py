@@ -33,7 +33,7 @@ class ClaimChanges:
         """End the claims of an allocation, only those from `node_id` if given. Claims held by a node's agent become
         past ones, and end when it reports that nothing of them is left.
         """
-        for claim in list(claims_of(volume, allocation_id)):
+        for claim in claims_of(volume, allocation_id):
             key = volume.plugin_id, volume.external_id, claim.node_id
             if node_id in (None, claim.node_id) and self._is_held(key, volume, allocation_id):
                 self._draft(volume).unpublish(allocation_id)

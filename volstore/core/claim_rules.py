@@ -72,7 +72,7 @@ def check_release(state: State, command: ReleaseClaim) -> Refusal | None:
     if refusal is not None:
         return refusal
     volume = state.volume(command.namespace, command.id)
-    if volume is None or not any(claims_of(volume, command.allocation_id)):
+    if volume is None or not claims_of(volume, command.allocation_id):
         return _nothing_to_release(command)
     return None
 
@@ -87,7 +87,7 @@ def foreseen_refusal(state: State, command: Command) -> Refusal | None:
     if volume is None:
         return None
     if isinstance(command, ReleaseClaim):
-        return check_release(state, command) if not any(claims_of(volume, command.allocation_id)) else None
+        return check_release(state, command) if not claims_of(volume, command.allocation_id) else None
     allocation = state.allocation(command.allocation_id)
     elsewhere = allocation is not None and allocation.namespace != command.namespace
     return unknown_allocation(command) if elsewhere else None
@@ -167,7 +167,7 @@ def terminal_refusal(allocation: Allocation) -> Refusal | None:
 
 
 def other_node_refusal(state: State, volume: Volume, allocation: Allocation) -> Refusal | None:
-    if volume.access_mode not in SINGLE_NODE_MODES:
+    if volume.access_mode not in SINGLE_NODE_MODES or not volume.in_use:
         return None
     if not state.claimed_nodes(volume).keys() - {allocation.node_id}:
         return None
@@ -223,7 +223,7 @@ def other_writer_refusal(state: State, volume: Volume, allocation: Allocation) -
 
 def other_job_refusal(state: State, volume: Volume, allocation: Allocation) -> Refusal | None:
     """For modes with writers of one job."""
-    if not state.writing_jobs(volume).keys() - {(allocation.namespace, allocation.job_id)}:
+    if not volume.write_claims or not state.writing_jobs(volume).keys() - {(allocation.namespace, allocation.job_id)}:
         return None
     others = [
         claim

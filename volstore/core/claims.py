@@ -30,8 +30,8 @@ from volstore.core.commands import (
 )
 from volstore.core.holders import claims_of, claims_on, is_alive
 from volstore.core.host_volumes import apply as host_volumes
-from volstore.core.model import READ, READY_TO_FREE, RELEASE, Allocation, Capability, Claim, Volume
-from volstore.core.modes_of_use import check_use, in_mode, mode_of_use
+from volstore.core.model import NOTHING, READ, READY_TO_FREE, RELEASE, Allocation, Capability, Claim, Volume
+from volstore.core.modes_of_use import check_use, in_mode
 from volstore.core.plugins import put_plugin
 from volstore.core.rules import Refusal, partly
 from volstore.core.state import State
@@ -116,12 +116,10 @@ def _take_claim(state: State, command: TakeClaim) -> Refusal | None:
 
 
 def _use_volume(state: State, command: UseVolume) -> Refusal | None:
-    refusal = check_use(state, command)
-    volume = state.volume(command.namespace, command.id)
-    if refusal is not None or volume is None:
-        return refusal
-    used = mode_of_use(state, volume, command)
-    _carry_out(state, taking(command), path=command.path, used=used if isinstance(used, Capability) else None)
+    used = check_use(state, command)
+    if isinstance(used, Refusal):
+        return used
+    _carry_out(state, taking(command), path=command.path, used=used)
     return None
 
 
@@ -144,9 +142,9 @@ def _carry_out(
     allocation = state.allocation(command.allocation_id)
     if command.mode != RELEASE and allocation is not None:
         claiming.take(state, volume, allocation, command.mode, path)
-    held = [claim.node_id for claim in claims_of(volume, command.allocation_id)]
     if command.mode == RELEASE and any(
-        claiming.holds(state, volume, node_id, command.allocation_id) for node_id in held
+        claiming.holds(state, volume, claim.node_id, command.allocation_id)
+        for claim in claims_of(volume, command.allocation_id)
     ):
         changes = ClaimChanges(state)
         changes.release(volume, command.allocation_id, force=force)
@@ -167,7 +165,7 @@ def _claimed(state: State, volume: Volume, command: ClaimVolume) -> Volume:
     allocation = state.allocation(command.allocation_id)
     if allocation is None:
         raise ValueError("a claim is taken by an allocation that is there")
-    free = _without(volume, allocation.id)
+    free = _without(volume, allocation.id) if volume.in_use else volume
     claim = Claim(
         allocation_id=allocation.id,
         node_id=allocation.node_id,
@@ -269,7 +267,7 @@ def _without(volume: Volume, allocation_id: str) -> Volume:
             return claims
         kept = claims.copy()
         del kept[allocation_id]
-        return kept
+        return kept or NOTHING
 
     return replace(
         volume,

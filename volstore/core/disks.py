@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import islice
 
-from volstore.core.model import Key, Volume
+from volstore.core.model import NOTHING, Key, Volume
 from volstore.core.ordered import Ordered
 
 
@@ -14,57 +14,51 @@ class Disks:
     __slots__ = ("_in_use", "_keys")
 
     def __init__(self) -> None:
-        self._keys: dict[tuple[str, str], Key | Ordered[Key]] = {}
+        self._keys: dict[str, dict[str, Key | Ordered[Key]]] = {}
         """By plugin and external ID. Most disks have one key, stored without a list."""
         self._in_use: dict[tuple[str, str], set[Key]] = {}
 
-    def replace(self, key: Key, old: Volume | None, new: Volume | None) -> None:
-        """Update the index from `old` to `new`; None if the volume is new or removed."""
-        old_disk = (old.plugin_id, old.external_id) if old is not None and old.external_id else None
-        new_disk = (new.plugin_id, new.external_id) if new is not None and new.external_id else None
-        if old is None and new_disk is not None and new is not None and not new.in_use:
-            self._add(new_disk, key)  # the usual order
+    def add(self, key: Key, volume: Volume) -> None:
+        if not volume.external_id:
             return
-        if old_disk != new_disk:
-            if old_disk is not None:
-                self._remove(old_disk, key)
-            if new_disk is not None:
-                self._add(new_disk, key)
-        was_used = old_disk if old is not None and old.in_use else None
-        is_used = new_disk if new is not None and new.in_use else None
-        if was_used != is_used:
-            self._follow_use(key, was_used, is_used)
-
-    def _add(self, disk: tuple[str, str], key: Key) -> None:
-        there = self._keys.setdefault(disk, key)
+        disks = self._keys.get(volume.plugin_id) or self._keys.setdefault(volume.plugin_id, {})
+        there = disks.setdefault(volume.external_id, key)
+        if there is key:
+            return
         if isinstance(there, Ordered):
             there.add(key)
-        elif there != key:
-            self._keys[disk] = Ordered((there, key))
+        else:
+            disks[volume.external_id] = Ordered((there, key))
 
-    def _remove(self, disk: tuple[str, str], key: Key) -> None:
-        there = self._keys[disk]
-        if isinstance(there, Ordered):
+    def remove(self, key: Key, volume: Volume) -> None:
+        if not volume.external_id:
+            return
+        disks = self._keys[volume.plugin_id]
+        there = disks[volume.external_id]
+        if isinstance(there, Ordered) and len(there) > 1:
             there.remove(key)
-        if not isinstance(there, Ordered) or not there:
-            del self._keys[disk]
+        elif len(disks) > 1:
+            del disks[volume.external_id]
+        else:
+            del self._keys[volume.plugin_id]
 
-    def _follow_use(self, key: Key, old: tuple[str, str] | None, new: tuple[str, str] | None) -> None:
-        if old is not None:
-            used = self._in_use[old]
+    def follow_use(self, key: Key, old: Volume | None, new: Volume | None) -> None:
+        """`old` and `new`: the volume before and after a change; None unless it is in use then."""
+        if old is not None and old.external_id:
+            used = self._in_use[old.plugin_id, old.external_id]
             used.remove(key)
             if not used:
-                del self._in_use[old]
-        if new is not None:
-            self._in_use.setdefault(new, set()).add(key)
+                del self._in_use[old.plugin_id, old.external_id]
+        if new is not None and new.external_id:
+            self._in_use.setdefault((new.plugin_id, new.external_id), set()).add(key)
 
     def first(self, plugin_id: str, external_id: str) -> Key | None:
-        there = self._keys.get((plugin_id, external_id))
+        there = self._keys.get(plugin_id, NOTHING).get(external_id)
         return next(iter(there)) if isinstance(there, Ordered) else there
 
     def sharing(self, volume: Volume, most: int) -> list[Key]:
         """Other volumes on the disk of `volume`, in order. At most `most`, as there may be 100,000."""
-        there = self._keys.get((volume.plugin_id, volume.external_id))
+        there = self._keys.get(volume.plugin_id, NOTHING).get(volume.external_id)
         own = (volume.namespace, volume.id)
         if there is None or there == own:
             return []

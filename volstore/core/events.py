@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from volstore.core.acl.rows import AclPolicy, AclRole, AclToken, AuthMethod, BindingRule
 
 
-class VolumeChanged(Struct, frozen=True):
+class VolumeChanged(Struct, frozen=True, gc=False):
     """A volume was added (`old` None), changed, or removed (`new` None). `claimants`: the only allocations whose claims
     differ; None: any may. If it is empty, other fields differ.
     """

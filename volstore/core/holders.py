@@ -22,12 +22,13 @@ def claims(volume: Volume) -> Iterator[Claim]:
             yield by_allocation[id]
 
 
-def claims_of(volume: Volume, allocation_id: str) -> Iterator[Claim]:
+def claims_of(volume: Volume, allocation_id: str) -> list[Claim]:
     """The claims of one allocation: as reader, as writer, past."""
+    found = []
     for by_allocation in (volume.read_claims, volume.write_claims, volume.past_claims):
-        claim = by_allocation.get(allocation_id)
-        if claim is not None:
-            yield claim
+        if allocation_id in by_allocation:
+            found.append(by_allocation[allocation_id])
+    return found
 
 
 def claims_on(volume: Volume, node_id: str, *, elsewhere: bool = False) -> list[Claim]:

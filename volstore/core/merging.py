@@ -8,11 +8,12 @@ Nomad, with words that keep Terraform's provider from repeating hopeless request
 from __future__ import annotations
 
 from collections.abc import Callable
+from operator import attrgetter
 from typing import Any
 
 from msgspec.structs import replace
 
-from volstore.core.alike import first_seen
+from volstore.core.alike import remembering
 from volstore.core.commands import MergeVolumes, UpdateVolumes
 from volstore.core.holders import holders
 from volstore.core.model import (
@@ -28,7 +29,7 @@ from volstore.core.model import (
     Topology,
     TopologyRequest,
     Volume,
-    dates,
+    dated,
 )
 from volstore.core.rules import Refusal, bytes_refusal, modes_and_capabilities, quoted, shape_refusal, short
 from volstore.core.state import State
@@ -37,7 +38,8 @@ REDACTED = "[REDACTED]"
 """Shown by reads instead of the mount flags."""
 _NO_IDS = (".", "..")
 _UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
-_kinds = first_seen()
+_identifying = attrgetter("name", "external_id", "clone_id", "snapshot_id", "plugin_id", "parameters")
+_Kind = tuple[str, tuple[Capability, ...], TopologyRequest | None, dict[str, str]]
 
 
 def merge_form_refusal(volume: Volume) -> str | None:
@@ -88,6 +90,7 @@ def check_merge(state: State, command: MergeVolumes) -> Refusal | None:
     if not command.volumes:
         return Refusal(400, "missing volume definition")
     seen: set[Key] = set()
+    plugin_id = namespace = None  # the last ones that were found
     for volume in command.volumes:
         form = merge_form_refusal(volume)
         if form is not None:
@@ -96,11 +99,11 @@ def check_merge(state: State, command: MergeVolumes) -> Refusal | None:
         if key in seen:
             return Refusal(400, f"validation: volume id {quoted(volume.id)} is given twice")
         seen.add(key)
-        if state.plugin(volume.plugin_id) is None:
+        if volume.plugin_id != plugin_id and state.plugin(plugin_id := volume.plugin_id) is None:
             # Repeating may help here: plugins appear when nodes start.
             return Refusal(400, f"no CSI plugin named: {short(volume.plugin_id)} could be found")
     for volume in command.volumes:
-        if state.namespace(volume.namespace) is None:
+        if volume.namespace != namespace and state.namespace(namespace := volume.namespace) is None:
             return Refusal(
                 400,
                 f"volume {volume.id} is in nonexistent namespace {short(volume.namespace)}: "
@@ -156,6 +159,8 @@ def _change_refusal(state: State, existing: Volume, given: Volume) -> Refusal | 
 
 def _identity(existing: Volume, given: Volume) -> list[str]:
     """Check the fields that identify or create the storage. An absent one stays the same, except the plugin."""
+    if _identifying(existing) == _identifying(given):
+        return []
     texts = [
         f"volume {name} cannot be updated from {quoted(old)} to {quoted(new)}"
         for name, old, new in (
@@ -230,20 +235,23 @@ def _merge_volumes(state: State, command: MergeVolumes) -> Refusal | None:
     refusal = check_merge(state, command)
     if refusal is not None:
         return refusal
-    for given in command.volumes:
-        volume, plugin = _plain(given), state.plugin_row(given.plugin_id)
-        if plugin is None:
-            raise ValueError("a volume is registered only with a plugin that is there")
-        existing = state.volume(volume.namespace, volume.id)
-        if existing is None:
-            row = _new(state, volume, plugin)
-            state.put_volume(row)
-        else:
-            row = _merged(state, existing, volume, plugin)
-            state.put_volume(row, ())
+    volumes = command.volumes
+    if len(volumes) > 1 and not any(state.volume(given.namespace, given.id) for given in volumes):
+        rows = [_new(state, given) for given in volumes]
+        state.add_volumes(rows)
+    else:
+        rows = [_put(state, given) for given in volumes]
+    for row in rows if state.attachments.rows.rows else ():
         for attachment in state.attachments.of_volume(row.plugin_id, row.external_id):
             state.attachments.touch(attachment.node_id, state.index)  # its secrets may have changed
     return None
+
+
+def _put(state: State, given: Volume) -> DatedVolume:
+    existing = state.volume(given.namespace, given.id)
+    row = _new(state, given) if existing is None else _merged(state, existing, _plain(given))
+    state.put_volume(row, None if existing is None else ())
+    return row
 
 
 def _update_volumes(state: State, command: UpdateVolumes) -> Refusal | None:
@@ -266,84 +274,90 @@ def moves_kept_secrets(state: State, given: Volume) -> bool:
     )
 
 
-def _new(state: State, given: Volume, plugin: Plugin) -> DatedVolume:
-    namespace, capabilities, request, parameters = _kinds(
+@remembering
+def _kind(given: tuple[str, str, *_Kind]) -> _Kind:
+    """The values that new volumes share, from their two modes and these values as given."""
+    access, attachment, namespace, capabilities, request, parameters = given
+    modes = Volume("", access_mode=access, attachment_mode=attachment, requested_capabilities=capabilities)
+    return namespace, modes_and_capabilities(_plain(modes))[2], request, parameters or NOTHING
+
+
+def _plugin_of(state: State, volume: Volume) -> Plugin:
+    plugin = state.plugin_row(volume.plugin_id)
+    if plugin is None:
+        raise ValueError("a volume is registered only with a plugin that is there")
+    return plugin
+
+
+def _new(state: State, given: Volume) -> DatedVolume:
+    namespace, capabilities, request, parameters = _kind(
         (
+            given.access_mode,
+            given.attachment_mode,
             given.namespace,
-            given.requested_capabilities or modes_and_capabilities(given)[2],
+            given.requested_capabilities,
             given.requested_topologies,
-            given.parameters or NOTHING,
+            given.parameters,
         )
     )
+    plugin = _plugin_of(state, given)
+    id, first, index = given.id, capabilities[0], state.index
+    # Arguments by position, in the order of the fields: by name they would take a sixth of a register's time.
     return DatedVolume(
-        id=given.id,
-        namespace=namespace,
-        name=given.id if given.name == given.id else given.name,  # one object for both
-        external_id=given.external_id,
-        plugin_id=plugin.id,
-        access_mode=capabilities[0].access_mode,
-        attachment_mode=capabilities[0].attachment_mode,
-        topologies=given.topologies or (request.required if request is not None else ()),
-        mount_options=_some(given.mount_options),
-        secrets=given.secrets or NOTHING,
-        parameters=parameters,
-        context=given.context or NOTHING,
-        requested_capabilities=capabilities,
-        requested_capacity_min=given.requested_capacity_min,
-        requested_capacity_max=given.requested_capacity_max,
-        capacity=given.capacity,
-        clone_id=given.clone_id,
-        snapshot_id=given.snapshot_id,
-        requested_topologies=request,
-        provider=plugin.provider,
-        provider_version=plugin.version,
-        read_claims=NOTHING,
-        write_claims=NOTHING,
-        past_claims=NOTHING,
-        create_index=state.index,
-        modify_index=state.index,
-        touch_index=state.index,
-        create_time=state.stamp,
-        modify_time=state.stamp,
+        id,
+        namespace,
+        id if given.name == id else given.name,  # one object for both
+        given.external_id,
+        plugin.id,
+        first.access_mode,
+        first.attachment_mode,
+        given.topologies or (request.required if request is not None else ()),
+        given.mount_options and _some(given.mount_options),
+        given.secrets or NOTHING,
+        parameters,
+        given.context or NOTHING,
+        capabilities,
+        given.requested_capacity_min,
+        given.requested_capacity_max,
+        given.capacity,
+        given.clone_id,
+        given.snapshot_id,
+        request,
+        plugin.provider,
+        plugin.version,
+        NOTHING,  # read_claims
+        NOTHING,  # write_claims
+        NOTHING,  # past_claims
+        index,  # create_index
+        index,  # modify_index
+        index,  # touch_index
+        state.stamp,  # create_time
+        state.stamp,  # modify_time
     )
 
 
-def _merged(state: State, existing: Volume, given: Volume, plugin: Plugin) -> DatedVolume:
+def _merged(state: State, existing: Volume, given: Volume) -> DatedVolume:
     """The existing volume with the given, valid fields."""
     capabilities = modes_and_capabilities(given)[2]
     used = Capability(existing.access_mode, existing.attachment_mode) if existing.in_use else capabilities[0]
     unmoved = given.requested_capacity_min == given.requested_capacity_max == 0
     bounds = existing if unmoved else given
-    return DatedVolume(
-        id=existing.id,
-        namespace=existing.namespace,
-        name=existing.name,
-        external_id=existing.external_id,
-        plugin_id=existing.plugin_id,
+    return replace(
+        dated(existing),
         access_mode=used.access_mode,
         attachment_mode=used.attachment_mode,
         # A volume registered before requested topologies counted gets those that it requested then.
         topologies=existing.topologies or _required(existing),
         mount_options=_options(existing, given),
         secrets=given.secrets or NOTHING,
-        parameters=existing.parameters,
         context=given.context or existing.context,
         requested_capabilities=capabilities,
         requested_capacity_min=bounds.requested_capacity_min,
         requested_capacity_max=bounds.requested_capacity_max,
         capacity=given.capacity or existing.capacity,
-        clone_id=existing.clone_id,
-        snapshot_id=existing.snapshot_id,
-        requested_topologies=existing.requested_topologies,
-        provider=existing.provider,
-        provider_version=plugin.version,
-        read_claims=existing.read_claims,
-        write_claims=existing.write_claims,
-        past_claims=existing.past_claims,
-        create_index=existing.create_index,
+        provider_version=_plugin_of(state, given).version,
         modify_index=state.index,
         touch_index=state.index,
-        create_time=dates(existing)[0],
         modify_time=state.stamp,
     )
 

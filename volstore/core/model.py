@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Any
 
 from msgspec import field
+from msgspec.structs import astuple
 
 from volstore.core.frozen import Frozen
 
@@ -101,7 +102,7 @@ class Claim(Frozen, frozen=True, kw_only=True):
     taken_at: int = 0
 
 
-class Volume(Frozen, frozen=True, kw_only=True):
+class Volume(Frozen, frozen=True):
     """A registered volume. `provider` and `provider_version` are the plugin's at its registration.
 
     While the volume is in use (`in_use`), its modes are those of use: the first claim chooses them from
@@ -148,11 +149,16 @@ class Volume(Frozen, frozen=True, kw_only=True):
         return bool(self.read_claims or self.write_claims or self.past_claims)
 
 
-class DatedVolume(Volume, frozen=True, kw_only=True):
+class DatedVolume(Volume, frozen=True):
     """A volume as of level 3. Both times are dates, nanoseconds since 1970; 0 if they weren't recorded yet."""
 
     create_time: int = 0
     modify_time: int = 0
+
+
+def dated(volume: Volume) -> DatedVolume:
+    """The same volume as of level 3."""
+    return volume if isinstance(volume, DatedVolume) else DatedVolume(*astuple(volume))
 
 
 def dates(row: Volume | Plugin) -> tuple[int, int]:

@@ -28,8 +28,9 @@ from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 
 
-def check_use(state: State, command: UseVolume) -> Refusal | None:
-    """Check a UseVolume. The allocation must be in the volume's namespace: the caller's rights are for that one."""
+def check_use(state: State, command: UseVolume) -> Capability | Refusal:
+    """Check a UseVolume, and return the volume's mode of use with it. The allocation must be in the volume's namespace:
+    the caller's rights are for that one."""
     if command.mode == RELEASE:
         return Refusal(400, "validation: a claim is taken to read (0) or to write (1)")
     refusal = claim_form_refusal(taking(command)) or _modes_refusal(command) or _path_refusal(command)
@@ -44,7 +45,7 @@ def check_use(state: State, command: UseVolume) -> Refusal | None:
     refusal = node_refusal(taking(command), allocation.node_id) or terminal_refusal(allocation)
     if refusal is not None:
         return refusal
-    used = mode_of_use(state, volume, command)
+    used = _mode_of_use(state, volume, command)
     if isinstance(used, Refusal):
         return used
     volume = in_mode(volume, used)
@@ -53,11 +54,11 @@ def check_use(state: State, command: UseVolume) -> Refusal | None:
         or sharing.check_disk(state, volume, allocation, command.mode)
         or other_node_refusal(state, volume, allocation)
     )
-    if refusal is not None or holds(volume, command):
-        return refusal
-    return health_refusal(state, volume) or (
-        writers_refusal(state, volume, allocation) if command.mode == WRITE else None
-    )
+    if refusal is None and not holds(volume, command):
+        refusal = health_refusal(state, volume) or (
+            writers_refusal(state, volume, allocation) if command.mode == WRITE else None
+        )
+    return refusal or used
 
 
 def in_mode(volume: Volume, used: Capability) -> Volume:
@@ -72,10 +73,10 @@ def holds(volume: Volume, command: UseVolume) -> bool:
     return command.allocation_id in (volume.read_claims if command.mode == READ else volume.write_claims)
 
 
-def mode_of_use(state: State, volume: Volume, command: UseVolume) -> Capability | Refusal:
+def _mode_of_use(state: State, volume: Volume, command: UseVolume) -> Capability | Refusal:
     """The volume's mode of use with this claim. The claim must be well-formed."""
     wanted = Capability(command.access_mode, command.attachment_mode)
-    own = sum(1 for _ in claims_of(volume, command.allocation_id))
+    own = len(claims_of(volume, command.allocation_id))
     used = Capability(volume.access_mode, volume.attachment_mode)
     if own and _fits(used, wanted) and (command.mode == READ or used.access_mode not in READER_ONLY_MODES):
         return used  # also for a writer that becomes a reader: it may still have the disk mounted in the old mode

@@ -40,6 +40,9 @@ class Ordered(Generic[T]):
     def add(self, key: T) -> None:
         self._keys.add(key)
 
+    def update(self, keys: Iterable[T]) -> None:
+        self._keys.update(keys)
+
     def remove(self, key: T) -> None:
         """Raises ValueError if the key is missing."""
         self._keys.remove(key)

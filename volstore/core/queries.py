@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Collection, Iterator
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, groupby, repeat, takewhile
 
@@ -87,12 +88,12 @@ class Keys:
         """All namespaces with a key, in order."""
         return sorted(self._ids)
 
-    def add(self, key: Key) -> None:
-        namespace, id = key
+    def ids(self, namespace: str) -> Ordered[str]:
+        """The namespace's IDs, for a caller that adds at least one."""
         ids = self._ids.get(namespace)
         if ids is None:
             ids = self._ids[namespace] = Ordered()
-        ids.add(id)
+        return ids
 
     def remove(self, key: Key) -> None:
         namespace, id = key
@@ -122,12 +123,13 @@ class _Groups:
         self._names: Ordered[str] = Ordered()
         self._by_name: dict[str, Keys] = {}
 
-    def add(self, name: str, key: Key) -> None:
+    def ids(self, name: str, namespace: str) -> Ordered[str]:
+        """As `Keys.ids`."""
         keys = self._by_name.get(name)
         if keys is None:
             keys = self._by_name[name] = Keys()
             self._names.add(name)
-        keys.add(key)
+        return keys.ids(namespace)
 
     def remove(self, name: str, key: Key) -> None:
         keys = self._by_name[name]
@@ -165,19 +167,33 @@ class VolumeIndex:
         """Update the indexes from `old` to `new`; None if the volume is new or removed. `changed`: the only allocations
         whose claims differ; None: any may. Returns the nodes that no longer have a claim.
         """
-        self.disks.replace(key, old, new)
-        if old is None or new is None or old.plugin_id != new.plugin_id:
+        if old is None or new is None or old.plugin_id != new.plugin_id or old.external_id != new.external_id:
             if old is not None:
+                self.disks.remove(key, old)
                 self._by_plugin.remove(old.plugin_id, key)
             if new is not None:
-                self._by_plugin.add(new.plugin_id, key)
+                self.disks.add(key, new)
+                self._by_plugin.ids(new.plugin_id, key[0]).add(key[1])
         if old is None:
-            self._all.add(key)
+            self._all.ids(key[0]).add(key[1])
         elif new is None:
             self._all.remove(key)
-        if (old is None or not old.in_use) and (new is None or not new.in_use):
+        # For the indexes of claims, a volume without any is as good as none.
+        old, new = old if old is not None and old.in_use else None, new if new is not None and new.in_use else None
+        if old is None and new is None:
             return _NOWHERE
+        self.disks.follow_use(key, old, new)
         return self._follow_claims(key, old, new, changed)
+
+    def add(self, keys: Sequence[Key], volumes: Sequence[Volume]) -> None:
+        """As `replace` for each. They must be new, and have no claims."""
+        groups: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
+        for key, volume in zip(keys, volumes, strict=True):
+            groups[volume.plugin_id, volume.namespace].append(volume.id)
+            self.disks.add(key, volume)
+        for (plugin_id, namespace), ids in groups.items():
+            self._by_plugin.ids(plugin_id, namespace).update(ids)
+            self._all.ids(namespace).update(ids)
 
     def claiming(self) -> list[str]:
         """The allocations with any claim, in no order."""
@@ -203,7 +219,7 @@ class VolumeIndex:
         for node in left:
             self._by_node.remove(node, key)
         for node in came:
-            self._by_node.add(node, key)
+            self._by_node.ids(node, key[0]).add(key[1])
         for allocation in before - after:
             keys = self._by_allocation[allocation]
             keys.remove(key)

@@ -39,8 +39,7 @@ _SHOWN = 256
 _NOT_IN_IDS = re.compile(
     "[/?#%\x00-\x20\x7f-\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000\ud800-\udfff]",
 )
-
-
+_USUAL_ID = re.compile(f"[-.0-9A-Z_a-z]{{1,{ID_BYTES}}}").fullmatch
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
 
@@ -65,6 +64,8 @@ def refused_parts(outcome: Outcome) -> dict[str, str]:
 def id_refusal(what: str, id: str) -> str | None:
     """The refusal of an invalid ID of a volume, plugin or node. Valid: 1-256 bytes of UTF-8 without characters that a
     path can't have."""
+    if _USUAL_ID(id):
+        return None
     if not id:
         return f"validation: missing {what} id"
     found = _NOT_IN_IDS.search(id)

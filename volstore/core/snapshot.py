@@ -131,7 +131,12 @@ class Reader:
         return trailer.digest
 
     def _frame(self) -> bytes:
-        return self._take(int.from_bytes(self._take(4), "big"))
+        buffer, start = self._buffer, self._start + 4
+        end = start + int.from_bytes(buffer[self._start : start], "big")
+        if end > len(buffer):  # It goes on in the next chunk.
+            return self._take(int.from_bytes(self._take(4), "big"))
+        self._start = end
+        return bytes(buffer[start:end])
 
     def _take(self, size: int) -> bytes:
         end = self._start + size

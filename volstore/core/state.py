@@ -6,7 +6,7 @@ departures and events. Only `fsm.py` and its appliers call them.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from hashlib import blake2b
 
@@ -327,6 +327,12 @@ class State:
         old = self._volumes.put(volume, self.index, changed, noted=noted)
         self.recorder.volume(self, old, volume, changed)
         self._events.append(VolumeChanged(old, volume, changed))
+
+    def add_volumes(self, volumes: Sequence[Volume]) -> None:
+        """As `put_volume` for each, in half the time. They must be new, and have no claims."""
+        self._volumes.add(volumes, self.index)
+        self.recorder.added(self, volumes)
+        self._events += [VolumeChanged(None, volume) for volume in volumes]
 
     def volume_left(self, volume: Volume, nodes: Iterable[str]) -> None:
         """The volume is no longer claimed on these nodes."""

@@ -3,7 +3,7 @@ cheap."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, Generic, Protocol, TypeVar
 
@@ -156,6 +156,16 @@ class Table(Generic[K, V]):
             return old
         encoded = _encode(row)
         return self._set(key, row, len(encoded).to_bytes(4, "big") + encoded)
+
+    def add(self, keys: Sequence[K], rows: Sequence[V]) -> None:
+        """As `put` for each. The keys must be new."""
+        frames = [len(encoded).to_bytes(4, "big") + encoded for encoded in map(_encode, rows)]
+        self.rows.update(zip(keys, rows, strict=True))
+        self._frames.update(zip(keys, frames, strict=True))
+        self._sum = (self._sum + sum([self._weight(frame) for frame in frames])) & _MASK
+        if self._sizes is not None:
+            for row, frame in zip(rows, frames, strict=True):
+                self._sizes.add(row, len(frame))
 
     def _settle(self, key: K) -> None:
         self.put(self.rows[key], key)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from itertools import islice
@@ -90,6 +90,19 @@ class Volumes:
             self.left(old, nodes, index)
         return old
 
+    def add(self, volumes: Sequence[Volume], index: int) -> None:
+        """As `put` for each. They must be new, and have no claims."""
+        keys = [(volume.namespace, volume.id) for volume in volumes]
+        self.table.add(keys, volumes)
+        self._index.add(keys, volumes)
+        for key, volume in zip(keys, volumes, strict=True):
+            for rows in self._earlier:
+                rows.setdefault(key, None)
+            self._touched[volume.namespace] = index
+            self._recent.note((index, key))
+            if self.notes is not None:
+                self._note(self.notes, key, volume)
+
     def remove(self, namespace: str, id: str, index: int) -> Volume:
         key = (namespace, id)
         old = self.table.remove(key)
@@ -109,7 +122,7 @@ class Volumes:
     def load(self, encoded: bytes) -> None:
         """Add a row of a snapshot."""
         volume = self.table.load(encoded)
-        self._index.replace((volume.namespace, volume.id), None, volume)
+        self._index.replace(next(reversed(self.table.rows)), None, volume)  # one key for the table and the index
         self._recent.loaded(volume.touch_index)
         self._touched[volume.namespace] = max(self._touched.get(volume.namespace, 0), volume.touch_index)
 
@@ -136,7 +149,8 @@ class Volumes:
 
     def sharing_disk(self, volume: Volume, most: int) -> list[Volume]:
         """Other volumes on the same disk, by namespace and ID, at most `most`."""
-        return [self.table.rows[key] for key in self._index.disks.sharing(volume, most)]
+        keys = self._index.disks.sharing(volume, most)
+        return [self.table.rows[key] for key in keys] if keys else []
 
     def sharing_disk_in_use(self, volume: Volume) -> list[Volume]:
         """Other volumes on the same disk that have claims, by namespace and ID."""

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from functools import cache
-from operator import attrgetter
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from volstore.core.frozen import Frozen
-from volstore.core.model import NOTHING, Claim, DatedVolume, Volume
+from volstore.core.model import NOTHING, Claim, DatedVolume, Volume, dated
 
 MOST_BYTES = 8 * 1024
 MOST_CLAIMS = 32
@@ -44,7 +43,8 @@ _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """Fields that aren't recorded: they follow from the others."""
 _TOLD = tuple(name for name in DatedVolume.__struct_fields__ if name not in _UNTOLD)
-_told = attrgetter(*_TOLD)
+_TOLD_COUNT = len(_TOLD)
+"""They are a row's first fields."""
 
 
 class Who(Frozen, frozen=True):
@@ -105,17 +105,18 @@ class Context(Frozen, frozen=True):
     who: Who | None
 
 
-def difference(
-    context: Context, old: Volume | None, new: Volume | None, claimants: Collection[str] | None
-) -> bytes | None:
+def addition(context: Context) -> bytes:
+    """The encoded change that adds a volume. Fields with default values are left out."""
+    return _encode((context.index, context.date, context.at, context.cause, context.who, True))
+
+
+def difference(context: Context, old: Volume, new: Volume | None, claimants: Collection[str] | None) -> bytes | None:
     """The encoded change; None if there is nothing to record. `claimants` as in events.VolumeChanged."""
     index, date, at, cause, who = context.index, context.date, context.at, context.cause, context.who
-    if old is None:
-        return _encode((index, date, at, cause, who, True))  # fields with default values are left out
     if new is None:
-        whole = _encode(Change(index, date, at, cause, who, row=_without_secrets(old), gone=True))
+        whole = _encode(Change(index, date, at, cause, who, row=replace(dated(old), secrets=NOTHING), gone=True))
         return whole if len(whole) <= MOST_BYTES else _encode(Change(index, date, at, cause, who, gone=True, cut=True))
-    fields = () if _told(old) == _told(new) else tuple(_fields_moved(old, new))
+    fields = () if astuple(old)[:_TOLD_COUNT] == astuple(new)[:_TOLD_COUNT] else tuple(_fields_moved(old, new))
     claims, more = _claims_moved(old, new, claimants)
     if not fields and not claims:
         return None
@@ -135,13 +136,6 @@ def difference(
 def beside(context: Context) -> bytes:
     """A change of a plugin's health, or of everything by a restore: it has only a cause."""
     return _encode((context.index, context.date, context.at, context.cause, context.who))
-
-
-def _without_secrets(volume: Volume) -> DatedVolume:
-    if isinstance(volume, DatedVolume):
-        return replace(volume, secrets=NOTHING)
-    fields = {name: getattr(volume, name) for name in volume.__struct_fields__}
-    return DatedVolume(**{**fields, "secrets": NOTHING})
 
 
 def _fields_moved(old: Volume, new: Volume) -> Iterator[FieldMoved]:

@@ -6,7 +6,7 @@ History is of level 3 (levels.py). Commands of earlier levels are recorded, too,
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -26,6 +26,7 @@ from volstore.core.history.changes import (
     TOKEN,
     Context,
     Who,
+    addition,
     beside,
     difference,
 )
@@ -72,12 +73,24 @@ class Recorder:
             return
         if old is not None and new is not None and old.modify_index == new.modify_index:
             return  # an allocation shown with it changed
-        if old is None and self._caller is None and self._cause != SWEPT:
-            self.table.begin(state.index)
-            return  # the row itself has all the facts: reading.py takes them from there
+        if old is None:
+            self.added(state, (volume,))
+            return
         context = self._context_of(state)
         change = difference(context, old, new, claimants)
         if change is not None:
+            self.table.add((volume.namespace, volume.id), change, context.index, context.at)
+
+    def added(self, state: State, volumes: Iterable[Volume]) -> None:
+        """Record that these volumes were added."""
+        if state.level < LEVEL:
+            return
+        if self._caller is None and self._cause != SWEPT:
+            self.table.begin(state.index)
+            return  # the rows themselves have all the facts: reading.py takes them from there
+        context = self._context_of(state)
+        change = addition(context)
+        for volume in volumes:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at)
 
     def plugin(self, state: State, old: Plugin | None, new: Plugin | None) -> None:

@@ -139,7 +139,7 @@ class HostVolumes:
                 del self._by_node[old.node_id]
         if new is not None:
             self._by_node.setdefault(new.node_id, {})[new.name] = new.id
-            self._keys.add((new.namespace, new.id))
+            self._keys.ids(new.namespace).add(new.id)
             self._touched = max(self._touched, new.modify_index)
 
     # Snapshots.

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
+
+from msgspec import Struct
 
 from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
 from volstore.core.claim_rules import foreseen_refusal, is_held, nothing_to_detach
@@ -44,8 +45,7 @@ class ModeKind:
         return {"enum": [*MODES, *range(len(MODES))]}
 
 
-@dataclass(frozen=True, slots=True)
-class ClaimRequest:
+class ClaimRequest(Struct, frozen=True):
     """`mode` is None if it wasn't given. `access_mode` and `attachment_mode`: the requested modes of use."""
 
     allocation_id: str = ""

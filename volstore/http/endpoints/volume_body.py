@@ -40,7 +40,7 @@ class _VolumeKind(Object[Volume]):
 _BESIDE = ("PolicyOverride", *REQUESTS)
 
 VOLUME = _VolumeKind(
-    partial(Volume, id="", namespace=""),  # the request's, if it names none
+    partial(structs.replace, Volume(id="", namespace="")),  # the request's, if it names none
     {
         # The rules check the ID's length, as clients know their text.
         "ID": ("id", Text(longest=LONGEST_NAME)),

@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from volstore.core.alike import remembering
 from volstore.core.merging import REDACTED
@@ -289,14 +289,14 @@ def claimed_volume_view(
         write_claims=own(volume.write_claims),
         past_claims=own(volume.past_claims),
     )
-    shown: dict[str, Any] = msgspec.structs.asdict(volume_view(state, alone, plugin, sees))
+    shown = ClaimedVolumeView(*astuple(volume_view(state, alone, plugin, sees)))
     if volume.in_use:  # by others too
-        shown["access_mode"], shown["attachment_mode"] = volume.access_mode, volume.attachment_mode
+        shown.access_mode, shown.attachment_mode = volume.access_mode, volume.attachment_mode
     if held:
         if (options := volume.mount_options) is not None:
-            shown["mount_options"] = MountOptionsView(options.fs_type, list(options.mount_flags) or None)
-        shown["secrets"] = volume.secrets
-    return ClaimedVolumeView(**shown)
+            shown.mount_options = MountOptionsView(options.fs_type, list(options.mount_flags) or None)
+        shown.secrets = volume.secrets
+    return shown
 
 
 @remembering

@@ -18,6 +18,7 @@ from volstore.core.model import Key, Volume
 from volstore.core.queries import VolumeQuery
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.http.endpoints import warnings
 from volstore.http.endpoints.filter_shapes import VOLUME
 from volstore.http.endpoints.history import ReadPast, not_found, past_moment
 from volstore.http.endpoints.host_volumes import list_host_volumes
@@ -36,7 +37,6 @@ from volstore.http.endpoints.volume_views import (
     volume_view,
     with_attachments,
 )
-from volstore.http.endpoints.warnings import warnings
 from volstore.http.json.parameters import BLOCKING, LISTING, WRITING
 from volstore.http.json.reader import PIECE_BYTES
 from volstore.http.json.replies import Json, Reply
@@ -165,7 +165,7 @@ def _register(call: Call) -> Command:
     if len(volumes) == 1 and call.ids:
         volumes = (_named_by_path(volumes[0], call.ids[0]),)
     namespace = call.query.namespace
-    placed = tuple(volume if volume.namespace else replace(volume, namespace=namespace) for volume in volumes)
+    placed = tuple([volume if volume.namespace else replace(volume, namespace=namespace) for volume in volumes])
     return UpdateVolumes(placed) if call.query.flag("keep_secrets") else MergeVolumes(placed)
 
 
@@ -198,19 +198,21 @@ def _registered(call: Call, command: Command, outcome: Outcome) -> Json:
     state = call.service.registry.state
     rights = _rights(call)
     sees: Sees = nobody if rights is None else partial(sees_allocation, state, rights)
-    views = []
-    for volume in command.volumes:
-        row = state.volume(volume.namespace, volume.id)
-        if row is not None:
-            views.append(encode(volume_view(state, row, state.plugin_row(row.plugin_id), sees)))
 
     def visible(namespace: str) -> bool:
         return rights is not None and rights.acl.allows_one(LIST_VOLUMES, namespace)
 
-    warned = warnings(state, command.volumes, visible)
+    views, texts = [], []
+    for given in command.volumes:
+        row = state.volume(given.namespace, given.id)
+        if row is not None:
+            view = volume_view(state, row, state.plugin_row(row.plugin_id), sees)
+            views.append(encode(view))
+            for text in warnings.of(state, given, row, visible, view.schedulable):
+                texts.append((given.id, text))
     return Json(
         b'{"Index":%d,"KnownLeader":true,"LastContact":0,"NextToken":"","Volumes":[%b],"Warnings":%b}'
-        % (outcome.index, b",".join(views), encode(warned) if warned else b'""')
+        % (outcome.index, b",".join(views), encode(warnings.listed(texts)) if texts else b'""')
     )
 
 

@@ -19,25 +19,16 @@ Visible = Callable[[str], bool]
 """Whether the caller may learn the names of volumes in a namespace."""
 
 
-def warnings(state: State, given: tuple[Volume, ...], visible: Visible) -> str:
-    """The warnings in Nomad's layout; "" if there are none. `given`: the volumes as requested; `state`: after the
-    registration."""
-    texts: list[str] = []
-    for volume in given:
-        row = state.volume(volume.namespace, volume.id)
-        if row is not None:
-            for text in _of(state, volume, row, visible):
-                texts.append(f'volume "{printable(volume.id)}": {text}')
-    if not texts:
-        return ""
-    more = [f"and {len(texts) - SHOWN} more"] if len(texts) > SHOWN else []
-    points = "\n".join(f"* {text}" for text in [*texts[:SHOWN], *more])
-    return f"{len(texts)} warning(s):\n\n{points}"
+def listed(texts: list[tuple[str, str]]) -> str:
+    """Warnings in Nomad's layout, each from a volume's ID and a text."""
+    points = [f'* volume "{printable(id)}": {text}' for id, text in texts[:SHOWN]]
+    more = [f"* and {len(texts) - SHOWN} more"] if len(texts) > SHOWN else []
+    return "\n".join([f"{len(texts)} warning(s):", "", *points, *more])
 
 
-def _of(state: State, given: Volume, row: Volume, visible: Visible) -> Iterator[str]:
-    plugin = state.plugin_row(row.plugin_id)
-    if plugin is None or not plugin.schedulable:
+def of(state: State, given: Volume, row: Volume, visible: Visible, schedulable: bool) -> Iterator[str]:
+    """The warnings for a volume as `given`. `state` and `row` are those after its registration."""
+    if not schedulable:
         yield f'nothing of plugin "{row.plugin_id}" is healthy yet, so it can\'t be claimed until that changes'
     others = state.sharing_disk(row, SHARING + 1) if row.external_id else []
     if others:

@@ -21,6 +21,7 @@ CONTAINER_WEIGHT = 3
 CHUNK = 8 * 1024
 """Bytes scanned in one turn of the loop: 2 ms in the worst case."""
 
+_WEIGHTLESS = bytes(range(256)).translate(None, b",[{")
 _BRACKET = re.compile(rb"[\[\]{}]")
 _SPACE = re.compile(rb"[ \t\r\n]*+")
 _SCALAR = re.compile(rb'"(?:[^"\\]++|\\.)*+"|[-+.\w]++')
@@ -38,7 +39,9 @@ def too_deep() -> Misshapen:
 
 def weight_at_most(body: bytes) -> int:
     """An upper bound of what `Outline.weight` would be, much faster: it counts inside strings too."""
-    return body.count(b",") + CONTAINER_WEIGHT * (body.count(b"[") + body.count(b"{")) + 1
+    marks = body.translate(None, _WEIGHTLESS)
+    commas = marks.count(b",")
+    return commas + CONTAINER_WEIGHT * (len(marks) - commas) + 1
 
 
 @dataclass(slots=True)

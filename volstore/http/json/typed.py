@@ -123,7 +123,7 @@ def _object(kind: Object[T], sent: tuple[str, ...] = (), alike: tuple[str, ...] 
     value."""
     fields: list[tuple[str, Any, Any]] = []
     names: list[str] = []
-    takes: list[tuple[str, Callable[[Any], Any]]] = []
+    takes: dict[str, Callable[[Any], Any]] = {}
     for name in dict.fromkeys((*sent, *kind.members)):
         if name not in kind.members:
             fields.append((name, _SCALAR | UnsetType, UNSET))
@@ -134,17 +134,16 @@ def _object(kind: Object[T], sent: tuple[str, ...] = (), alike: tuple[str, ...] 
         fields.append((name, typed | UnsetType | None, UNSET))
         names.append(argument)
         if take is not None:
-            takes.append((argument, remembering(take) if name in alike else take))
+            takes[argument] = remembering(take) if name in alike else take
     build = kind.build
 
     def made(found: Any) -> T:
         # Absent, null and empty members get the defaults of `build`.
         values = astuple(found)
-        arguments = dict(compress(zip(names, values), values))  # noqa: B905, comparing their lengths takes time
+        arguments = dict(zip(compress(names, values), filter(None, values)))  # noqa: B905, comparing their lengths takes time
         arguments.pop(_IGNORED, None)
-        for argument, take in takes:
-            if argument in arguments:
-                arguments[argument] = take(arguments[argument])
+        for argument in filter(arguments.__contains__, takes):
+            arguments[argument] = takes[argument](arguments[argument])
         return build(**arguments)
 
     return msgspec.defstruct("Typed", fields, gc=False), made

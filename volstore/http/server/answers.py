@@ -8,7 +8,10 @@ import time
 from collections.abc import Mapping
 from email.utils import formatdate
 from http import HTTPStatus
-from typing import NamedTuple, cast
+from typing import cast
+
+from msgspec import Struct
+from msgspec.structs import astuple
 
 from volstore.http.json.indenting import indented
 from volstore.http.json.replies import JSON, TEXT, Json, Reply, Stream
@@ -23,7 +26,7 @@ _TEXT_HEADERS = {"Content-Type": TEXT, "X-Content-Type-Options": "nosniff"}
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
 
 
-class Answer(NamedTuple):
+class Answer(Struct, frozen=True):
     """A response. `headers` don't include Content-Length and Date, which are added to every response. With a `stream`
     there is no `body`, and the connection ends with the stream.
     """
@@ -120,7 +123,7 @@ _date = _Date()
 
 def encode_head(answer: Answer) -> bytes:
     """The head of an HTTP/1.1 answer to GET, PUT, POST or DELETE, byte for byte as aiohttp sends it."""
-    status, headers, body, stream = answer
+    status, headers, body, stream = astuple(answer)
     lines = [f"HTTP/1.1 {status} {_REASONS.get(status, '')}", *map(": ".join, headers.items())]
     if body and "Content-Type" not in headers:
         lines.append("Content-Type: application/octet-stream")

@@ -33,7 +33,7 @@ class ConnectionLog(logging.Logger):
 
 async def respond(request: BaseRequest, answer: Answer, outgoing: Outgoing) -> web.StreamResponse:
     """Send `answer`; a large one through `outgoing`, which limits the memory for all large ones."""
-    status, headers, body, stream = answer
+    status, headers, body, stream = answer.status, answer.headers, answer.body, answer.stream
     if stream is not None:
         return await _pour(request, web.StreamResponse(status=status, headers=headers), stream)
     large = len(body) >= LARGE and request.method != "HEAD"

@@ -90,7 +90,7 @@ def _head(lines: bytes) -> _Head | None:
         if name in headers:
             return None
         headers[name] = value.strip(" ")
-    if "Host" not in headers or any(name in headers for name in _UNUSUAL):
+    if "Host" not in headers or any(map(headers.__contains__, _UNUSUAL)):
         return None
     if headers.get("Connection", "keep-alive").lower() != "keep-alive":
         return None

@@ -7,10 +7,14 @@ listeners each index costs only a few references. All methods belong to one even
 from __future__ import annotations
 
 import asyncio
+import builtins
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import NamedTuple
 
+from msgspec import Struct
+
+from volstore.core import claim_counts
 from volstore.core.errors import Overloaded
 from volstore.core.events import Event, HostChanged, VolumeChanged
 from volstore.core.model import Plugin
@@ -44,24 +48,19 @@ class Rendered(NamedTuple):
     for_all: bool
 
 
-class Entry:
+class Entry(Struct, gc=False):
     """The changes of one command. `events` are rows until the entry is rendered. Then `line` has all of it as JSON, and
     `rendered` its events. `date`: the command's, in nanoseconds since 1970. `plugins`: those of its volumes, at that
-    time.
+    time. The garbage collector doesn't see it: a walk through a full buffer would pause the node for 50 ms.
     """
 
-    __slots__ = ("bytes", "date", "events", "index", "line", "plugins", "rendered")
-
-    def __init__(
-        self, index: int, date: int, events: Sequence[Event], plugins: dict[str, Plugin | None], size: int
-    ) -> None:
-        self.index = index
-        self.date = date
-        self.events = events
-        self.plugins = plugins
-        self.bytes = size
-        self.line = b""
-        self.rendered: tuple[Rendered, ...] | None = None
+    index: int
+    date: int
+    events: tuple[Event, ...]
+    plugins: dict[str, Plugin | None]
+    bytes: int
+    line: builtins.bytes = b""
+    rendered: tuple[Rendered, ...] | None = None
 
 
 class EventBuffer:
@@ -122,13 +121,13 @@ class EventBuffer:
             if type(event) is VolumeChanged:
                 volume = event.new or event.old
                 assert volume is not None
-                plugins[volume.plugin_id] = state.plugin_row(volume.plugin_id)
-                claims = len(volume.read_claims) + len(volume.write_claims) + len(volume.past_claims)
-                size += _ENTRY_BYTES + claims * _CLAIM_BYTES
+                if volume.plugin_id not in plugins:
+                    plugins[volume.plugin_id] = state.plugin_row(volume.plugin_id)
+                size += _ENTRY_BYTES + (claim_counts.size(volume) * _CLAIM_BYTES if event.old else 0)
         if not plugins and all(type(event) is HostChanged for event in events):
             return
         self._date = state.stamp or self._date  # changes by the passing of log time have no date
-        self._entries.append(Entry(state.index, self._date, events, plugins, size))
+        self._entries.append(Entry(state.index, self._date, tuple(events), plugins, size))
         self._bytes += size
         if len(self._entries) > self.most_indexes or self._bytes > self.most_bytes:
             self._trim()
