@@ -28,11 +28,28 @@ from tests.process.agents import until
 async def three() -> AsyncIterator[Members]:
     members = Members(["s1", "s2", "s3"])
     await members.start()
+    await _warm_up(members)
+    yield members
+    await members.stop()
+
+
+@pytest.fixture
+async def steady() -> AsyncIterator[Members]:
+    """Three members whose leader stays, also on a busy machine."""
+    members = Members(["s1", "s2", "s3"], timing=Timing(0.05, 10.0, 12.0))
+    await members.start()
+    await until(lambda: all(len(log._node.engine.connected) == 2 for log in members.logs.values()))
+    node = members["s1"]._node
+    node.step(node.engine.campaign_now, node.loop.time())
+    await _warm_up(members)
+    yield members
+    await members.stop()
+
+
+async def _warm_up(members: Members) -> None:
     leader = await members.led()
     await until(lambda: all(log._node.intake.open for log in members.logs.values()))
     assert isinstance(await members.propose(leader.options.name, b"warm"), Applied)
-    yield members
-    await members.stop()
 
 
 def follower(members: Members) -> ReplicatedLog:
@@ -124,16 +141,16 @@ async def test_a_follower_whose_answers_come_thousands_of_rounds_late_is_fed_and
 
 @pytest.mark.parametrize("through", ["leader", "follower"])
 async def test_a_command_that_waits_for_long_is_written_once(
-    three: Members, monkeypatch: pytest.MonkeyPatch, through: str
+    steady: Members, monkeypatch: pytest.MonkeyPatch, through: str
 ) -> None:
     """Acknowledgements are held for longer than a command once waited before it was sent again. The leader still hears
     its members, as with slow disks."""
-    leader = await three.led()
+    leader = await steady.led()
     monkeypatch.setattr(leader._node.engine.raft, "count", lambda now: None)
     monkeypatch.setattr(type(leader._node.engine.raft), "tick", lambda self, now: None)
-    asked = leader if through == "leader" else follower(three)
+    asked = leader if through == "leader" else follower(steady)
     commands = [b"waits-%d" % n for n in range(50)]
-    proposing = [asyncio.create_task(three.propose(asked.options.name, command, 10.0)) for command in commands]
+    proposing = [asyncio.create_task(steady.propose(asked.options.name, command, 10.0)) for command in commands]
     await until(lambda: leader._node.intake._items_under_way)
     for seconds in (2, 4, 6):
         asked._node.intake.resend(later(seconds))
@@ -148,19 +165,19 @@ async def test_a_command_that_waits_for_long_is_written_once(
 
 
 async def test_a_command_that_is_sent_again_after_a_lost_connection_is_not_written_again(
-    three: Members, monkeypatch: pytest.MonkeyPatch
+    steady: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    leader, asked = await three.led(), follower(three)
+    leader, asked = await steady.led(), follower(steady)
     held = Held(leader._node, monkeypatch, "app", "commit")
     commands = [b"again-%d" % n for n in range(20)]
-    proposing = [asyncio.create_task(three.propose(asked.options.name, command)) for command in commands]
+    proposing = [asyncio.create_task(steady.propose(asked.options.name, command)) for command in commands]
     await until(lambda: leader._node.intake._batching.queue or leader._node.intake._items_under_way)
     received = forwarded(leader, monkeypatch)
     for _ in range(3):
         await resend(asked, received, len(commands))
     held.let_go()
     assert all(isinstance(outcome, Applied) for outcome in await asyncio.gather(*proposing))
-    await three.agree()
+    await steady.agree()
     assert {written(leader)[command] for command in commands} == {1}
     assert not leader._node.intake._held
 
@@ -183,11 +200,11 @@ async def test_a_command_that_an_earlier_leader_wrote_is_not_written_by_the_next
     assert [written(log)[command] for log in three.logs.values()] == [1, 1, 1]
 
 
-async def test_an_opening_that_waits_is_written_once(three: Members, monkeypatch: pytest.MonkeyPatch) -> None:
-    leader = await three.led()
-    name = follower(three).options.name
-    await three.stop(name)
-    address = next(member.address for member in three.first if member.name == name)
+async def test_an_opening_that_waits_is_written_once(steady: Members, monkeypatch: pytest.MonkeyPatch) -> None:
+    leader = await steady.led()
+    name = follower(steady).options.name
+    await steady.stop(name)
+    address = next(member.address for member in steady.first if member.name == name)
     taken: list[Any] = []
     add = leader._node.intake._batching.add
 
@@ -198,7 +215,7 @@ async def test_an_opening_that_waits_is_written_once(three: Members, monkeypatch
 
     monkeypatch.setattr(leader._node.intake._batching, "add", added)
     monkeypatch.setattr(leader._node.intake, "due", lambda: False)
-    log = three.make(name, address, three.first)
+    log = steady.make(name, address, steady.first)
     await log.start()
     await until(lambda: taken)
     received = forwarded(leader, monkeypatch)
