@@ -47,8 +47,7 @@ class ReadMode(enum.Enum):
     STALE = "stale"
 
 
-@dataclass(frozen=True, slots=True)
-class Barrier:
+class Barrier(NamedTuple):
     """A read may be answered from this node's state now.
 
     `last_contact`: seconds since this node's state matched the leader's commit index (0.0 on the leader and for

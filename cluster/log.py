@@ -111,8 +111,10 @@ class ReplicatedLog:
         if mode is ReadMode.STALE:
             return Barrier(node.last_contact(), node.knows_its_age)
         try:
-            async with asyncio.timeout_at(deadline):
-                await node.applier.reached(await node.reads.ask())
+            index = await node.reads.ask(deadline)
+            if index > node.applier.index:
+                async with asyncio.timeout_at(deadline):
+                    await node.applier.reached(index)
         except TimeoutError:
             raise NoLeader("no leader confirmed the read before its deadline") from None
         return Barrier(0.0, True)

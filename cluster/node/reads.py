@@ -7,6 +7,7 @@ Both are sent again when the leader or the connection to it changes, and after `
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -19,6 +20,8 @@ REPEAT_AFTER = 5.0
 Longer than a slow link needs for an answer, since answers to earlier tries are dropped."""
 _AGAIN_AFTER = 0.05
 """Seconds after which a question is sent again if the answer was None."""
+_EXPIRE_EVERY = 0.02
+"""The least seconds between two looks at the deadlines of all reads."""
 
 Answer = Callable[[bytes], bytes | None]
 """Callback on the leader. Returns None for "not yet: retry". Takes any bytes: an exception ends the leader."""
@@ -40,17 +43,40 @@ class LinearizableReads:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._waiting: list[asyncio.Future[int]] = []
-        self._asked: list[asyncio.Future[int]] = []
+        self._waiting: dict[asyncio.Future[int], float] = {}
+        """Reads that wait for the next question, with their deadlines."""
+        self._asked: dict[asyncio.Future[int], float] = {}
         self._question = 0
         self._asked_at: float | None = None
+        self._expiry: asyncio.TimerHandle | None = None
+        """One timer for all reads: a timer is among the costliest parts of a read."""
+        self._expires_at = math.inf
 
-    async def ask(self) -> int:
-        """The read index for a read that starts now. Waits for a leader without a limit."""
+    def ask(self, deadline: float) -> asyncio.Future[int]:
+        """The read index for a read that starts now. Fails with TimeoutError soon after `deadline` (loop time)."""
         future: asyncio.Future[int] = self._host.loop.create_future()
-        self._waiting.append(future)
+        self._waiting[future] = deadline
         self._put()
-        return await future
+        if deadline < self._expires_at and not future.done():
+            self._expire_at(deadline)
+        return future
+
+    def _expire_at(self, moment: float) -> None:
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._expires_at, self._expiry = moment, self._host.loop.call_at(moment, self._expire)
+
+    def _expire(self) -> None:
+        now = max(self._host.loop.time(), self._expires_at)  # A timer may fire a little early.
+        self._expires_at, self._expiry = math.inf, None
+        later = []
+        for future, deadline in (self._asked | self._waiting).items():
+            if deadline > now:
+                later.append(deadline)
+            elif not future.done():
+                future.set_exception(TimeoutError())
+        if later:
+            self._expire_at(max(min(later), now + _EXPIRE_EVERY))
 
     def _put(self) -> None:
         """Send one question at a time. It proves leadership for reads that joined before it left, not for later
@@ -58,7 +84,7 @@ class LinearizableReads:
         host = self._host
         if self._asked_at is not None or not self._waiting or host.engine.leader is None or not host.running:
             return
-        self._asked, self._waiting = self._waiting, []
+        self._asked, self._waiting = self._waiting, {}
         self._question += 1
         question = self._question
         self._asked_at = host.loop.time()
@@ -76,7 +102,7 @@ class LinearizableReads:
         if index is None:
             self.lost()
             return
-        asked, self._asked, self._asked_at = self._asked, [], None
+        asked, self._asked, self._asked_at = self._asked, {}, None
         for future in asked:
             if not future.done():
                 future.set_result(index)
@@ -85,13 +111,13 @@ class LinearizableReads:
 
     def lost(self) -> None:
         """The answer won't come. The reads that shared the question wait for the next one."""
-        self._waiting = self._asked + self._waiting
-        self._asked, self._asked_at = [], None
+        self._waiting = self._asked | self._waiting
+        self._asked, self._asked_at = {}, None
 
     def repeat(self) -> None:
         """Send questions that wait or are long unanswered, and forget cancelled reads. Called often."""
         # Do this here, not in each read: thousands of waiting reads would each look at all the others.
-        self._waiting = [future for future in self._waiting if not future.done()]
+        self._waiting = {future: deadline for future, deadline in self._waiting.items() if not future.done()}
         if self._asked_at is not None and self._host.loop.time() - self._asked_at >= REPEAT_AFTER:
             self.lost()
         self._put()

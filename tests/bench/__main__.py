@@ -80,7 +80,8 @@ def growing(found: dict[int, growth.Costs]) -> Iterator[Row]:
             "growth": found[largest][kind] / found[smallest][kind],
             "cpu_s_per_1000": found[largest][kind] / 1000,
         }
-        yield Row(f"{named}: {kind}", {**figures, "rss_mib": found[largest]["rss_mib"], **costs})
+        yield Row(f"{named}: {kind}", {**figures, **costs})
+    yield Row(f"{named}: memory", {"rss_mib": found[largest]["rss_mib"]})
 
 
 def outages(found: dict[str, Any]) -> Row:

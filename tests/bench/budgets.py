@@ -75,6 +75,7 @@ BUDGETS: dict[str, tuple[Budget, ...]] = {
     "a million volumes: claim": _FLAT,
     "a million volumes: release": _FLAT,
     "a million volumes: list, each volume": _LINEAR,
+    "a million volumes: memory": (Budget("rss_mib", 1.1e9 / 2**20),),
     "kill -9 of the leader under load, outage of writers": (
         Budget("worst_s", 0.25),
         Budget("failed", 0),

@@ -302,7 +302,7 @@ def _new(state: State, given: Volume) -> DatedVolume:
     )
     plugin = _plugin_of(state, given)
     id, first, index = given.id, capabilities[0], state.index
-    # Arguments by position, in the order of the fields: by name they would take a sixth of a register's time.
+    # Arguments by position, in the order of the fields: so many by name are slow.
     return DatedVolume(
         id,
         namespace,

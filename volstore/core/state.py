@@ -329,7 +329,7 @@ class State:
         self._events.append(VolumeChanged(old, volume, changed))
 
     def add_volumes(self, volumes: Sequence[Volume]) -> None:
-        """As `put_volume` for each, in half the time. They must be new, and have no claims."""
+        """As `put_volume` for each, but faster. They must be new, and have no claims."""
         self._volumes.add(volumes, self.index)
         self.recorder.added(self, volumes)
         self._events += [VolumeChanged(None, volume) for volume in volumes]

@@ -16,8 +16,7 @@ from volstore.http.server.watch import Watch
 from volstore.http.stream.buffer import EventBuffer
 
 
-@dataclass(frozen=True, slots=True)
-class Contact:
+class Contact(Struct, frozen=True):
     """The freshness of an answer: milliseconds since this node heard from the leader, and whether it knows one."""
 
     last_contact: int

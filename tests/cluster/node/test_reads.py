@@ -40,3 +40,20 @@ async def test_reads_that_gave_up_without_a_leader_are_forgotten(three: Members)
         assert {type(end) for end in await asyncio.gather(*reads, return_exceptions=True)} == {NoLeader}
     questions = leader._node.reads
     await until(lambda: not questions._waiting and not questions._asked, what="no reader is remembered")
+
+
+@pytest.mark.parametrize("stopped", [False, True])
+async def test_each_read_ends_at_its_own_deadline(three: Members, stopped: bool) -> None:
+    leader = await three.led()
+    await three.stop(*[name for name in three.logs if stopped or name != leader.options.name])
+
+    async def read(deadline: float) -> None:
+        with pytest.raises(NoLeader):
+            await leader.read_barrier(ReadMode.LINEARIZABLE, deadline)
+        assert later(0.002) >= deadline  # timers count in milliseconds
+
+    patient, left, *others = [asyncio.create_task(read(later(seconds))) for seconds in (3600, 0.02, 0.1, 0.05, 0.051)]
+    await asyncio.sleep(0)
+    left.cancel()
+    await asyncio.gather(*others)
+    assert patient.cancel()

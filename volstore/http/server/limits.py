@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import NamedTuple
 
 from volstore.core.errors import ApiError, Overloaded
 from volstore.http.json.replies import Stream
@@ -84,18 +85,23 @@ class WaitersOfCallers:
             ends.enter_context(self.one(caller))
             return _Counted(stream, ends.pop_all())
 
-    @contextmanager
-    def one(self, caller: str) -> Iterator[None]:
-        """Count one query while it waits. Raises Overloaded at the limit."""
-        count = self._waiting.get(caller, 0)
-        if self.most and count >= self.most:
+    def one(self, caller: str) -> _Waiting:
+        """Count one query until the end of the `with` block. Raises Overloaded at the limit."""
+        if self.most and self._waiting.get(caller, 0) >= self.most:
             raise Overloaded(f"too many blocking queries: at most {self.most} of each token wait here at a time")
-        self._waiting[caller] = count + 1
-        try:
-            yield
-        finally:
-            left = self._waiting[caller] - 1
-            if left:
-                self._waiting[caller] = left
-            else:
-                del self._waiting[caller]
+        return _Waiting(self._waiting, caller)
+
+
+class _Waiting(NamedTuple):
+    """A generator in its place would take several times the memory, for each waiter."""
+
+    counts: dict[str, int]
+    caller: str
+
+    def __enter__(self) -> None:
+        self.counts[self.caller] = self.counts.get(self.caller, 0) + 1
+
+    def __exit__(self, *error: object) -> None:
+        self.counts[self.caller] -= 1
+        if not self.counts[self.caller]:
+            del self.counts[self.caller]

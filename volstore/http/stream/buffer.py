@@ -51,7 +51,7 @@ class Rendered(NamedTuple):
 class Entry(Struct, gc=False):
     """The changes of one command. `events` are rows until the entry is rendered. Then `line` has all of it as JSON, and
     `rendered` its events. `date`: the command's, in nanoseconds since 1970. `plugins`: those of its volumes, at that
-    time. The garbage collector doesn't see it: a walk through a full buffer would pause the node for 50 ms.
+    time. The garbage collector doesn't see it: it would pause the node to walk through a full buffer.
     """
 
     index: int
