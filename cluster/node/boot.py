@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from cluster.api import LogError
 from cluster.node.sessions import ReplicatedState
@@ -12,7 +12,6 @@ from cluster.options import Options
 from cluster.ports import Disk, Random
 from cluster.raft.membership import Configuration, Configurations
 from cluster.storage import identity
-from cluster.storage.first_sealing import seal_snapshots
 from cluster.storage.identity import DataIdentity, Refusal
 from cluster.storage.journal import Journal, JournalError, JournalFailed
 from cluster.storage.sealed_disk import SealedDisk
@@ -22,7 +21,7 @@ from cluster.storage.snapshots import Found, SnapshotMeta, SnapshotStore
 @dataclass(frozen=True, slots=True)
 class Booted:
     """`applied`: the log index of the state, from the snapshot. `refusal`: a member refused this disk in an earlier
-    run. `sealed_now`: until this start the directory wasn't sealed, or only by an older version."""
+    run."""
 
     identity: DataIdentity
     refusal: Refusal | None
@@ -30,7 +29,6 @@ class Booted:
     store: SnapshotStore
     configurations: Configurations
     applied: int
-    sealed_now: bool = False
 
 
 async def boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_disk: Disk, random: Random) -> Booted:
@@ -52,9 +50,6 @@ async def boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_di
 
 async def _boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_disk: Disk, random: Random) -> Booted:
     who = identity.claim(disk, options.cluster_id, options.name, random)
-    sealed_now = False
-    if options.keys.current:
-        sealed_now = await disk.run(lambda: seal_snapshots(disk, options.keys, who.incarnation))
     journal = await disk.run(
         lambda: Journal.open(
             disk,
@@ -65,8 +60,7 @@ async def _boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_d
         )
     )
     try:
-        booted = await _restore_from(options, state, snapshot_disk, who, identity.refusal(disk), journal)
-        return replace(booted, sealed_now=sealed_now)
+        return await _restore_from(options, state, snapshot_disk, who, identity.refusal(disk), journal)
     except (Exception, asyncio.CancelledError):  # not GeneratorExit: nothing may be awaited in that case
         with suppress(JournalFailed):  # Everything acknowledged was synced before.
             await journal.close()

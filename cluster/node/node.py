@@ -85,12 +85,6 @@ class Node:
         self.loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self.loop.create_future()
         booted = await boot(self.options, self.state, self._disk, self._snapshot_disk, self.random)
-        if booted.sealed_now:
-            self.log.warning(
-                "data_sealed",
-                reason="it was unsealed, or sealed by an older build, so nothing verified it; to refuse such a "
-                "directory in future, add the line sealed-only to the key file",
-            )
         try:
             await self._begin(booted)
         except BaseException:

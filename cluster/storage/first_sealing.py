@@ -1,6 +1,7 @@
-"""Seals the snapshots of a data directory that had no key yet, or whose files an older build sealed.
+"""Seals a data directory that had no key yet, or whose files an older build sealed.
 
-A directory is either sealed or not: its journal says which, and changes over last, when it is opened next.
+This believes whatever is there. So only an operator does it, never a start: a forged directory looks the same.
+A directory is either sealed or not: its journal says which, and changes over last.
 """
 
 from __future__ import annotations
@@ -12,23 +13,26 @@ from cluster.ports import Disk, File
 from cluster.storage.records import JournalError
 from cluster.storage.replay import list_segments, read_header
 from cluster.storage.sealed_disk import SealedDisk
-from cluster.storage.sealing import Keyring
-from cluster.storage.segments import FULL
+from cluster.storage.sealing import Keyring, Seals
+from cluster.storage.segments import FULL, SegmentWriter
 from cluster.storage.snapshots import FOLDER
 
 _PIECE_BYTES = 1 << 20
 
 
-def seal_snapshots(disk: Disk, keys: Keyring, owner: bytes) -> bool:
-    """Seal the snapshots if the journal isn't sealed yet, and return whether it did. Blocks; call it before
-    `Journal.open`. Raises the same errors, and JournalError if the key file says sealed-only."""
-    if not keys.current or not _is_clear(disk):
+def seal_directory(disk: Disk, keys: Keyring, owner: bytes) -> bool:
+    """Seal snapshots and journal under the current key. Returns whether there was a journal to seal. Blocks. Raises
+    JournalError or OSError; it may then be repeated."""
+    if not _is_clear(disk):
         return False
-    if keys.sealed_only:
-        raise JournalError(
-            "nothing in it is sealed as this version does it, and its key file says sealed-only: somebody else wrote "
-            "it, or it had no key until now; then remove that line for one start"
-        )
+    with contextlib.closing(SegmentWriter(disk, 0, Seals(keys, owner, takes_old=True))) as writer:
+        recovered = writer.read()
+        _seal_snapshots(disk, keys, owner)
+        writer.restart(recovered)
+    return True
+
+
+def _seal_snapshots(disk: Disk, keys: Keyring, owner: bytes) -> None:
     old, new = SealedDisk(disk, keys, owner, takes_old=True), SealedDisk(disk, keys, owner)
     with contextlib.suppress(FileNotFoundError):
         for name in disk.list(FOLDER):
@@ -40,7 +44,6 @@ def seal_snapshots(disk: Disk, keys: Keyring, owner: bytes) -> bool:
                         raise
                     # A damaged one stays, and isn't believed: the start says so if it needs it.
         disk.sync_folder(FOLDER)
-    return True
 
 
 def _is_clear(disk: Disk) -> bool:

@@ -80,8 +80,7 @@ class Journal(BufferedLog):
 
         If the disk is full, the journal is there to be read, and has `failed`: `reopen` it once there is room.
 
-        `keys` seal every record, for a data directory of this `owner` alone, and believe no other; but a journal in
-        which nothing is sealed is taken for one that had no key yet, and sealed at once.
+        `keys` seal every record, for a data directory of this `owner` alone, and believe no other.
         """
         journal = cls(disk, segment_bytes, reserve_bytes, Seals(keys or Keyring(), owner))
         recovered: Recovered | None = None

@@ -24,7 +24,7 @@ from cluster.storage.records import (
     decode_vote,
     scan,
 )
-from cluster.storage.sealing import SealBroken, Seals
+from cluster.storage.sealing import NotSealed, SealBroken, Seals
 
 FOLDER = "journal"
 _PAGE = 4096
@@ -181,7 +181,7 @@ def recover(disk: Disk, seals: Seals | None) -> Recovered:
     cut = 0
     keys = set[int]()
     if seals is not None:
-        _refuse_clear_among_sealed(disk, numbers, run)
+        _refuse_clear(disk, numbers, run, seals)
     for number, header, found, rest in read_segments(disk, run):
         keys.update(record.key_id for record in found.records)
         replay.begin(number, header, found.records[0])
@@ -210,13 +210,15 @@ def begins_at_base(disk: Disk, number: int) -> bool:
     return record.index == header.base_index + 1
 
 
-def _refuse_clear_among_sealed(disk: Disk, numbers: list[int], run: list[int]) -> None:
+def _refuse_clear(disk: Disk, numbers: list[int], run: list[int], seals: Seals) -> None:
     """A journal is sealed as a whole, once, and stays so. Clear segments may be left from before that, but none of
     them counts: one that does was written by somebody else."""
     sealed = {number for number in numbers if read_header(disk, number)[1].key_id}
     clear = [number for number in run if number not in sealed]
     if sealed and clear:
         raise JournalDamaged(segment_file(clear[0]), 0, f"it isn't sealed, though segment {min(sealed)} is")
+    if clear and not seals.takes_old:
+        raise NotSealed
 
 
 def restart_whole(view: View, number: int, previous_end: int) -> Restart:
@@ -260,7 +262,7 @@ class Replay:
     def begin(self, number: int, header: Segment, record: Record) -> None:
         """Begin the next segment. It must continue where the previous one ended."""
         self._file, self._number = segment_file(number), number
-        self._sealed = self._seals is not None and record.key_id != 0
+        self._sealed = self._seals is not None and (record.key_id != 0 or not self._seals.takes_old)
         self.opened(record)
         view, entries = self.view, self.view.entries
         if not self.segments:

@@ -44,6 +44,17 @@ class KeyMissing(JournalError):
         )
 
 
+class NotSealed(JournalError):
+    """There is a key, and it proves nothing about the journal. `first_sealing` takes the operator's word for it."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "this node has a key, and its log isn't encrypted, or only as older versions did it: anybody could have "
+            "written it. If the key is new, or you have just upgraded, run once: volstore operator encrypt "
+            "--encryption-key-file FILE DATA_DIR. Otherwise the data is forged: replace this member"
+        )
+
+
 class SealBroken(ValueError):
     """Encrypted data was changed, or moved from its place."""
 
@@ -63,10 +74,8 @@ class Keyring:
     and the disks' threads.
     """
 
-    def __init__(self, keys: Sequence[bytes] = (), *, sealed_only: bool = False) -> None:
+    def __init__(self, keys: Sequence[bytes] = ()) -> None:
         """ValueError for a key that hasn't KEY_BYTES, or two with one id."""
-        self.sealed_only = sealed_only
-        """Believe no directory in which nothing is sealed: it isn't one that had no key until now."""
         self._keys: dict[int, bytes] = {}
         self._ciphers: dict[tuple[int, bytes], AESGCM] = {}
         self.current = 0
@@ -123,8 +132,10 @@ class Keyring:
 class Seals:
     """Seals and opens the records of one member's journal. `owner` identifies its directory."""
 
-    def __init__(self, keys: Keyring, owner: bytes) -> None:
+    def __init__(self, keys: Keyring, owner: bytes, *, takes_old: bool = False) -> None:
+        """`takes_old`: believe also a journal in which no segment is sealed."""
         self.keys = keys
+        self.takes_old = takes_old or not keys.current
         self._owner = owner
 
     def seal(

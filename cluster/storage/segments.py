@@ -165,7 +165,7 @@ class SegmentWriter:
 
     def keep_reserve(self, *, needed: bool) -> None:
         """Make the reserve if it is missing and there is room for it. With `needed`, a lack of room is an error."""
-        self.has_reserve = RESERVE in self._disk.list()
+        self.has_reserve = RESERVE in self._disk.list() or not self._reserve_bytes
         if self.has_reserve:
             return
         # Require twice its size: otherwise the first write could fill the disk again.

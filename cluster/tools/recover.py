@@ -13,7 +13,6 @@ from cluster.ports import Disk, Random
 from cluster.raft.engine import CONFIGURATION
 from cluster.raft.membership import Configuration, Configurations
 from cluster.storage import identity
-from cluster.storage.first_sealing import seal_snapshots
 from cluster.storage.identity import DataIdentity
 from cluster.storage.journal import Journal, JournalError
 from cluster.storage.sealed_disk import SealedDisk
@@ -56,7 +55,6 @@ async def _with_survivor(disk: Disk, keys: Keyring, random: Random | None, addre
         who = identity.held(disk)
         if who is None:
             raise LogError("this is no member's data directory: it holds no identity")
-        seal_snapshots(disk, keys, who.incarnation)
         journal = Journal.open(disk, reserve_bytes=0, keys=keys, owner=who.incarnation)
         try:
             return await _survivor(disk, keys, who, journal, random, address)

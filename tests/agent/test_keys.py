@@ -1,4 +1,4 @@
-"""Files of encryption keys: who may read them, and what else they say."""
+"""Files of encryption keys: who may read them."""
 
 from __future__ import annotations
 
@@ -25,12 +25,3 @@ def test_keys_that_others_can_read_are_told(mode: int, owner: int, told: bool, t
     with capture_logs() as logs:
         backup_keys(file)
     assert [one["event"] for one in logs] == ["keys_readable_by_others"] * told
-
-
-def test_a_line_says_sealed_only_and_a_comment_does_not(tmp_path: Path) -> None:
-    file = tmp_path / "data.keys"
-    create_keys(file)
-    for line, sealed_only in (("# sealed-only\n", False), ("sealed-only\n", True)):
-        file.write_text(file.read_text() + line)
-        rotate_keys(file)
-        assert node_keyring(file, {}).sealed_only is sealed_only

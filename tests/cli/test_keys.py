@@ -77,16 +77,8 @@ def test_a_file_that_cannot_be_read_or_written_is_told(cli: Cli) -> None:
     assert cli("keys", "create", "none/keys").stderr == "can't write none/keys: No such file or directory\n"
 
 
-def test_a_nodes_keys_may_say_that_its_data_is_sealed_already(cli: Cli) -> None:
-    cli("keys", "create", "keys")
-    assert not node_keyring(Path("keys"), {}).sealed_only
-    with Path("keys").open("a") as file:
-        file.write("sealed-only\n")
-    assert cli("keys", "rotate", "keys").code == 0
-    keyring = node_keyring(Path("keys"), {})
-    assert keyring.sealed_only
-    assert len(keyring.ids) == 2
-    assert node_keyring(None, {"VOLSTORE_ENCRYPTION_KEYS": f"{GOOD},sealed-only"}).sealed_only
+def test_the_line_that_earlier_versions_needed_stops_no_upgrade() -> None:
+    assert node_keys(None, {"VOLSTORE_ENCRYPTION_KEYS": f"{GOOD},sealed-only"}) == [bytes(32)]
 
 
 def test_a_variable_gives_keys_where_no_file_does() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import signal
 from functools import partial
 from pathlib import Path
@@ -68,6 +69,35 @@ async def test_a_nodes_files_hold_nothing_readable_and_its_keys_can_be_rotated(t
             await leader(session, [node])
             status, volumes = await get(session, f"{node.url}/v1/volumes?type=csi")
             assert (status, len(volumes)) == (200, 60)
+
+
+async def test_clear_data_is_refused_until_the_operator_encrypts_it_as_the_guide_says(tmp_path: Path) -> None:
+    keys = tmp_path / "keys"
+    create_keys(keys)
+    guide = (Path(__file__).parents[2] / "deploy/README.md").read_text()
+    (line,) = re.findall(r"^    sudo .* (operator encrypt .*)", guide, re.MULTILINE)
+    command = [{"FILE": str(keys), "DATA_DIR": str(tmp_path / "s1")}.get(word, word) for word in line.split()]
+    with agents(tmp_path, 1) as (node,):
+        node.start()
+        async with aiohttp.ClientSession() as session:
+            await leader(session, [node])
+            await add_plugin(session, node.url)
+            await register(session, node, "before")
+            assert await asyncio.to_thread(main, ["operator", "compact", "-address", node.url]) == 0
+            await register(session, node, "after")
+            assert main(command) == 1  # The node runs.
+            node.kill()
+            node.flags += ["--encryption-key-file", str(keys)]
+            node.start()
+            assert node.process is not None
+            assert await asyncio.to_thread(node.process.wait, 30) == 1
+            assert line in node.output()
+            assert SECRET.encode() in on_disk(node)
+            assert main(command) == main(command) == 0
+            assert SECRET.encode() not in on_disk(node)
+            node.start()
+            await leader(session, [node])
+            assert len((await get(session, f"{node.url}/v1/volumes?type=csi"))[1]) == 2
 
 
 def shown(node: Agent) -> list[str]:

@@ -20,8 +20,7 @@ _HEADER = (
 )
 
 _SEALED_ONLY = "sealed-only"
-"""This line among a node's keys says that its data is sealed already, so unsealed data is forged. The data directory
-itself can't say so: a forger would remove the mark."""
+"""Earlier versions needed this line among the keys to refuse a clear directory. Now that always holds."""
 
 _log = structlog.get_logger("volstore.encryption")
 
@@ -44,10 +43,8 @@ def node_keys(file: Path | None, environ: Mapping[str, str]) -> list[bytes]:
 
 
 def node_keyring(file: Path | None, environ: Mapping[str, str]) -> Keyring:
-    """As `node_keys`, with the key file's other settings. Raises KeysError."""
-    keys = node_keys(file, environ)
-    text = _read(file) if file is not None else environ.get(KEYS_VARIABLE, "")
-    return Keyring(keys, sealed_only=_says_sealed_only(text))
+    """The keyring of `node_keys`. Raises KeysError."""
+    return Keyring(node_keys(file, environ))
 
 
 def backup_keys(file: Path | None) -> list[bytes]:
@@ -83,10 +80,6 @@ def _read(file: Path) -> str:
         raise KeysError(f"{file} holds no keys: it isn't text") from None
 
 
-def _says_sealed_only(text: str) -> bool:
-    return _SEALED_ONLY in map(str.strip, text.replace(",", "\n").splitlines())
-
-
 def names(file: Path) -> list[str]:
     """The names of the keys in the file, in order. Raises KeysError."""
     return [key_name(key_id_of(key)) for key in read_keys(file)]
@@ -110,9 +103,8 @@ def rotate_keys(file: Path) -> str:
     Raises KeysError; then the file is unchanged.
     """
     keys = [os.urandom(KEY_BYTES), *read_keys(file)]
-    rest = _SEALED_ONLY + "\n" if _says_sealed_only(_read(file)) else ""
     try:
-        replace_private(file, _text(keys) + rest.encode())
+        replace_private(file, _text(keys))
     except OSError as error:
         raise KeysError(f"can't write {file}: {error.strerror}") from None
     return key_name(key_id_of(keys[0]))

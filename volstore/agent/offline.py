@@ -1,4 +1,4 @@
-"""Commands on the data directory of a stopped agent: verify, dump, recover; and the directory of a --dev agent."""
+"""Commands on the data directory of a stopped agent: verify, dump, encrypt, recover; and that of a --dev agent."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ from pathlib import Path
 from typing import Any
 
 from cluster.api import LogError
+from cluster.storage import identity, kept
 from cluster.storage.disk import RealDisk
+from cluster.storage.first_sealing import seal_directory
+from cluster.storage.records import JournalError
+from cluster.storage.sealing import Keyring
 from cluster.tools import inspect
 from cluster.tools import recover as disaster
 from volstore.agent.keys import KeysError, node_keyring
@@ -66,6 +70,44 @@ def _no_journal(directory: Path) -> OfflineError:
     return OfflineError(f"{directory} holds no journal; is it a node's data directory?")
 
 
+def encrypt(directory: Path, key_file: Path | None) -> str:
+    """Encrypt a directory that had no key yet, and say what was done. Raises OfflineError."""
+    keys = _keyring(key_file)
+    if not keys.current:
+        raise OfflineError("there is no key: name the node's with --encryption-key-file")
+    with contextlib.closing(_open_to_write(directory)) as disk:
+        try:
+            if (who := identity.held(disk)) is None:
+                raise _no_journal(directory)
+            disk.lock()
+            if not seal_directory(disk, keys, who.incarnation):
+                return f"{directory} has no clear log; nothing was changed."
+            with contextlib.suppress(FileNotFoundError):
+                shutil.rmtree(directory / kept.FOLDER)
+        except (JournalError, LogError) as error:
+            raise OfflineError(f"{directory}: {error}") from None
+        except OSError as error:
+            raise _explained(directory, error) from None
+    return f"{directory} is encrypted under key {keys.name(keys.current)}. Start {who.name} with that key."
+
+
+def _keyring(key_file: Path | None) -> Keyring:
+    try:
+        return node_keyring(key_file, os.environ)
+    except KeysError as error:
+        raise OfflineError(str(error)) from None
+
+
+def _open_to_write(directory: Path) -> RealDisk:
+    _open(directory).close()  # check that it exists and can be read
+    if not os.geteuid() and (user := directory.stat().st_uid):
+        raise OfflineError(
+            f"{directory} belongs to user {user}, and the node couldn't read root's files there: "
+            f"run this with sudo -u '#{user}'"
+        )
+    return RealDisk(directory)
+
+
 def plan_recovery(directory: Path, key_file: Path | None = None) -> str:
     """Explain what a cluster of one from this directory would hold, and what may be lost. Raises OfflineError."""
     plan = _plan(directory, key_file, for_real=False)
@@ -92,12 +134,7 @@ def recover(directory: Path, key_file: Path | None = None, address: str = "") ->
 
 
 def _plan(directory: Path, key_file: Path | None, *, for_real: bool, address: str = "") -> disaster.Plan:
-    try:
-        keys = node_keyring(key_file, os.environ)
-    except KeysError as error:
-        raise OfflineError(str(error)) from None
-    _open(directory).close()  # check that it exists and can be read
-    disk = RealDisk(directory)
+    keys, disk = _keyring(key_file), _open_to_write(directory)
     try:
         work = disaster.recover(disk, keys, random.SystemRandom(), address) if for_real else disaster.plan(disk, keys)
         return asyncio.run(work)

@@ -121,6 +121,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "operator raft list-peers": ("volstore operator raft list-peers",),
     "operator raft remove-peer": ("volstore operator raft remove-peer -peer-id s3",),
     "operator raft transfer-leadership": ("volstore operator raft transfer-leadership -peer-id s2",),
+    "operator encrypt": ("volstore operator encrypt --encryption-key-file data.keys /var/lib/volstore/data",),
     "operator recover": ("volstore operator recover /var/lib/volstore/data",),
     "operator replace": ("volstore operator replace s3 s4",),
     "operator backup list": ("volstore operator backup list s3://backups/volstore",),

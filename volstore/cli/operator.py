@@ -188,15 +188,36 @@ def _configuration(client: SyncClient) -> dict[str, Any]:
     return found
 
 
-@operator.command()
-@click.argument("directory", metavar="DATA_DIR", type=click.Path(path_type=Path))
-@click.option(
+_DATA_DIR = click.argument("directory", metavar="DATA_DIR", type=click.Path(path_type=Path))
+_KEY_FILE = click.option(
     "--encryption-key-file",
     "key_file",
     metavar="FILE",
     type=click.Path(path_type=Path),
     help="The keys that encrypt its data. [none, or VOLSTORE_ENCRYPTION_KEYS]",
 )
+
+
+@operator.command()
+@_DATA_DIR
+@_KEY_FILE
+def encrypt(directory: Path, key_file: Path | None) -> None:
+    """Encrypt the data of the stopped node in DATA_DIR, which had no key yet.
+
+    A node with a key refuses clear data, as anybody could have written it. With this command you vouch for that data.
+    So run it once, by hand, and never before each start. It removes the files kept for `log_retention`.
+    """
+    from volstore.agent import offline
+
+    try:
+        echo(offline.encrypt(directory, key_file))
+    except offline.OfflineError as error:
+        raise Failed(str(error)) from None
+
+
+@operator.command()
+@_DATA_DIR
+@_KEY_FILE
 @click.option("--raft-advertise", metavar="HOST:PORT", help="Where new members reach this node. [as before]")
 @click.option("-y", "--yes", is_flag=True, help="Don't ask.")
 def recover(directory: Path, key_file: Path | None, raft_advertise: str | None, yes: bool) -> None:

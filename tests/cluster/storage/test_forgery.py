@@ -8,13 +8,13 @@ from random import Random
 
 import pytest
 
-from cluster.storage.first_sealing import seal_snapshots
+from cluster.storage.first_sealing import seal_directory
 from cluster.storage.identity import owner
 from cluster.storage.journal import Journal, JournalDamaged, JournalError
 from cluster.storage.records import HEAD_BYTES, PREAMBLE_BYTES, Kind, Record, encode, encode_vote, scan, seed_of
 from cluster.storage.replay import list_segments, read_header, segment_file
 from cluster.storage.sealed_disk import SealedDisk
-from cluster.storage.sealing import Keyring
+from cluster.storage.sealing import Keyring, NotSealed
 from cluster.storage.snapshots import SnapshotMeta, SnapshotStore
 from tests.cluster.storage.memory_disk import MemoryDisk, PowerCut
 
@@ -114,7 +114,7 @@ async def test_a_segment_that_is_not_sealed_is_refused_after_one_that_is() -> No
         journal.set_vote(9, "evil")
         await journal.close()
     disk.files[segment_file(2)] = clear.files[segment_file(2)]
-    assert not seal_snapshots(disk, Keyring([KEY]), b"mine")
+    assert not seal_directory(disk, Keyring([KEY]), b"mine")
     with pytest.raises(JournalDamaged, match=r"0002\.segment, byte 0: it isn't sealed, though segment 1 is"):
         opened(disk)
 
@@ -141,19 +141,29 @@ async def test_a_segment_that_is_not_sealed_is_refused_before_one_that_is() -> N
         opened(disk)
 
 
-async def test_a_directory_without_any_seal_is_refused_where_the_keys_say_so() -> None:
-    disk, keys = MemoryDisk(), Keyring([KEY], sealed_only=True)
-    assert not seal_snapshots(disk, keys, b"mine")  # an empty one is a new one
+async def test_a_directory_without_any_seal_is_refused_until_the_operator_seals_it() -> None:
+    disk, keys = MemoryDisk(), Keyring([KEY])
+    assert not seal_directory(disk, keys, b"mine")  # an empty one is a new one
     journal = Journal.open(disk, reserve_bytes=0)
     journal.set_vote(9, "evil")
     await journal.close()
     before = {name: bytes(inode.cached) for name, inode in disk.files.items()}
-    with pytest.raises(JournalError, match="its key file says sealed-only"):
-        seal_snapshots(disk, keys, b"mine")
+    with pytest.raises(NotSealed, match="volstore operator encrypt"):
+        opened(disk)
     assert {name: bytes(inode.cached) for name, inode in disk.files.items()} == before
-    assert seal_snapshots(disk, Keyring([KEY]), b"mine")
+    assert seal_directory(disk, Keyring([KEY]), b"mine")
     await opened(disk).close()
-    assert not seal_snapshots(disk, keys, b"mine")
+    assert not seal_directory(disk, keys, b"mine")
+
+
+async def test_a_clear_log_is_refused_when_a_running_node_reads_its_disk_again() -> None:
+    disk, clear = MemoryDisk(), MemoryDisk()
+    journal, forged = opened(disk), Journal.open(clear, reserve_bytes=0)
+    forged.append(b"forged", 1)
+    await forged.close()
+    disk.files[segment_file(1)] = clear.files[segment_file(1)]
+    with pytest.raises(NotSealed):
+        await journal.reopen()
 
 
 async def test_a_snapshot_that_is_not_sealed_or_of_another_directory_is_not_believed() -> None:
@@ -186,9 +196,9 @@ def format_1() -> MemoryDisk:
 
 
 def upgraded(disk: MemoryDisk) -> tuple[int, str | None, list[bytes], list[bytes]]:
-    """As a start does it: term, vote, entries and the snapshot's content."""
+    """As the operator and a start do it: term, vote, entries and the snapshot's content."""
     keys, whose = Keyring([KEY]), owner(disk)
-    seal_snapshots(disk, keys, whose)
+    seal_directory(disk, keys, whose)
     journal = opened(disk, whose)
     store = SnapshotStore(SealedDisk(disk, keys, whose))
     (meta,) = store.load().intact
@@ -213,7 +223,7 @@ def test_a_directory_that_an_older_build_sealed_is_sealed_again_wherever_the_pow
     disk.power = None
     numbers, _ = list_segments(disk)
     assert all(record.key_id for n in numbers for record in scan(bytes(disk.files[segment_file(n)].cached), n).records)
-    assert not seal_snapshots(disk, Keyring([KEY]), owner(disk))
+    assert not seal_directory(disk, Keyring([KEY]), owner(disk))
 
 
 def test_without_room_to_encrypt_nothing_is_changed_nor_filled() -> None:
@@ -221,7 +231,7 @@ def test_without_room_to_encrypt_nothing_is_changed_nor_filled() -> None:
     before = {name: bytes(inode.cached) for name, inode in disk.files.items()}
     disk.capacity -= disk.free_bytes() - 10
     with pytest.raises(JournalError, match=r"no room to encrypt snapshots/3-2\.snap, which needs \d+ bytes more$"):
-        seal_snapshots(disk, Keyring([KEY]), owner(disk))
+        seal_directory(disk, Keyring([KEY]), owner(disk))
     assert {name: bytes(inode.cached) for name, inode in disk.files.items()} == before
 
 
@@ -229,7 +239,7 @@ def test_an_older_directory_without_its_key_is_left_as_it_is() -> None:
     disk = format_1()
     before = {name: bytes(inode.cached) for name, inode in disk.files.items()}
     with pytest.raises(JournalError, match="encrypted under key"):
-        seal_snapshots(disk, Keyring([bytes(32)]), owner(disk))
-    with pytest.raises(JournalError, match="encrypted under key"):
+        seal_directory(disk, Keyring([bytes(32)]), owner(disk))
+    with pytest.raises(NotSealed):
         opened(disk, owner(disk), bytes(32))
     assert {name: bytes(inode.cached) for name, inode in disk.files.items()} == before

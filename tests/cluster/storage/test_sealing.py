@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.api import Applied, LogError
+from cluster.storage.first_sealing import seal_directory
 from cluster.storage.journal import Journal, JournalError
 from cluster.storage.sealed_disk import BLOCK_BYTES, SealedDisk
 from cluster.storage.sealing import Keyring, key_id_of, key_name
@@ -67,6 +68,7 @@ async def test_a_new_key_seals_what_comes_and_at_the_next_start_all_of_it() -> N
     disk = MemoryDisk(Random(1))
     await journal_with(disk, Keyring())  # from before there were keys
     assert SECRET in everything(disk)
+    seal_directory(disk, Keyring([OLD]), b"")
     await journal_with(disk, Keyring([OLD]))
     assert SECRET not in everything(disk)
     keys = Keyring([OLD])

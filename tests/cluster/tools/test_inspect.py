@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from cluster.storage.disk import RealDisk
+from cluster.storage.first_sealing import seal_directory
 from cluster.storage.journal import Journal
 from cluster.storage.records import encode, seed_of
 from cluster.storage.replay import segment_file
@@ -64,6 +65,7 @@ async def half_encrypted(folder: Path) -> None:
     for keys in ((), (bytes(32),)):  # encryption is switched on with the second start
         if keys:
             shutil.copytree(folder / "journal", folder / "kept")
+            seal_directory(disk, Keyring(keys), b"")
         journal = Journal.open(disk, segment_bytes=250, reserve_bytes=100, keys=Keyring(keys))
         for number in range(10):
             journal.append(b"secret %d" % number, 1)
