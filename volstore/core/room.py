@@ -39,9 +39,8 @@ def room_refusal(most_bytes: int, state: State, command: Command) -> Refusal | N
             if row is not None and not is_held(row, command):
                 return _full(command.namespace, "volumes and claims", WITH_CLAIMS * most_bytes)
         case StoreAllocations():
-            return next(
-                filter(None, (_allocation_refusal(most_bytes, state, one) for one in command.allocations)), None
-            )
+            refusals = (allocation_room_refusal(most_bytes, state, one) for one in command.allocations)
+            return next(filter(None, refusals), None)
         case PutHostVolume() if state.host_volumes.sizes.of(command.volume.namespace) >= most_bytes:
             old = state.host_volumes.get(command.volume.id)
             if old is None or _any_grows(old, command.volume, "capabilities", "parameters"):
@@ -73,7 +72,7 @@ def _rewriting_refusal(state: State, volumes: tuple[Volume, ...]) -> Refusal | N
     )
 
 
-def _allocation_refusal(most_bytes: int, state: State, given: Allocation) -> Refusal | None:
+def allocation_room_refusal(most_bytes: int, state: State, given: Allocation) -> Refusal | None:
     old = state.allocation(given.id)
     if state.host_volumes.claim_sizes.of(given.namespace) >= most_bytes and _may_claim_more(old, given):
         return _full(given.namespace, "task groups' claims", most_bytes)

@@ -105,3 +105,16 @@ async def test_full_claims_of_task_groups_stop_no_report_that_makes_none(api: Ap
     state.host_volumes.claim_sizes.add(state.allocation("a"), 2000)
     assert await put(api, NODE_SECRET, "allocation/a", placed) == 200
     assert await put(api, NODE_SECRET, "allocation/a", {**placed, "TaskGroup": "h"}) == 413
+
+
+async def test_an_allocation_without_room_is_refused_alone_also_when_the_batch_is_repeated(api: Api) -> None:
+    assert await put(api, MANAGEMENT, "allocation/a", stub("a", NodeID="n1", Other=MUCH)) == 200
+    grown, ended = stub("alloc-default", NodeID="n1", Other=MUCH), stub("a", NodeID="n1", ClientStatus="complete")
+    assert await put(api, NODE_SECRET, "allocations", {"Allocations": [grown]}) == 413
+    for why in ("limits_namespace_bytes", "refused at first"):
+        status, _, answer = await api.do(
+            "PUT", "/v1/allocations?idempotency_token=k", json={"Allocations": [grown, ended]}, **with_token(NODE_SECRET)
+        )
+        assert (status, answer["Stored"]) == (200, ["a"])
+        assert [(one["ID"], why in one["Error"]) for one in answer["Refused"]] == [("alloc-default", True)]
+    assert not any("Other" in row.stub for row in api.registry.state.allocations())

@@ -20,6 +20,7 @@ from volstore.core.model import Allocation
 from volstore.core.rules import Refusal, quoted, refused_parts
 from volstore.core.state import State
 from volstore.http.endpoints.allocation_body import MANY, ONE, Listed, Malformed, read_allocation, read_allocations
+from volstore.http.endpoints.allocation_room import fitting
 from volstore.http.endpoints.allocation_view import allocation_view, stub_of
 from volstore.http.endpoints.filter_shapes import ALLOCATION
 from volstore.http.endpoints.paging import SORTED, Asked, Order, answer, by_index_and, wanted
@@ -196,8 +197,8 @@ def _stored(call: Call, command: Command, outcome: Outcome) -> Json:
     if not isinstance(command, StoreAllocations):
         raise TypeError(f"{type(command).__name__} reports no allocations")
     refused, state = refused_parts(outcome), call.service.registry.state
-    # A repeated request gets the first one's outcome, which doesn't name what `_sifted` left out.
-    for one in () if _is_short(command) else command.allocations:
+    # A repeated request gets the first one's outcome, which doesn't name what `fitting` and `_sifted` left out.
+    for one in command.allocations if call.caller.restricted or not _is_short(command) else ():
         row = state.allocation(one.id)
         if one.id not in refused and (row is None or row.modify_index < outcome.index):
             why = refused_parts_of(state, StoreAllocations((one,))).get(one.id)
@@ -252,12 +253,13 @@ PUT = Write(
 PUT_MANY = Write(
     name="reportAllocations",
     before_body=speaks_for_nodes,
-    summary="Report allocations; one that is malformed or contradicts its claims is refused, the others are stored",
+    summary="Report allocations; one that is malformed, lacks room or contradicts its claims is refused alone",
     answer=ReportedView,
     parameters=("namespace",),
     body=MANY,
     batch=MANY,
     command=_put_many,
+    fitting=fitting,
     complete=_sifted,
     is_complete=_is_short,
     render=_stored,

@@ -140,6 +140,8 @@ class Write(Endpoint):
     complete: Callable[[Call, Command], Awaitable[Command]] | None = None
     is_complete: Callable[[Command], bool] | None = None
     """Whether a command needs no `complete`, and so no barrier."""
+    fitting: Callable[[Call, Command], Awaitable[Command]] | None = None
+    """Leaves out the parts of a batch that their namespaces have no room for. Without it they refuse the whole."""
     settled: Callable[[Call, Command, Outcome], Awaitable[None]] | None = None
     always: ClassVar[tuple[str, ...]] = (*EVERYWHERE, *WRITING)
 

@@ -163,8 +163,12 @@ class Pipeline:
             await self._authorize_here(call, endpoint, command)
         if idempotency is not None and caller.restricted:
             idempotency = _key_of(call, idempotency)
-        if caller.restricted and settings.namespace_bytes and _lacks_room(call, command):
-            await self._refuse_here(call, partial(room_refusal, settings.namespace_bytes), command, idempotency)
+        if caller.restricted and settings.namespace_bytes:
+            if endpoint.fitting is not None:
+                if _has_quota(call) and not _is_repeated(registry.state, idempotency):
+                    command = await endpoint.fitting(call, command)
+            elif room_refusal(settings.namespace_bytes, registry.state, command) and _has_quota(call):
+                await self._refuse_here(call, partial(room_refusal, settings.namespace_bytes), command, idempotency)
         if endpoint.foresee is not None:
             await self._refuse_here(call, endpoint.foresee, command, idempotency)
         deadline = asyncio.get_running_loop().time() + settings.deadline
@@ -176,7 +180,7 @@ class Pipeline:
                 return Reply(json=endpoint.render(call, command, Outcome(index)), headers=freshness(index, contact))
         if endpoint.complete is not None and not (endpoint.is_complete and endpoint.is_complete(command)):
             await registry.barrier(stale=False, deadline=deadline)
-            if idempotency is None or registry.state.outcomes.find(idempotency, registry.state.log_time) is None:
+            if not _is_repeated(registry.state, idempotency):
                 with call.in_slices():
                     command = await endpoint.complete(call, command)
         if caller.restricted:
@@ -264,17 +268,17 @@ def _key_of(call: Call, idempotency: Idempotency) -> Idempotency:
     return key
 
 
-def _lacks_room(call: Call, command: Command) -> bool:
-    """Schedulers and management have no bound: they can make any number of nodes anyway."""
-    state = call.service.registry.state
-    refusal = room_refusal(call.service.settings.namespace_bytes, state, command)
-    return refusal is not None and not call.caller.rights(state).acl.allows_area("node", "write")
+def _has_quota(call: Call) -> bool:
+    """Schedulers and management have none: they can make any number of nodes anyway."""
+    return not call.caller.rights(call.service.registry.state).acl.allows_area("node", "write")
+
+
+def _is_repeated(state: State, key: Idempotency | None) -> bool:
+    return key is not None and state.outcomes.find(key, state.log_time) is not None
 
 
 def _foreseen(state: State, foresee: Foresee, command: Command, key: Idempotency | None) -> Refusal | None:
-    if key is not None and state.outcomes.find(key, state.log_time) is not None:
-        return None
-    return foresee(state, command)
+    return None if _is_repeated(state, key) else foresee(state, command)
 
 
 def _allow(call: Call, endpoint: Endpoint, command: Command | None, state: State) -> None:
