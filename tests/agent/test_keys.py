@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from volstore.agent.keys import backup_keys, create_keys, node_keyring, rotate_keys
+from volstore.agent.keys import backup_keys, create_keys
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,8 @@
     python -m tests.bench.large_state [--rows 100000]
 
 A server in this process, with so many volumes, allocations, claims, host volumes and task groups' claims each, and 200
-volumes of the largest size. All figures are milliseconds of processor, the least of three tries.
+volumes of the largest size. 10,000 nodes run one plugin, and claim one volume.
+All figures are milliseconds of processor, the least of three tries.
 """
 
 from __future__ import annotations
@@ -22,11 +23,12 @@ from msgspec.structs import replace
 
 from tests.bench.costs import MOST_MS, TimedLoop, as_agents_do, serving, settled, with_plugin
 from tests.http.conftest import stub, volume
+from tests.http.registry import InProcessRegistry
+from volstore.core.attach.commands import PutManagedNode
 from volstore.core.host_volumes.rows import GroupClaim, HostVolume
-from volstore.core.model import READ, Allocation, Claim, Node, Topology, Volume
-from volstore.core.state import State
+from volstore.core.model import READ, Allocation, Claim, Fingerprint, Node, Topology, Volume
 
-NODES = 1000
+NODES = 10_000
 READS = (
     "volumes?type=csi&prefix=v&per_page=1&index=NOW&wait=50ms",
     "volumes?type=csi&node_id=n&per_page=1&index=NOW&wait=50ms",
@@ -40,24 +42,31 @@ READS = (
     "allocations?namespace=*",
     "allocations?prefix=a&per_page=50&index=NOW&wait=50ms",
     "node/n1/allocations",
+    "volume/csi/crowded",
+    "plugin/csi/wide",
 )
 
 
-def _fill(state: State, rows: int) -> None:
+def _fill(registry: InProcessRegistry, rows: int) -> None:
+    state, crowd = registry.state, dict[str, Claim]()
     for number in range(NODES):
-        state.put_node(Node(id=f"n{number}"))
+        registry.apply(PutManagedNode(Node(id=f"n{number}", node_plugins={"wide": Fingerprint(healthy=True)})))
     for number in range(rows):
         state.index += 1
         id, node = random.randbytes(16).hex(), f"n{number % NODES}"
         state.put_allocation(Allocation(id=f"a{id}", namespace="default", node_id=node, create_index=state.index))
         claims = {f"a{id}": Claim(allocation_id=f"a{id}", node_id=node, mode=READ)}
         state.put_volume(Volume(id=f"v{id}", plugin_id="p", read_claims=claims, touch_index=state.index))
+        if number < NODES:
+            crowd |= claims
         state.host_volumes.put(HostVolume(id=id, name=id, node_id=node))
         state.host_volumes.put_claim(
             GroupClaim(
                 id=id, namespace="default", job_id="j", group="g", allocation_id=id, volume_id=id, volume_name=id
             )
         )
+    # Its index is in the future, so that no answer is taken from a cache.
+    state.put_volume(Volume(id="crowded", plugin_id="p", read_claims=crowd, touch_index=2**62))
     texts = {f"{number}": "x" * 100 for number in range(1000)}
     large = Volume(id="", plugin_id="p", context=texts, topologies=(Topology({"rack": "x" * 100}),) * 1000)
     for number in range(200):
@@ -84,7 +93,7 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=100_000)
     registry, numbers = with_plugin(knows_token=False), count()
     as_agents_do()
-    _fill(registry.state, parser.parse_args().rows)
+    _fill(registry, parser.parse_args().rows)
     as_agents_do()
     with serving(registry) as (address, loop):
 

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.storage.sealing import key_id_of, key_name
 from tests.cli.conftest import Result
-from volstore.agent.keys import KeysError, node_keyring, node_keys, read_keys
+from volstore.agent.keys import KeysError, node_keys, read_keys
 from volstore.cli import main
 
 Cli = Callable[..., Result]

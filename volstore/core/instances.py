@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 
 import msgspec
 
@@ -87,6 +87,10 @@ class Instances:
                         del counts[plugin_id]
                     if not counts:
                         del self._by_allocation[fingerprint.alloc_id]
+
+    def node_ids(self, plugin_id: str) -> tuple[Iterable[str], Iterable[str]]:
+        """The nodes with the plugin's controllers, and those with its node instances, in no order."""
+        return self._controllers.get(plugin_id, ()), self._nodes.get(plugin_id, ())
 
     def controllers(self, plugin_id: str, nodes: Mapping[str, Node]) -> list[tuple[str, Fingerprint]]:
         return [

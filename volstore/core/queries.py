@@ -5,13 +5,16 @@ from __future__ import annotations
 import heapq
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass
-from itertools import chain, groupby, repeat, takewhile
+from dataclasses import dataclass, replace
+from itertools import chain, groupby, islice, repeat, takewhile
 
 from volstore.core.claim_counts import MANY, ClaimCounts, size
 from volstore.core.disks import Disks
 from volstore.core.model import Key, Volume
 from volstore.core.ordered import Ordered, with_prefix
+
+MERGED = 100
+"""The most nodes or plugins whose volumes are merged into one list. Each slice of it begins the merge again."""
 
 _NOWHERE: frozenset[str] = frozenset()
 
@@ -144,6 +147,9 @@ class _Groups:
     def names(self) -> Iterator[str]:
         return iter(self._names)
 
+    def has_few(self, prefix: str) -> bool:
+        return next(islice(with_prefix(self._names, prefix), MERGED, None), None) is None
+
     def with_prefix(self, prefix: str) -> list[Keys]:
         return [self._by_name[name] for name in with_prefix(self._names, prefix)]
 
@@ -242,6 +248,16 @@ class VolumeIndex:
     def counts(self, volume: Volume) -> ClaimCounts:
         """The counts of the volume's present claims. Don't change them."""
         return self._counts.get((volume.namespace, volume.id)) or ClaimCounts(volume)
+
+    def indexed_part(self, query: VolumeQuery) -> VolumeQuery:
+        """The filters of `query` for which `candidates` is exact and quick; the same object if that holds for all."""
+        if query.node_id:
+            if self._by_node.has_few(query.node_id):
+                return replace(query, plugin_id="") if query.plugin_id else query
+            query = replace(query, node_id="")
+        if query.plugin_id and not self._by_plugin.has_few(query.plugin_id):
+            return replace(query, plugin_id="")
+        return query
 
     def candidates(self, query: VolumeQuery, after: Key | None) -> Iterator[Key]:
         """A superset of the keys that match `query`, in order, strictly after `after`. Exact for namespace and prefix;

@@ -174,12 +174,6 @@ class State:
         """The plugin's node instances by node ID. On a node that is down they count as unhealthy."""
         return self._nodes.instances.nodes(plugin_id, self._nodes.table.rows)
 
-    def plugin_allocations(self, plugin_id: str) -> list[Allocation]:
-        """The reported allocations that run the plugin's instances, by ID."""
-        instances = (*self.controller_instances(plugin_id), *self.node_instances(plugin_id))
-        found = (self.allocation(id) for id in sorted({fingerprint.alloc_id for _, fingerprint in instances}))
-        return [allocation for allocation in found if allocation is not None]
-
     def plugins_run_by(self, allocation_id: str) -> list[Plugin]:
         """The plugins that show this allocation, by ID."""
         return [self._plugins.rows[id] for id in self._nodes.instances.run_by(allocation_id)]
@@ -208,6 +202,13 @@ class State:
     def allocations_in_any_order(self) -> list[Allocation]:
         """A copy of the table, which looks at no row."""
         return list(self._allocations.table)
+
+    def allocation_bytes(self, id: str) -> int:
+        return self._allocations.table.bytes_of(id)
+
+    def indexed_part(self, query: VolumeQuery) -> VolumeQuery:
+        """The filters of `query` that an index answers quickly; the same object if that holds for all."""
+        return self._volumes.indexed_part(query)
 
     def volumes_claimed_by(self, allocation_id: str) -> list[Volume]:
         """The volumes on which the allocation has any claim, by namespace and ID."""

@@ -50,13 +50,12 @@ class Framed(Protocol):
 
 
 class Sizes:
-    """The bytes of a table's frames by namespace, and those of the largest one that it ever had."""
+    """The bytes of a table's frames by namespace."""
 
-    __slots__ = ("_bytes", "largest")
+    __slots__ = ("_bytes",)
 
     def __init__(self) -> None:
         self._bytes: dict[str, int] = {}
-        self.largest = 1
 
     def of(self, namespace: str) -> int:
         return self._bytes.get(namespace, 0)
@@ -67,8 +66,6 @@ class Sizes:
             self._bytes[row.namespace] = total
         else:
             del self._bytes[row.namespace]
-        if size > self.largest:
-            self.largest = size
 
 
 class Table(Generic[K, V]):

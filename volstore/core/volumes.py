@@ -131,6 +131,9 @@ class Volumes:
         # The index is exact for all but both filters, so a list of 100,000 volumes needn't check each one.
         return filter(query.matches, found) if query.plugin_id and query.node_id else found
 
+    def indexed_part(self, query: VolumeQuery) -> VolumeQuery:
+        return self._index.indexed_part(query)
+
     def uses_plugin(self, plugin_id: str) -> bool:
         return self._index.uses_plugin(plugin_id)
 
@@ -178,7 +181,7 @@ class Volumes:
             return True
         if any(_concerns(departure, query) for departure in self._departures.since(index)):
             return True
-        keys = list(islice(self._index.candidates(query, None), recent.SHORT + 1))
+        keys = list(islice(self._index.candidates(self.indexed_part(query), None), recent.SHORT + 1))
         if len(keys) > recent.SHORT:
             return self._long_list_moved(query, index, plugins)
         return any(

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
-from tests.http.conftest import Api
+from tests.http.conftest import Api, volume
+from tests.http.stream.listening import listen
 from volstore.agent import leading
+from volstore.core import queries
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.model import Allocation, Topology, Volume
-from volstore.http.endpoints import paging
+from volstore.core.model import READ, Allocation, Claim, Topology, Volume
+from volstore.http.endpoints import paging, views
+from volstore.http.stream import lines
 
 
 @pytest.fixture
@@ -56,3 +60,38 @@ async def test_the_state_may_change_during_a_sweep(api: Api, monkeypatch: pytest
     assert not sweep.done()
     volumes.put(HostVolume(id="d", name="d"))
     await sweep
+
+
+async def test_one_large_volume_does_not_make_the_others_render_one_by_one(api: Api) -> None:
+    state = api.registry.state
+    state.put_volume(Volume(id="large", plugin_id="p", topologies=(Topology({"a": "x" * 200_000}),)))
+    for number in range(100):
+        state.put_volume(Volume(id=f"v{number}", plugin_id="p"))
+    with patch.object(paging, "encode_into", side_effect=views.encode_into) as encoded:
+        assert len((await api.get("/v1/volumes?type=csi"))[2]) == 101
+    assert encoded.call_count == 2
+
+
+@pytest.mark.parametrize("query", ["node_id=n", "plugin_id=p", "node_id=n&plugin_id=p"])
+async def test_a_prefix_of_many_nodes_or_plugins_merges_no_indexes(api: Api, query: str) -> None:
+    state = api.registry.state
+    state.put_volume(Volume(id="other", plugin_id="x"))
+    for id in map(str, range(100, 101 + queries.MERGED)):
+        claims = {id: Claim(allocation_id=id, node_id=f"n{id}", mode=READ)}
+        state.put_volume(Volume(id=f"v{id}", plugin_id=f"p{id}", read_claims=claims))
+    with patch.object(queries, "heapq", None):
+        _, headers, first = await api.get(f"/v1/volumes?type=csi&{query}&per_page=2")
+        _, _, back = await api.get(f"/v1/volumes?type=csi&{query}&reverse=true&next_token={headers[paging.NEXT]}")
+    assert [row["ID"] for row in first + back] == ["v100", "v101", "v102", "v101", "v100"]
+
+
+async def test_the_events_of_a_batch_get_one_slice_in_a_turn(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lines, "SLICE_BYTES", 100)
+    await api.report_node()
+    events, body = api.registry.events, {"Volumes": [volume(id) for id in "abc"]}
+    await api.do("PUT", "/v1/volumes", json=body)
+    assert not any(lines.render(events, events.entry(events.end - 1), api.registry.state) for _ in range(9))
+    async with listen(api, "topic=CSIVolume") as stream:
+        assert [event["Key"] for event in (await stream.told())["Events"]] == list("abc")
+        await api.do("PUT", "/v1/volumes", json={"Volumes": [volume(id) for id in "def"]})
+        assert [event["Key"] for event in (await stream.told())["Events"]] == list("def")

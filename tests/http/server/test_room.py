@@ -113,7 +113,10 @@ async def test_an_allocation_without_room_is_refused_alone_also_when_the_batch_i
     assert await put(api, NODE_SECRET, "allocations", {"Allocations": [grown]}) == 413
     for why in ("limits_namespace_bytes", "refused at first"):
         status, _, answer = await api.do(
-            "PUT", "/v1/allocations?idempotency_token=k", json={"Allocations": [grown, ended]}, **with_token(NODE_SECRET)
+            "PUT",
+            "/v1/allocations?idempotency_token=k",
+            json={"Allocations": [grown, ended]},
+            **with_token(NODE_SECRET),
         )
         assert (status, answer["Stored"]) == (200, ["a"])
         assert [(one["ID"], why in one["Error"]) for one in answer["Refused"]] == [("alloc-default", True)]

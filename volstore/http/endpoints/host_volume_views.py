@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from msgspec import UNSET, UnsetType
@@ -9,6 +10,7 @@ from msgspec import UNSET, UnsetType
 from volstore.core.acl.callers import Rights, sees_allocation
 from volstore.core.host_volumes.apply import users
 from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.model import Allocation
 from volstore.core.state import State
 from volstore.http.endpoints.allocation_view import stub_of
 from volstore.http.endpoints.views import View
@@ -88,12 +90,14 @@ def host_volume_item(volume: HostVolume) -> HostVolumeItem:
     )
 
 
-def host_volume_view(state: State, rights: Rights | None, volume: HostVolume) -> HostVolumeView:
-    """The volume with the allocations that use it and that `rights` may see. None: without allocations."""
-    used_by = [found for id in users(state, volume) if (found := state.allocation(id)) is not None]
-    shown = [stub_of(one) for one in used_by if rights is not None and sees_allocation(state, rights, one)]
+def visible_users(state: State, rights: Rights, volume: HostVolume) -> list[Allocation]:
+    used_by = filter(None, map(state.allocation, users(state, volume)))
+    return [one for one in used_by if sees_allocation(state, rights, one)]
+
+
+def host_volume_view(volume: HostVolume, allocations: Iterable[Allocation] = ()) -> HostVolumeView:
     return HostVolumeView(
-        allocations=shown or UNSET,
+        allocations=[stub_of(one) for one in allocations] or UNSET,
         capacity_bytes=volume.capacity,
         constraints=[
             ConstraintView(l_target=one.left, operand=one.operand, r_target=one.right) for one in volume.constraints

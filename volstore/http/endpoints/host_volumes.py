@@ -33,7 +33,9 @@ from volstore.http.endpoints.host_volume_views import (
     HostVolumeView,
     host_volume_item,
     host_volume_view,
+    visible_users,
 )
+from volstore.http.endpoints.large_views import AT_ONCE_BYTES, Render, encoded, stubs, weight
 from volstore.http.endpoints.node_agent_views import Body, HostVolumeBody, ReportedView
 from volstore.http.endpoints.paging import Asked, Order, answer, wanted
 from volstore.http.endpoints.views import IndexView, encode
@@ -102,7 +104,7 @@ class ListHostVolumes(Struct, frozen=True):
                 and acl.allows(HOST_VOLUME_READ, volume.namespace)
             )
 
-        seen = partial(host_volume_view, state, None)
+        seen = host_volume_view
         return await answer(
             state.host_volumes.volumes, self.want, _ORDER, host_volume_item, HOST_VOLUME, seen, only=is_listed
         )
@@ -113,7 +115,7 @@ class ReadHostVolume(Struct, frozen=True):
 
     id: str
     namespace: str
-    caller: HttpCaller
+    call: Call
 
     def topic(self, state: State) -> tuple[Topic, str]:
         return HostVolumeTopic(self.id), ""
@@ -125,7 +127,12 @@ class ReadHostVolume(Struct, frozen=True):
         volume = state.host_volumes.get(self.id)
         if volume is None or self.namespace not in ("", EVERY, volume.namespace):
             raise Absent("volume not found")
-        return Reply(json=Json(encode(host_volume_view(state, self.caller.rights(state), volume))))
+
+        def begin() -> Render:
+            shown = visible_users(state, self.call.caller.rights(state), volume)
+            return lambda: encoded(host_volume_view(volume), allocations=stubs(shown))
+
+        return await self.call.large_reply(state, HostVolumeTopic(self.id), begin)
 
 
 HOST_VOLUME = shape_of(HostVolumeView, "structs.HostVolume")
@@ -147,7 +154,7 @@ def list_host_volumes(call: Call) -> Question:
 
 def _read(call: Call) -> Question:
     namespace = call.query.namespace if call.query.given("namespace") else ""
-    return ReadHostVolume(call.path_id(MISSING), namespace, call.caller)
+    return ReadHostVolume(call.path_id(MISSING), namespace, call)
 
 
 # Making and changing.
@@ -245,11 +252,12 @@ def _answered(call: Call, command: Command, outcome: Outcome) -> Json:
     if row is None:
         raise ApiError(404, "volume not found: somebody else has removed it meanwhile")
     try:
-        rights: Rights | None = call.caller.rights(state)
+        shown, warnings = visible_users(state, call.caller.rights(state), row), ""
     except Denied:
-        rights = None
-    volume = host_volume_view(state, rights, row)
-    return Json(encode(HostVolumePutView(index=outcome.index, volume=volume, warnings="")))
+        shown, warnings = [], ""
+    if weight(state, (one.id for one in shown)) > AT_ONCE_BYTES:
+        shown, warnings = [], "this answer has no room for the volume's allocations: a read shows them"
+    return Json(encode(HostVolumePutView(index=outcome.index, volume=host_volume_view(row, shown), warnings=warnings)))
 
 
 # Removing.

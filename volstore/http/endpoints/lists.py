@@ -10,11 +10,10 @@ import weakref
 from bisect import bisect_right
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping
-from functools import partial
 from itertools import islice
 from operator import attrgetter
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
 from volstore.core.errors import ApiError
@@ -23,8 +22,8 @@ from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
 from volstore.http.endpoints.filter_shapes import LISTED_VOLUME, VOLUME
 from volstore.http.endpoints.filters import chosen, compiled
-from volstore.http.endpoints.paging import RENDERED, in_order, itself, picked, rendered
-from volstore.http.endpoints.volume_changes import left_out, moved, removed_items
+from volstore.http.endpoints.paging import RENDERED, in_order, itself, rendered
+from volstore.http.endpoints.volume_changes import left_out, moved, picked_volumes, removed_items
 from volstore.http.endpoints.volume_views import VolumeItem, volume_item
 from volstore.http.json.replies import Json
 from volstore.http.server.slices import next_slice
@@ -32,8 +31,9 @@ from volstore.http.server.slices import next_slice
 TAKEN = 2000
 """Volumes read from the tables before other tasks of the loop get a turn: 1 to 3 ms of work."""
 
-STORED_BYTES = 32 * 1024
-"""The most bytes of stored volumes that are rendered between two looks at the answer's size."""
+PORTION_BYTES, ITEM_BYTES = 32 * 1024, 256
+"""The bytes of volumes that are rendered between two looks at the answer's size. Each counts as ITEM_BYTES and its
+topologies: nothing else in an item can be long."""
 
 LONG = 10_000
 """Lists with at least this number of volumes are rendered one at a time."""
@@ -144,7 +144,7 @@ class VolumeLists:
         if page.size and len(volumes) > page.size:
             first_of_next = volumes.pop()
             next_token = f"{first_of_next.namespace}.{first_of_next.id}"
-        kept = _Kept(weakref.ref(state), index, Listed(Json(await self._items(state, volumes, plugins)), next_token))
+        kept = _Kept(weakref.ref(state), index, Listed(Json(await self._items(volumes, plugins)), next_token))
         self._keep(page, kept)
         return kept
 
@@ -156,24 +156,21 @@ class VolumeLists:
             volumes = await _filtered(page, found.volumes, plugins)
             # Before the change, the volume may have passed the filter.
             removed += await left_out(found.volumes, volumes)
-        gone = await rendered(await in_order(removed, itself), removed_items, RENDERED)
+        removed = await in_order(removed, itself)
+        gone = await rendered(removed_items(removed[at : at + RENDERED]) for at in range(0, len(removed), RENDERED))
         while len(removed) > LONG:  # Freeing all keys at once would hold the loop.
             await next_slice()
             del removed[-LONG:]
-        text = await self._items(state, volumes, plugins, (b'{"Changed":', b',"Removed":%b}' % gone))
+        text = await self._items(volumes, plugins, (b'{"Changed":', b',"Removed":%b}' % gone))
         kept = _Kept(weakref.ref(state), index, Listed(Json(text), ""))
         self._keep(page, kept)
         return kept
 
-    async def _items(
-        self, state: State, volumes: list[Volume], plugins: Plugins, around: tuple[bytes, bytes] = (b"", b"")
-    ) -> bytes:
+    async def _items(self, volumes: list[Volume], plugins: Plugins, around: tuple[bytes, bytes] = (b"", b"")) -> bytes:
         if len(volumes) > LONG:
             await next_slice()  # With the lock, it must not wait for its caller's other lists, which may need the lock.
         async with self._long if len(volumes) > LONG else contextlib.nullcontext():
-            return await rendered(
-                volumes, partial(_items, plugins), 1 + STORED_BYTES // state.volume_sizes.largest, around
-            )
+            return await rendered(_portions(plugins, volumes), around)
 
     def _keep(self, page: Page, kept: _Kept) -> None:
         self._drop(page)
@@ -207,10 +204,9 @@ async def rows_of_one_moment(state: State, page: Page) -> tuple[list[Volume], Pl
     if page.reverse:
         return await _backwards(state, page)
     wanted = page.size + 1 if page.size and not page.filter else sys.maxsize
-    if page.query.node_id and page.query.plugin_id:  # No index has both, and few of the node's volumes may match.
-        of_node = replace(page, query=dataclasses.replace(page.query, plugin_id=""), size=0)
-        volumes, rows, index = await rows_of_one_moment(state, of_node)
-        return (await picked(volumes, lambda row: row.plugin_id.startswith(page.query.plugin_id)))[:wanted], rows, index
+    if (indexed := state.indexed_part(page.query)) is not page.query:
+        volumes, rows, index = await rows_of_one_moment(state, replace(page, query=indexed, size=0))
+        return await picked_volumes(volumes, page.query.matches, wanted), rows, index
     volumes = _taken(state, page, None, min(TAKEN, wanted))
     if len(volumes) < TAKEN or len(volumes) == wanted:
         return volumes, {id: state.plugin_row(id) for id in {volume.plugin_id for volume in volumes}}, state.index
@@ -282,8 +278,19 @@ async def _filtered(page: Page, volumes: list[Volume], plugins: Plugins) -> list
     return await chosen(volumes, passes, predicate, page.size + 1 if page.size else sys.maxsize)
 
 
-def _items(plugins: Plugins, volumes: list[Volume]) -> list[VolumeItem]:
-    return [volume_item(volume, plugins[volume.plugin_id]) for volume in volumes]
+def _portions(plugins: Plugins, volumes: list[Volume]) -> Iterator[list[VolumeItem]]:
+    items: list[VolumeItem] = []
+    weighed, each, total = None, 0, 0
+    for volume in volumes:
+        if volume.topologies is not weighed:  # Most volumes share theirs.
+            weighed, each = volume.topologies, ITEM_BYTES + len(msgpack.encode(volume.topologies))
+        items.append(volume_item(volume, plugins[volume.plugin_id]))
+        total += each
+        if total >= PORTION_BYTES:
+            yield items
+            items, total = [], 0
+    if items:
+        yield items
 
 
 def _volumes(state: State, page: Page, after: Key | None) -> Iterator[Volume]:

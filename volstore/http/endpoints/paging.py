@@ -115,7 +115,7 @@ async def answer(
     if want.size and len(found) > want.size:
         headers[NEXT] = order.text(order.key(found[want.size]))
         found = found[: want.size]
-    return Reply(json=Json(await rendered(found, lambda some: [shown(row) for row in some])), headers=headers)
+    return Reply(json=Json(await rendered([shown(row)] for row in found)), headers=headers)
 
 
 async def picked(rows: list[Row], test: Callable[[Row], bool]) -> list[Row]:
@@ -150,21 +150,20 @@ def itself(row: Row) -> Row:
     return row
 
 
-async def rendered(
-    rows: list[Row], items: Callable[[list[Row]], list[Any]], at_once: int = 1, around: tuple[bytes, bytes] = (b"", b"")
-) -> bytes:
-    """Render a list as JSON, in slices. `items` makes the views of `at_once` rows, which must be frozen. `around`: the
-    text before and after the list."""
+async def rendered(portions: Iterable[list[Any]], around: tuple[bytes, bytes] = (b"", b"")) -> bytes:
+    """Render a list as JSON, in slices. `portions` makes its views from frozen rows, few at a time and never none.
+    `around`: the text before and after the list."""
     # Use one growing buffer, as joining chunks would leave holes of tens of megabytes in the heap.
     before, after = around
     buffer = bytearray(before + b"]")
-    at_once, last_row, last_byte = min(at_once, RENDERED), RENDERED, RENDERED_BYTES
-    for start in range(0, len(rows), at_once):
+    rows, last_byte = 0, RENDERED_BYTES
+    for views in portions:
         place = len(buffer) - 1
-        if start >= last_row or place >= last_byte:
+        if rows >= RENDERED or place >= last_byte:
             await next_slice()
-            last_row, last_byte = start + RENDERED, place + RENDERED_BYTES
-        encode_into(items(rows[start : start + at_once]), buffer, place)
+            rows, last_byte = 0, place + RENDERED_BYTES
+        rows += len(views)
+        encode_into(views, buffer, place)
         buffer[place] = _COMMA
     if not rows:
         return before + b"[]" + after

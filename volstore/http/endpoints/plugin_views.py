@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from operator import attrgetter
 from typing import Any
 
-from volstore.core.model import Allocation, Fingerprint, Plugin, dates
+from volstore.core.acl.callers import READ_JOB
+from volstore.core.acl.rights import Acl
+from volstore.core.instances import effective
+from volstore.core.model import Allocation, Fingerprint, Node, Plugin, dates
 from volstore.core.state import State
-from volstore.http.endpoints.allocation_view import stub_of
+from volstore.http.endpoints.large_views import Render, encoded, stubs
 from volstore.http.endpoints.node_views import FingerprintView, fingerprint_view
+from volstore.http.endpoints.paging import in_order, picked
 from volstore.http.endpoints.views import View
+
+_Instances = list[tuple[Node, Fingerprint]]
+_id = attrgetter("id")
 
 
 class PluginItem(View):
@@ -69,16 +78,37 @@ def plugin_item(plugin: Plugin) -> PluginItem:
     )
 
 
-def plugin_view(state: State, plugin: Plugin, allocations: list[Allocation]) -> PluginView:
-    """`allocations`: those of its instances that the caller may see. An empty list is null, as in Nomad."""
+def plugin_view(state: State, plugin: Plugin, acl: Acl) -> Render:
+    """The plugin with the allocations of its instances that the caller may see. An empty list is null, as in Nomad.
+    This takes a reference to each node and allocation; the result does the rest in slices."""
+    controlling, serving = (list(filter(None, map(state.node, ids))) for ids in state.instances.node_ids(plugin.id))
+    ids = {node.controller_plugins[plugin.id].alloc_id for node in controlling}
+    ids.update(node.node_plugins[plugin.id].alloc_id for node in serving)
+    found = list(filter(None, map(state.allocation, ids)))
+
+    async def render() -> bytes:
+        shown = await in_order(await picked(found, lambda row: acl.allows_one(READ_JOB, row.namespace)), _id)
+        controllers = [(node, node.controller_plugins[plugin.id]) for node in await in_order(controlling, _id)]
+        nodes = [(node, node.node_plugins[plugin.id]) for node in await in_order(serving, _id)]
+        view = _without_instances(plugin, controllers, nodes, {row.id: row for row in shown})
+        return await encoded(view, allocations=stubs(shown), controllers=_views(controllers), nodes=_views(nodes))
+
+    return render
+
+
+def _views(instances: _Instances) -> Iterator[dict[str, Any]]:
+    return ({node.id: fingerprint_view(effective(node, seen))} for node, seen in instances)
+
+
+def _without_instances(
+    plugin: Plugin, controllers: _Instances, nodes: _Instances, by_id: dict[str, Allocation]
+) -> PluginView:
     created, modified = dates(plugin)
-    controllers, nodes = state.controller_instances(plugin.id), state.node_instances(plugin.id)
-    by_id = {allocation.id: allocation for allocation in allocations}
     return PluginView(
-        allocations=[stub_of(allocation) for allocation in allocations] or None,
+        allocations=None,
         controller_jobs=_jobs(controllers, by_id),
         controller_required=plugin.controller_required,
-        controllers={node: fingerprint_view(seen) for node, seen in controllers},
+        controllers={},
         controllers_expected=plugin.controllers_expected,
         controllers_healthy=plugin.controllers_healthy,
         create_index=plugin.create_index,
@@ -87,7 +117,7 @@ def plugin_view(state: State, plugin: Plugin, allocations: list[Allocation]) -> 
         modify_index=plugin.modify_index,
         modify_time=modified,
         node_jobs=_jobs(nodes, by_id),
-        nodes={node: fingerprint_view(seen) for node, seen in nodes},
+        nodes={},
         nodes_expected=plugin.nodes_expected,
         nodes_healthy=plugin.nodes_healthy,
         provider=plugin.provider,
@@ -95,16 +125,14 @@ def plugin_view(state: State, plugin: Plugin, allocations: list[Allocation]) -> 
     )
 
 
-def _jobs(
-    instances: list[tuple[str, Fingerprint]], allocations: dict[str, Allocation]
-) -> dict[str, dict[str, JobDescriptionView]]:
+def _jobs(instances: _Instances, allocations: dict[str, Allocation]) -> dict[str, dict[str, JobDescriptionView]]:
     """The jobs of the visible allocations. The expected number is that of the instances they run."""
     jobs: dict[str, dict[str, JobDescriptionView]] = {}
     for _, seen in instances:
         found = allocations.get(seen.alloc_id)
         if found is not None:
-            job = jobs.setdefault(found.namespace, {}).setdefault(
-                found.job_id, JobDescriptionView(expected=0, id=found.job_id, namespace=found.namespace)
-            )
+            of_namespace = jobs.setdefault(found.namespace, {})
+            if (job := of_namespace.get(found.job_id)) is None:
+                job = of_namespace[found.job_id] = JobDescriptionView(0, found.job_id, found.namespace)
             job.expected += 1
     return jobs

@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
+from functools import partial
 from operator import attrgetter
 
 from msgspec import Struct
 
-from volstore.core.acl.callers import READ_JOB
 from volstore.core.errors import ApiError
 from volstore.core.state import State
 from volstore.http.endpoints.filter_shapes import PLUGIN
 from volstore.http.endpoints.paging import Asked, Order, answer, wanted
 from volstore.http.endpoints.plugin_views import PluginItem, PluginView, plugin_item, plugin_view
-from volstore.http.endpoints.views import encode
 from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.replies import Json, Reply
 from volstore.http.registry import Contact
 from volstore.http.server.call import Call
-from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read
 from volstore.http.server.rights import Need
 from volstore.http.server.watch_topics import ALL_PLUGINS, PluginTopic, Topic
@@ -42,7 +40,7 @@ class ListPlugins(Struct, frozen=True):
 
 class ReadPlugin(Struct, frozen=True):
     id: str
-    caller: HttpCaller
+    call: Call
 
     def topic(self, state: State) -> tuple[Topic, str]:
         return PluginTopic(self.id), ""
@@ -54,9 +52,8 @@ class ReadPlugin(Struct, frozen=True):
         plugin = state.plugin(self.id)
         if plugin is None:
             raise Absent("plugin not found")
-        acl = self.caller.rights(state).acl
-        allocations = [row for row in state.plugin_allocations(plugin.id) if acl.allows_one(READ_JOB, row.namespace)]
-        return Reply(json=Json(encode(plugin_view(state, plugin, allocations))))
+        begin = partial(plugin_view, state, plugin, self.call.caller.rights(state).acl)
+        return await self.call.large_reply(state, PluginTopic(self.id), begin)
 
 
 def _list(call: Call) -> Question | Reply:
@@ -68,7 +65,7 @@ def _list(call: Call) -> Question | Reply:
 
 
 def _read(call: Call) -> Question:
-    return ReadPlugin(call.path_id("missing plugin ID"), call.caller)
+    return ReadPlugin(call.path_id("missing plugin ID"), call)
 
 
 LIST = Read(

@@ -8,6 +8,8 @@ from typing import NamedTuple
 from volstore.core.acl.callers import READ_JOB, Rights, sees_allocation
 from volstore.core.model import Allocation, Key, Plugin, Volume
 from volstore.core.state import State
+from volstore.http.endpoints.crowded_volumes import weight_of_claims
+from volstore.http.endpoints.large_views import AT_ONCE_BYTES
 from volstore.http.endpoints.views import encode
 from volstore.http.endpoints.volume_views import volume_view
 
@@ -34,12 +36,15 @@ class VolumeRenderer:
         self._missed = 0
         self._kept: dict[Key, _Kept] = {}
 
-    def view(self, state: State, volume: Volume, rights: Rights) -> bytes:
-        """The volume's JSON for a caller with these rights. It is cached if the caller sees everything."""
+    def view(self, state: State, volume: Volume, rights: Rights) -> bytes | None:
+        """The volume's JSON for a caller with these rights. It is cached if the caller sees everything. None: it
+        is too much for one turn (crowded_volumes.py)."""
         plugin = state.plugin_row(volume.plugin_id)
         key = volume.namespace, volume.id
         kept = self._kept.get(key)
         if kept is None or kept.volume is not volume or kept.plugin is not plugin:
+            if volume.in_use and weight_of_claims(state, volume) > AT_ONCE_BYTES:
+                return None
             namespaces: set[str] = set()
 
             def everything(allocation: Allocation) -> bool:

@@ -6,16 +6,19 @@ may not have been in the list. Applying the same changes twice does no harm.
 
 from __future__ import annotations
 
+import sys
 from collections import defaultdict
+from collections.abc import Callable
 
 from msgspec import Struct
 
 from volstore.core import departures
+from volstore.core.claim_counts import size
 from volstore.core.errors import ApiError
 from volstore.core.model import Key, Plugin, Volume
 from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
-from volstore.http.endpoints.paging import SORTED, in_order, picked
+from volstore.http.endpoints.paging import SORTED, in_order
 from volstore.http.endpoints.views import View
 from volstore.http.endpoints.volume_views import VolumeItem
 from volstore.http.server.slices import next_slice
@@ -78,8 +81,25 @@ async def moved(state: State, query: VolumeQuery, visible: tuple[str, ...] | Non
             for volume in volumes[start : start + COMPARED]
             if volume.touch_index > since or volume.plugin_id in touched
         ]
-    found = await in_order(await picked(found, listed), lambda volume: (volume.namespace, volume.id))
+    found = await in_order(await picked_volumes(found, listed), lambda volume: (volume.namespace, volume.id))
     return Moved(found, defaultdict(lambda: None, plugins), removed)
+
+
+async def picked_volumes(
+    volumes: list[Volume], test: Callable[[Volume], bool], most: int = sys.maxsize
+) -> list[Volume]:
+    """The first `most` volumes that pass a test which may look at each claim, found in slices."""
+    found, work = [], 0
+    for volume in volumes:
+        if work >= SORTED:
+            await next_slice()
+            work = 0
+        work += 1 + size(volume)
+        if test(volume):
+            found.append(volume)
+            if len(found) == most:
+                break
+    return found
 
 
 async def left_out(volumes: list[Volume], passed: list[Volume]) -> list[Key]:

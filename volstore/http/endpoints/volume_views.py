@@ -201,7 +201,7 @@ def volume_view(state: State, volume: Volume, plugin: Plugin | None, sees: Sees)
     # Arguments by position, in the order of the names: passing 37 by name would double the time for a view.
     return VolumeView(
         volume.access_mode if used else "",
-        _claimants(state, volume, sees) if readers or writers else [],
+        _claimants(state, volume, sees) if (readers or writers) and sees is not nobody else [],
         volume.attachment_mode if used else "",
         volume.capacity,
         volume.clone_id,
@@ -223,12 +223,12 @@ def volume_view(state: State, volume: Volume, plugin: Plugin | None, sees: Sees)
         shown.nodes_expected,
         shown.nodes_healthy,
         volume.parameters,
-        _claims(past) if past else {},
+        claim_views(past) if past else {},
         volume.plugin_id,
         shown.provider,
         shown.version,
         dict.fromkeys(readers) if readers else {},
-        _claims(readers) if readers else {},
+        claim_views(readers) if readers else {},
         _capabilities(volume.requested_capabilities),
         volume.requested_capacity_max,
         volume.requested_capacity_min,
@@ -240,21 +240,23 @@ def volume_view(state: State, volume: Volume, plugin: Plugin | None, sees: Sees)
         _topologies(volume.topologies) if volume.topologies else [],
         shown.version,
         dict.fromkeys(writers) if writers else {},
-        _claims(writers) if writers else {},
+        claim_views(writers) if writers else {},
     )
 
 
 def with_attachments(state: State, volume: Volume, json: bytes) -> bytes:
     """Turn the JSON of a VolumeView into that of an AttachedVolumeView. Attachments change without the volume's row, so
-    they aren't cached with it. Those for other volumes of the same disk aren't shown."""
-    rows = state.attachments.of_volume(volume.plugin_id, volume.external_id)
-    if not rows:
-        return json
-    key = volume.namespace, volume.id
-    views = [
-        VolumeAttachmentView(*row.shown) for row in sorted(rows, key=lambda row: row.node_id) if key in row.volumes
-    ]
+    they aren't cached with it."""
+    views = attachment_views(state, volume)
     return b'%b,"Attachments":%b}' % (json[:-1], encode(views)) if views else json
+
+
+def attachment_views(state: State, volume: Volume) -> list[VolumeAttachmentView]:
+    """Those for other volumes of the same disk aren't shown."""
+    rows, key = state.attachments.of_volume(volume.plugin_id, volume.external_id), (volume.namespace, volume.id)
+    if not rows:
+        return []
+    return [VolumeAttachmentView(*row.shown) for row in sorted(rows, key=lambda row: row.node_id) if key in row.volumes]
 
 
 def _claimants(state: State, volume: Volume, sees: Sees) -> list[dict[str, Any]]:
@@ -309,7 +311,7 @@ def _topologies(topologies: tuple[Topology, ...]) -> list[TopologyView]:
     return [topology_view(topology) for topology in topologies]
 
 
-def _claims(claims: dict[str, Claim]) -> dict[str, ClaimView]:
+def claim_views(claims: dict[str, Claim]) -> dict[str, ClaimView]:
     return {
         allocation_id: ClaimView(
             allocation_id=claim.allocation_id, mode=claim.mode, node_id=claim.node_id, state=claim.state

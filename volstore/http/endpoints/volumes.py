@@ -19,14 +19,15 @@ from volstore.core.queries import VolumeQuery
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.http.endpoints import warnings
+from volstore.http.endpoints.crowded_volumes import crowded_view, weight_of_claims, without_claims
 from volstore.http.endpoints.filter_shapes import VOLUME
 from volstore.http.endpoints.history import ReadPast, not_found, past_moment
 from volstore.http.endpoints.host_volumes import list_host_volumes
+from volstore.http.endpoints.large_views import AT_ONCE_BYTES
 from volstore.http.endpoints.lists import Page, VolumeLists
 from volstore.http.endpoints.paging import NEXT, wanted
 from volstore.http.endpoints.views import encode
 from volstore.http.endpoints.volume_body import REGISTER, read_volumes
-from volstore.http.endpoints.volume_cache import VolumeRenderer
 from volstore.http.endpoints.volume_changes import ChangesView
 from volstore.http.endpoints.volume_views import (
     AttachedVolumeView,
@@ -91,10 +92,9 @@ class ListVolumes(Struct, frozen=True):
 
 
 class ReadVolume(Struct, frozen=True):
-    renderer: VolumeRenderer
     namespace: str
     id: str
-    caller: HttpCaller
+    call: Call
 
     def topic(self, state: State) -> tuple[Topic, str]:
         volume = state.volume(self.namespace, self.id)
@@ -108,7 +108,11 @@ class ReadVolume(Struct, frozen=True):
         volume = state.volume(self.namespace, self.id)
         if volume is None:
             raise Absent(not_found(state, self.namespace, self.id))
-        json = self.renderer.view(state, volume, self.caller.rights(state))
+        rights = self.call.caller.rights(state)
+        json = self.call.service.renderer.view(state, volume, rights)
+        if json is None:
+            begin = partial(crowded_view, state, volume, partial(sees_allocation, state, rights))
+            return await self.call.large_reply(state, VolumeTopic(self.namespace, self.id), begin, self.moved_since)
         return Reply(json=Json(with_attachments(state, volume, json) if state.attachments.rows.rows else json))
 
 
@@ -156,7 +160,7 @@ def _start(token: str) -> Key:
 def _read(call: Call) -> Question:
     if call.query.text("as_of"):
         return ReadPast(call.query.namespace, call.path_id(MISSING_ID), past_moment(call.query.text("as_of")))
-    return ReadVolume(call.service.renderer, call.query.namespace, call.path_id(MISSING_ID), call.caller)
+    return ReadVolume(call.query.namespace, call.path_id(MISSING_ID), call)
 
 
 def _register(call: Call) -> Command:
@@ -202,11 +206,19 @@ def _registered(call: Call, command: Command, outcome: Outcome) -> Json:
     def visible(namespace: str) -> bool:
         return rights is not None and rights.acl.allows_one(LIST_VOLUMES, namespace)
 
-    views, texts = [], []
+    views, weight = [], 0
+    texts: list[tuple[str, str]] = []
     for given in command.volumes:
         row = state.volume(given.namespace, given.id)
         if row is not None:
-            view = volume_view(state, row, state.plugin_row(row.plugin_id), sees)
+            if row.in_use and weight <= AT_ONCE_BYTES:
+                weight += weight_of_claims(state, row)
+                if weight > AT_ONCE_BYTES:
+                    texts.insert(0, (row.id, "from here on this answer has no room for claims: a read shows them"))
+            if weight > AT_ONCE_BYTES and row.in_use:
+                view = without_claims(state, row, state.plugin_row(row.plugin_id))
+            else:
+                view = volume_view(state, row, state.plugin_row(row.plugin_id), sees)
             views.append(encode(view))
             for text in warnings.of(state, given, row, visible, view.schedulable):
                 texts.append((given.id, text))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Any
@@ -11,10 +11,13 @@ from typing import Any
 import msgspec
 
 from volstore.core.errors import ApiError
+from volstore.core.state import State
+from volstore.http.endpoints.large_views import LargeViews, Moved, Render
 from volstore.http.endpoints.lists import VolumeLists
 from volstore.http.endpoints.volume_cache import VolumeRenderer
 from volstore.http.endpoints.volume_catalog import VolumeCatalog
 from volstore.http.json.parameters import Query
+from volstore.http.json.replies import Reply
 from volstore.http.json.shape import printable
 from volstore.http.registry import Registry
 from volstore.http.server.audited import NOT_AUDITED, AuditedRequest
@@ -34,6 +37,7 @@ class Service:
     lists: VolumeLists
     pace: Pace = field(default_factory=Pace)
     catalog: VolumeCatalog = field(default_factory=VolumeCatalog)
+    large: LargeViews = field(default_factory=LargeViews)
     warnings: RequestRate = field(default_factory=lambda: RequestRate(WARNINGS_A_SECOND, time.monotonic))
 
 
@@ -81,6 +85,15 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     def in_slices(self) -> AbstractContextManager[None]:
         """Count each `next_slice` of the block for the caller."""
         return self.service.pace.slices.of(self.caller.name(self.service.registry.state))
+
+    async def large_reply(
+        self, state: State, what: Hashable, begin: Callable[[], Render], moved: Moved | None = None
+    ) -> Reply:
+        """Render the object `what` as it is now, in slices, once for all callers with the same rights."""
+        rights = self.caller.rights(state)
+        key = what, rights.acl, rights.node_secret_hash
+        with self.in_slices():
+            return Reply(json=await self.service.large.json(state, key, begin, moved))
 
     def path_id(self, missing: str) -> str:
         """The only variable segment of the path. Raises ApiError 400 with the text `missing` if it is empty."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import builtins
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -61,6 +61,10 @@ class Entry(Struct, gc=False):
     bytes: int
     line: builtins.bytes = b""
     rendered: tuple[Rendered, ...] | None = None
+    slices: Iterator[None] | None = None
+    """The rest of a rendering that has begun. It `rests` until the next turn of the loop. It refers to this entry, so
+    the buffer must drop it with the entry."""
+    rests: bool = False
 
 
 class EventBuffer:
@@ -82,7 +86,7 @@ class EventBuffer:
         self._date = 0
         self._bytes = 0
         self._sleepers = Sleepers()
-        self._subjects_of: Callable[[Entry], Iterable[Subject]] | None = None
+        self._subjects_of: Callable[[Entry], Iterable[Subject] | None] | None = None
         self._announcing = False
 
     def __len__(self) -> int:
@@ -143,6 +147,8 @@ class EventBuffer:
     def install(self, index: int) -> None:
         """A snapshot of FSM index `index` replaced the state: the changes before it are unknown here."""
         self.first = self.end
+        for entry in self._entries:
+            entry.slices = None
         self._entries.clear()
         self._bytes = 0
         self.floor = index
@@ -152,6 +158,7 @@ class EventBuffer:
     def _trim(self) -> None:
         while len(self._entries) > self.most_indexes or (self._bytes > self.most_bytes and len(self._entries) > 1):
             gone = self._entries.popleft()
+            gone.slices = None
             self._bytes -= gone.bytes
             self.first += 1
             self.floor = gone.index
@@ -164,10 +171,10 @@ class EventBuffer:
             raise Overloaded(f"too many event streams: this node serves at most {MOST_STREAMS} at a time")
 
     def wait(
-        self, subjects: frozenset[Subject], subjects_of: Callable[[Entry], Iterable[Subject]], until: float
+        self, subjects: frozenset[Subject], subjects_of: Callable[[Entry], Iterable[Subject] | None], until: float
     ) -> Awaitable[Place]:
         """For a stream that has read all entries: wait for one with any of `subjects`, or until soon after `until`, in
-        seconds of the loop's clock. `subjects_of` must give the same answers for all streams."""
+        seconds of the loop's clock. `subjects_of` must give the same answers for all streams; None: ask again."""
         if not self._sleepers.groups:
             self._sleepers.place, self._subjects_of = Place(self.end, 0), subjects_of
         return self._sleepers.sleep(subjects, until)
@@ -193,7 +200,9 @@ class EventBuffer:
             if not sleepers.groups or sleepers.place.number == self.end:
                 return
             entry = self.entry(sleepers.place.number)
-            sleepers.wake(self._subjects_of(entry))
+            if (subjects := self._subjects_of(entry)) is None:
+                break
+            sleepers.wake(subjects)
             sleepers.place = Place(sleepers.place.number + 1, entry.index)
             size += len(entry.line)
             if size >= PIECE_BYTES:

@@ -6,6 +6,7 @@ instances, and volumes without their allocations: those have events of their own
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
@@ -41,6 +42,8 @@ from volstore.http.endpoints.volume_views import nobody, volume_view
 from volstore.http.stream.buffer import Entry, EventBuffer, Rendered
 from volstore.http.stream.words import access_words, allocation_words, node_words, plugin_words, volume_words
 
+SLICE_BYTES = 128 * 1024
+"""Bytes of one entry that are rendered in one turn of the loop. One event may exceed them."""
 HEARTBEAT = b"{}\n"
 
 
@@ -86,13 +89,26 @@ class _Draft(NamedTuple):
     for_all: bool = False
 
 
-def render(buffer: EventBuffer, entry: Entry, state: State) -> tuple[Rendered, ...]:
-    """The events of an entry, in order; none if nothing visible changed."""
-    if entry.rendered is not None:
-        return entry.rendered
+def render(buffer: EventBuffer, entry: Entry, state: State) -> tuple[Rendered, ...] | None:
+    """The events of an entry, in order; empty if nothing visible changed. None: the entry is long, so ask again in the
+    next turn of the loop. It gets one slice in a turn, however many listeners ask."""
+    if entry.rendered is None and not entry.rests:
+        slices, entry.slices = entry.slices or _slices(buffer, entry, state), None
+        next(slices, None)
+        if entry.rendered is None:
+            entry.slices, entry.rests = slices, True
+            asyncio.get_running_loop().call_soon(setattr, entry, "rests", False)
+    return entry.rendered
+
+
+def _slices(buffer: EventBuffer, entry: Entry, state: State) -> Iterator[None]:
+    last_byte = SLICE_BYTES
     line = bytearray(b'{"Events":[')
     rendered: list[Rendered] = []
     for draft in _drafts(entry, state):
+        if len(line) >= last_byte:
+            yield
+            last_byte = len(line) + SLICE_BYTES
         if rendered:
             line += b","
         start = len(line)
@@ -116,7 +132,6 @@ def render(buffer: EventBuffer, entry: Entry, state: State) -> tuple[Rendered, .
     entry.rendered = tuple(rendered)
     entry.events, entry.plugins = (), {}
     buffer.grew(entry, len(entry.line) + 512 * (len(rendered) + 1))
-    return entry.rendered
 
 
 class LeaderView(View):
@@ -201,7 +216,7 @@ def _other(event: Event, state: State, cause: str) -> _Draft | None:
             payload = {"Namespace": namespace_view(namespace)}
             return _Draft("Namespace", kind, namespace.name, words, payload, namespace.name)
         case HostVolumeChanged():
-            return _host_volume(event, state, cause)
+            return _host_volume(event, cause)
         case PoolChanged():
             pool = event.new or event.old
             assert pool is not None
@@ -225,7 +240,7 @@ def _operated(event: NodeChanged) -> str:
     return "NodeDrain" if any(drains) else "NodeEligibility"
 
 
-def _host_volume(event: HostVolumeChanged, state: State, cause: str) -> _Draft:
+def _host_volume(event: HostVolumeChanged, cause: str) -> _Draft:
     """The event's type depends on the node's report that changed the volume, as in Nomad."""
     volume = event.new or event.old
     assert volume is not None
@@ -236,7 +251,7 @@ def _host_volume(event: HostVolumeChanged, state: State, cause: str) -> _Draft:
         words = f"asked for on node {volume.node_id}"
     else:
         words = volume.state if volume.state == event.old.state else f"{event.old.state} → {volume.state}"
-    payload: dict[str, Any] = {"Volume": host_volume_view(state, None, volume)}
+    payload: dict[str, Any] = {"Volume": host_volume_view(volume)}
     keys = tuple(dict.fromkeys((volume.id, volume.name, volume.plugin_id)))
     return _Draft("HostVolume", kind, volume.id, words, payload, volume.namespace, keys)
 

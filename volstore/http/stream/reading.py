@@ -106,8 +106,9 @@ class EventStream:
                 place = await buffer.wait(self._topics.subjects, self._subjects_of, until)
                 self._next, self._seen = max(self._next, place.number), max(self._seen, place.seen)
 
-    def _subjects_of(self, entry: Entry) -> Iterator[Subject]:
-        return subjects_of(render(self._buffer, entry, self._state()))
+    def _subjects_of(self, entry: Entry) -> Iterator[Subject] | None:
+        events = render(self._buffer, entry, self._state())
+        return None if events is None else subjects_of(events)
 
     def close(self) -> None:
         if self._opened:
@@ -148,12 +149,14 @@ class EventStream:
         last = min(buffer.end, self._next + ENTRIES_AT_ONCE)
         while self._next < last and max(size, rendered) < PIECE_BYTES:
             entry = buffer.entry(self._next)
-            self._next += 1
             if entry.index <= self._seen:
+                self._next += 1
                 continue  # this node lags behind the reader's previous one
-            self._seen = entry.index
             new = entry.rendered is None
-            shown = [event for event in render(buffer, entry, state) if topics.match(event) and sees(acl, event)]
+            if (events := render(buffer, entry, state)) is None:
+                break
+            self._next, self._seen = self._next + 1, entry.index
+            shown = [event for event in events if topics.match(event) and sees(acl, event)]
             if new:
                 rendered += len(entry.line)
             if shown:
