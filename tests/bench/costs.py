@@ -37,7 +37,7 @@ from hypothesis import HealthCheck, Phase, given, settings, target
 from tests.http.cluster_admin import OneNode
 from tests.http.conftest import SETTINGS
 from tests.http.guarded import MANAGEMENT
-from tests.http.json.hostile_bodies import FULL, SHAPES, unforeseen
+from tests.http.json.hostile_bodies import FULL, SHAPES, VALID, unforeseen
 from tests.http.json.stuffed_bodies import stuffed
 from tests.http.registry import InProcessRegistry
 from volstore.core.acl.commands import PutAclToken
@@ -61,10 +61,6 @@ FIXED_OF_REPORTS = {"/v1/allocations": 6 * 2**20, "/v1/node/{id}/attachments": 2
 """These take more. They keep all values of a body, and a short one may have as many as one at the limit."""
 _WEIGHED = 3
 """The bodies of each route and order of size whose memory is counted, which is slow."""
-_VALID = {
-    "Volumes": b'{"ID":"x%d","PluginID":"p","AccessMode":"single-node-writer","AttachmentMode":"file-system"}',
-    "Allocations": b'{"ID":"x%d","JobID":"j","NodeID":"x","ClientStatus":"running","DesiredStatus":"run"}',
-}
 _TRIES = 3
 """A turn counts as too long if it was each time: now and then one is, whatever the body."""
 
@@ -245,8 +241,8 @@ def _bodies(endpoint: Endpoint) -> Iterator[tuple[str, bytes]]:
         yield from ((shape, _shaped(shape, size)) for shape in SHAPES)
     if endpoint.batch is not None:
         name = endpoint.batch.list_name
-        members = b",".join(_VALID[name] % number for number in range(endpoint.batch.most - 1))
-        yield "the longest valid batch", b'{"%b":[%b,%b]}' % (name.encode(), _VALID[name].replace(b"%d", b""), members)
+        members = b",".join(VALID[name] % number for number in range(endpoint.batch.most - 1))
+        yield "the longest valid batch", b'{"%b":[%b,%b]}' % (name.encode(), VALID[name].replace(b"%d", b""), members)
     for size in sorted({PIECE_BYTES, limit}):
         yield from stuffed(endpoint.body.schema(), size)
 

@@ -30,7 +30,7 @@ async def api() -> AsyncIterator[Api]:
     async for one in served():
         await do(one, "volumes", SHARED)
         for id, mode in zip("dbca", ("read", "write") * 2, strict=True):
-            await do(one, f"allocation/{id}", stub(id, NodeID="n1", Other="x" * 100_000))
+            await do(one, f"allocation/{id}", stub(id, NodeID="n1", Other=["x" * 50_000] * 2))
             await do(one, "volume/csi/v/claim", {"AllocationID": id, "Mode": mode})
         yield one
 

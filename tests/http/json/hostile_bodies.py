@@ -12,6 +12,10 @@ from hypothesis import strategies as st
 
 FULL = 4 * 1024 * 1024
 """The default limit of a node for one body."""
+VALID = {
+    "Volumes": b'{"ID":"x%d","PluginID":"p","AccessMode":"single-node-writer","AttachmentMode":"file-system"}',
+    "Allocations": b'{"ID":"x%d","JobID":"j","NodeID":"x","ClientStatus":"running","DesiredStatus":"run"}',
+}
 
 
 def _list(name: bytes, member: bytes, size: int) -> bytes:
@@ -83,6 +87,23 @@ SHAPES: dict[str, Callable[[int], bytes]] = {
     "zeros": lambda size: b"\x00" * size,
     "large rules": lambda size: _filled(b'{"Name":"x","Rules":"', b'namespace \\"n\\" {}\\n', b'"}', size),
 }
+
+
+def stored_batches(name: str, rows: int) -> dict[str, bytes]:
+    """Valid batches of "Volumes" or "Allocations" that take most memory. 280 rows are near both bounds of a body."""
+    wide = "\N{GRINNING FACE}".encode()  # With one such character, each one of its text takes four bytes.
+
+    def batch(pair: bytes, pairs: int) -> bytes:
+        maps = (b",".join(pair % (row * pairs + key) for key in range(pairs)) for row in range(rows))
+        members = (b'%b,"Context":{%b}}' % (VALID[name][:-1] % row, one) for row, one in enumerate(maps))
+        return b'{"%b":[%b]}' % (name.encode(), b",".join(members))
+
+    return {
+        "distinct keys": batch(b'"%x":"ab"', 690),
+        "distinct wide keys": batch(b'"%b%%x":"%b"' % (wide, wide), 690),
+        "wide texts": batch(b'"%%x":"%b"' % (wide + b"x" * 1000), 14),
+    }
+
 
 bodies = st.builds(
     lambda shape, size: SHAPES[shape](size),

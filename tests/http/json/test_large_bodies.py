@@ -11,13 +11,14 @@ from collections.abc import AsyncIterator, Callable, Generator
 from dataclasses import replace
 from typing import Any
 
+import msgspec
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from tests.http.conftest import SETTINGS, Api, serve, stub, volume
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, NOT_FOUND, make_token, served, with_token
-from tests.http.json.hostile_bodies import FULL, SHAPES
+from tests.http.json.hostile_bodies import FULL, SHAPES, stored_batches
 from tests.process.agents import until
 from volstore.core.errors import ApiError
 from volstore.http.endpoints.allocation_body import MANY, read_allocation, read_allocations
@@ -215,7 +216,7 @@ def test_data_that_is_kept_unread_of_an_allocation_has_bounds() -> None:
 
 
 @pytest.mark.parametrize("shape", sorted(SHAPES))
-def test_no_body_takes_more_memory_than_four_times_the_largest(shape: str) -> None:
+def test_no_malformed_body_takes_more_memory_than_four_times_the_largest(shape: str) -> None:
     body = SHAPES[shape](FULL)
     kind: Batch[Any] = MANY if "allocation" in shape else REGISTER
     tracemalloc.start()
@@ -248,6 +249,26 @@ def test_a_text_about_a_body_is_short() -> None:
 
 
 # The budget.
+
+
+@pytest.mark.parametrize("kind", [REGISTER, MANY], ids=["volumes", "allocations"])
+def test_a_share_counts_an_eighth_of_what_its_decoded_body_holds(kind: Batch[Any]) -> None:
+    for shape, body in stored_batches(kind.list_name, 3).items():
+        share = Bodies(8 * FULL, Pace().bulk).share("a")
+        share.add(body)
+        tracemalloc.start()
+        command = msgspec.msgpack.encode(rows := json_input.read_json(body, kind))
+        held, _ = tracemalloc.get_traced_memory()
+        tracemalloc.stop()
+        assert len(rows) == 3
+        assert len(command) < len(body) + held <= 8 * share.size, shape
+
+
+def test_the_values_of_one_body_can_fill_the_budget_but_never_exceed_it() -> None:
+    bodies, dense = Bodies(4 * SMALL, Pace().bulk), b"{}," * 5000
+    bodies.share("a").add(dense)
+    with pytest.raises(ApiError, match="max_bodies_bytes"):
+        bodies.share("b").add(dense)
 
 
 def test_bodies_in_flight_have_a_budget_with_a_part_for_small_ones() -> None:

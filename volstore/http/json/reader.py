@@ -26,7 +26,7 @@ PIECE_WEIGHT = 10_000
 """The bounds of a body, or of one member of a batch, which is read in one turn of the loop (20 ms at most). So they
 also bound each row of the state. `scan.py` defines the weight."""
 BODY_WEIGHT = 200_000
-"""The bound of a whole batch: with it no body of 4 MiB takes more than 16 MiB of memory."""
+"""The bound of a whole batch. `tests.bench.costs` has the memory that follows from it."""
 _SURELY_LIGHT = PIECE_WEIGHT // 4
 """The length up to which a body can't weigh more than PIECE_WEIGHT."""
 

@@ -11,6 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from volstore.core.errors import ApiError
+from volstore.http.json.reader import BODY_WEIGHT
+from volstore.http.json.scan import weight_at_most
 from volstore.http.server.slices import next_slice
 from volstore.http.server.turns import SLICE, Turns
 
@@ -28,6 +30,10 @@ MANY_LINES = 1000
 """With more line ends than this, a piece may be a body in tiny chunks, so it waits, too."""
 FEW = 4 * 1024
 """Bytes of such a piece handled at a time."""
+
+VALUE_BYTES = 24
+"""Each value of a body counts as this many bytes more. A decoded value takes up to 250 bytes, however short its text.
+With this, a request that waits for the log holds at most 8 times its share."""
 
 PIECE_SECONDS = 0.0003
 """The estimated cost of a piece after its turn: its request takes it, and the next one is read."""
@@ -86,12 +92,20 @@ class Bodies:
 class Share:
     """One body's share of the budget."""
 
-    __slots__ = ("_bodies", "_caller", "size")
+    __slots__ = ("_bodies", "_caller", "_length", "_weight", "size")
 
     def __init__(self, bodies: Bodies, caller: str) -> None:
         self._bodies = bodies
         self._caller = caller
-        self.size = 0
+        self.size = self._length = self._weight = 0
+
+    def add(self, piece: bytes) -> None:
+        """Count the next piece of the body, and its values. Raises as `grow` does, but never for the values of the only
+        body: no later try would succeed."""
+        self._length += len(piece)
+        self._weight = min(self._weight + weight_at_most(piece) - 1, BODY_WEIGHT)
+        alone = self._bodies.most - self._bodies.most // SMALL_SHARE
+        self.grow(max(self._length, min(self._length + VALUE_BYTES * self._weight, alone)))
 
     def grow(self, size: int) -> None:
         """Grow the share to `size` bytes. Raises ApiError 503 if the budget is used up, and 429 if the caller's bodies

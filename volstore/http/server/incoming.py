@@ -91,7 +91,7 @@ async def receive(request: Incoming, endpoint: Endpoint, limit: int, body_deadli
     if isinstance(request, PlainRequest):
         if len(request.body) > limit:
             raise too_large(limit)
-        share.grow(len(request.body))
+        share.add(request.body)
         return request.body
     is_backup = endpoint.largest_body > PIECE_BYTES
     within = _LARGE_BODY_DEADLINE if is_backup else body_deadline
@@ -111,7 +111,7 @@ async def receive(request: Incoming, endpoint: Endpoint, limit: int, body_deadli
                 if size > limit:
                     raise too_large(limit)
                 if not is_backup:
-                    share.grow(size)
+                    share.add(chunk)
                 if len(tail) + len(chunk) < MUCH:
                     tail += chunk  # Tiny pieces would take many times their size.
                 else:

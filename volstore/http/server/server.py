@@ -30,7 +30,7 @@ from volstore.http.server.admission import Admission, Ticket
 from volstore.http.server.answers import Answer, answer_to, indent
 from volstore.http.server.audit import AuditLog
 from volstore.http.server.audited import NOT_AUDITED, AuditedRequest
-from volstore.http.server.bodies import MUCH, SMALL, Bodies, Share
+from volstore.http.server.bodies import MUCH, Bodies, Share
 from volstore.http.server.browsers import BOOTSTRAP, refuse_strangers
 from volstore.http.server.call import NO_ORIGIN, Call, Service
 from volstore.http.server.caller import HttpCaller, secret_of
@@ -268,8 +268,8 @@ class HttpServer:
             if not limit:
                 refuse_body(request)
                 body = b""
-            elif isinstance(request, PlainRequest) and len(request.body) <= SMALL:
-                body = request.body  # It is in memory already, and freed soon: no share is needed.
+            elif isinstance(request, PlainRequest) and len(request.body) <= LIGHT:
+                body = request.body  # It needs no share: the limits of connections bound these.
                 if len(body) > limit:
                     raise too_large(limit)
             else:
