@@ -6,7 +6,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 
-.PHONY: setup run cluster drill test check simulate nightly bench lint lint-ui lock pin-base clean dist deb zipapp try-deb try-guide audit
+.PHONY: setup run cluster drill test check simulate nightly bench lint lint-ui lock pin-base image clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
 
@@ -93,6 +93,13 @@ lock:
 # Names the image's base by its present digest; needs `skopeo` on PATH.
 pin-base:
 	@$(PYTHON) deploy/container/pin_base.py deploy/container/Containerfile
+
+# The image that compose.yaml and kubernetes/ name. Its base is pinned first, unless it is already.
+ENGINE ?= $(shell command -v podman || echo docker)
+image:
+	@grep -q '^ARG DIGEST=sha256:' deploy/container/Containerfile || $(MAKE) --no-print-directory pin-base
+	$(ENGINE) build -f deploy/container/Containerfile -t volstore \
+		-t $$(sed -n 's/^ *image: //p' deploy/kubernetes/volstore.yaml) .
 
 # Known holes in our libraries, as OSV's service tells them.
 audit:

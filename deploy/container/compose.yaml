@@ -1,7 +1,7 @@
 # Three nodes for experiments, without TLS and access control: they have their own network, and HTTP is published to this
 # machine only.
 #
-# make pin-base; podman compose -f deploy/container/compose.yaml up (or docker compose). HTTP on 4646, 4656 and 4666.
+# make image; podman compose -f deploy/container/compose.yaml up (or docker compose). HTTP on 4646, 4656 and 4666.
 x-node: &node
   image: volstore
   build:

@@ -19,7 +19,7 @@ def pin(containerfile: Path) -> None:
         # The raw manifest lists all architectures, and a digest is the hash of these bytes.
         manifest = subprocess.check_output(["skopeo", "inspect", "--raw", f"docker://{tag}"], timeout=120)
     except (OSError, subprocess.SubprocessError) as error:
-        sys.exit(f"The image's base stays as it is. Pinning it needs skopeo and the registry of {tag}: {error}")
+        sys.exit(f"Pinning the image's base needs skopeo (apt-get install skopeo) and the registry of {tag}: {error}")
     digest = f"sha256:{hashlib.sha256(manifest).hexdigest()}"
     containerfile.write_text(_DIGEST.sub(f"ARG DIGEST={digest}", text))
     sys.stdout.write(f"The image's base is {tag}@{digest}\n")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import subprocess
 import sys
 from hashlib import sha256
@@ -24,3 +26,22 @@ def test_the_base_is_pinned_again_and_stays_without_a_registry(tmp_path: Path) -
 def test_no_stage_is_built_on_a_tag_alone() -> None:
     lines = (CONTAINER / "Containerfile").read_text().splitlines()
     assert {line.split()[1] for line in lines if line.startswith("FROM")} == {"${PYTHON}@${DIGEST}"}
+
+
+def test_the_first_build_pins_its_base_and_later_ones_keep_it(tmp_path: Path) -> None:
+    for name in ("container", "kubernetes"):
+        shutil.copytree(CONTAINER.parent / name, tmp_path / "deploy" / name)
+    command = [
+        "make",
+        "-sf",
+        str(CONTAINER.parents[1] / "Makefile"),
+        "image",
+        "ENGINE=echo",
+        f"PYTHON={sys.executable}",
+    ]
+    for script in ("printf one", "exit 1"):
+        (tmp_path / "skopeo").write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / "skopeo").chmod(0o700)
+        said = subprocess.check_output(command, cwd=tmp_path, env={"PATH": f"{tmp_path}:{os.environ['PATH']}"})
+        assert b"build -f deploy/container/Containerfile -t volstore -t volstore:" in said
+        assert "ARG DIGEST=sha256:" in (tmp_path / "deploy/container/Containerfile").read_text()
