@@ -23,7 +23,7 @@ from volstore.private_files import replace_private
 _log = structlog.get_logger("volstore.tls")
 
 _LIST = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----", re.DOTALL)
-_SERIAL = re.compile(r"(?:0x)?[0-9A-Fa-f:]{1,60}", re.ASCII)
+_SERIAL = re.compile(r"(?:0x)?[0-9A-Fa-f][0-9A-Fa-f:]{0,59}", re.ASCII)
 
 
 class CertificateId(NamedTuple):
@@ -117,7 +117,9 @@ def _signed(one: x509.CertificateRevocationList, authority: x509.Certificate) ->
 def _serial(given: str, authority: x509.Certificate) -> int:
     path = Path(given)
     if not path.exists() and _SERIAL.fullmatch(given):
-        return int(given.replace(":", ""), 16)
+        if not 0 < (serial := int(given.replace(":", ""), 16)) < 2**159:
+            raise CertificateError(f"{given} is no file, and no certificate has this serial number")
+        return serial
     certificate = read_certificates(path)[0]
     if not issued_by([certificate], [authority]) or certificate == authority:
         raise CertificateError(f"{path} isn't signed by this authority, which can't revoke it")

@@ -178,3 +178,5 @@ def test_a_certificate_is_taken_back_by_its_file_or_number(cli: Cli) -> None:
     refused = cli("tls", "revoke", "cli-cli-key.pem")
     assert (refused.code, refused.stdout) == (1, "")
     assert "cli-cli-key.pem holds no certificate in PEM" in refused.stderr
+    for serial in ("0", ":", "f" * 60):
+        assert cli("tls", "revoke", serial).code == 1

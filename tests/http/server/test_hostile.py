@@ -262,3 +262,8 @@ async def test_a_body_for_what_is_not_supported_has_the_deadline_and_the_share_o
     writer.close()
     api.server.use(replace(SETTINGS, max_bodies_bytes=100_000))
     assert (await api.do("PUT", "/v1/volume/csi/v/create", data=bytes(200_000)))[0] == 503
+
+
+@pytest.mark.parametrize("path", ["volume/csi/a%0Aforged", "namespace/a%0aforged"])
+async def test_a_path_adds_no_line_to_its_refusal(api: Api, path: str) -> None:
+    assert (await api.do("DELETE", f"/v1/{path}"))[2].endswith("not found: a\\nforged")

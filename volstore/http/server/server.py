@@ -182,6 +182,8 @@ class HttpServer:
             if error.status == 403 and route is not None:
                 error.text = text_of(error, route.endpoint(request.method), Query(raw_query))
             reply, failure = refusal(error), error
+            if "%0a" in target_of(request).lower():  # Some texts have lines, but a quoted target must not add any.
+                reply.text = reply.text.replace("\n", "\\n")
         except (asyncio.CancelledError, ConnectionError):
             audited.left()
             _log.debug("http_client_left", method=request.method, path=path, request_id=request_id)
