@@ -14,6 +14,7 @@ from volstore.core import queries
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.model import READ, Allocation, Claim, Topology, Volume
 from volstore.http.endpoints import paging, views
+from volstore.http.server.prefixes import ByPrefixes
 from volstore.http.stream import lines
 
 
@@ -95,3 +96,10 @@ async def test_the_events_of_a_batch_get_one_slice_in_a_turn(api: Api, monkeypat
         assert [event["Key"] for event in (await stream.told())["Events"]] == list("abc")
         await api.do("PUT", "/v1/volumes", json={"Volumes": [volume(id) for id in "def"]})
         assert [event["Key"] for event in (await stream.told())["Events"]] == list("def")
+
+
+def test_a_waiter_is_found_once_however_many_nodes_of_a_volume_match() -> None:
+    waiters = ByPrefixes[str]()
+    for prefix in ("n", "n1", "n12", "n123", "m"):
+        waiters.add(prefix, prefix, "v")
+    assert sorted(waiters.matching_any({f"n{number}" for number in range(100)}, "v1")) == ["n", "n1", "n12"]

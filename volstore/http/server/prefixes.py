@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Generic, TypeVar
 
 Member = TypeVar("Member")
@@ -60,6 +60,15 @@ class ByPrefixes(Generic[Member]):
             if length <= len(texts[0]) and (inner := self._inner.get(texts[0][:length])) is not None:
                 yield from inner.matching(*texts[1:])
 
+    def matching_any(self, firsts: Collection[str], *texts: str) -> Iterator[Member]:
+        """As `matching`, with any of `firsts` as the first text. Each member comes once."""
+        starts = set(firsts)
+        for length in sorted(self._lengths, reverse=True):
+            starts = {text[:length] for text in starts}
+            for start in starts & self._inner.keys():
+                if len(start) == length:
+                    yield from self._inner[start].matching(*texts)
+
 
 class InNamespaces(Generic[Member]):
     """Members by prefixes, each for one namespace or (None) for all."""
@@ -91,3 +100,8 @@ class InNamespaces(Generic[Member]):
             members = self._by_namespace.get(chosen)
             if members is not None:
                 yield from members.matching(*texts)
+
+    def matching_any(self, namespace: str, firsts: Collection[str], *texts: str) -> Iterator[Member]:
+        for chosen in (namespace, None):
+            if (members := self._by_namespace.get(chosen)) is not None:
+                yield from members.matching_any(firsts, *texts)

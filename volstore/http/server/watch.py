@@ -103,9 +103,8 @@ class _VolumeLists:
 
     def showing(self, volume: Volume) -> Iterator[VolumeQuery]:
         yield from self._plain.matching(volume.namespace, volume.id, volume.plugin_id)
-        if self._of_nodes:
-            for node in claimed_nodes(volume):
-                yield from self._of_nodes.matching(volume.namespace, node, volume.id, volume.plugin_id)
+        if self._of_nodes and (nodes := claimed_nodes(volume)):
+            yield from self._of_nodes.matching_any(volume.namespace, nodes, volume.id, volume.plugin_id)
 
     def over(self, plugin_id: str) -> Iterator[VolumeQuery]:
         """The lists that may show volumes of the plugin."""
