@@ -37,15 +37,17 @@ from hypothesis import HealthCheck, Phase, given, settings, target
 from tests.http.cluster_admin import OneNode
 from tests.http.conftest import SETTINGS
 from tests.http.guarded import MANAGEMENT
-from tests.http.json.hostile_bodies import FULL, SHAPES, VALID, unforeseen
+from tests.http.json.hostile_bodies import FULL, SHAPES, VALID, stored_batches, unforeseen
 from tests.http.json.stuffed_bodies import stuffed
 from tests.http.registry import InProcessRegistry
 from volstore.core.acl.commands import PutAclToken
 from volstore.core.attach.commands import PutManagedNode
 from volstore.core.log_format import Outcome
 from volstore.core.model import Fingerprint, Node
+from volstore.core.room import BATCH_BYTES, BATCH_VALUES
 from volstore.http.endpoints.operator import operator_routes
 from volstore.http.json.reader import PIECE_BYTES
+from volstore.http.json.scan import weight_at_most
 from volstore.http.server.caller import hash_secret
 from volstore.http.server.declaration import Endpoint
 from volstore.http.server.router import API, Route
@@ -59,8 +61,12 @@ FIXED_BYTES = 1536 * 1024
 """Allowed besides, for any body: a connection's buffers, and the objects of one full row or of 1,000 empty ones."""
 FIXED_OF_REPORTS = {"/v1/allocations": 6 * 2**20, "/v1/node/{id}/attachments": 2 * 2**20}
 """These take more. They keep all values of a body, and a short one may have as many as one at the limit."""
+STORED_TIMES, STORED_VALUE_BYTES = 17, 400
+"""A batch that is stored may take this many times its body, and this much for each value: the request, the log's entry,
+the new rows and the answer exist at once, and a text with one wide character takes four bytes for each."""
 _WEIGHED = 3
 """The bodies of each route and order of size whose memory is counted, which is slow."""
+_STORED = "stored: "
 _TRIES = 3
 """A turn counts as too long if it was each time: now and then one is, whatever the body."""
 
@@ -201,7 +207,7 @@ class _Worst:
         took, status = _turn(self._address, self._loop, self._path, body)
         name = f"{shape}, {len(body):,} bytes: {status or 'closed'}"
         self.slowest = max(self.slowest, (math.inf if status == 500 else took, name))
-        alike = self._costliest.setdefault((len(body).bit_length() + 1) // 2, [])
+        alike = self._costliest.setdefault(0 if shape.startswith(_STORED) else (len(body).bit_length() + 1) // 2, [])
         alike[:] = heapq.nlargest(_WEIGHED, [*alike, (time.process_time() - began, name, body)])
         return took
 
@@ -209,11 +215,14 @@ class _Worst:
         """For the costliest bodies: the part of its own budget that each takes, the bytes, and its name."""
         for _, name, body in chain.from_iterable(self._costliest.values()):
             tracemalloc.start()
-            _send(self._address, self._path, body)
+            status = _send(self._address, self._path, body)
             _, peak = tracemalloc.get_traced_memory()
             tracemalloc.stop()
             allowed = MOST_MEMORY * len(body) + FIXED_OF_REPORTS.get(self._path, FIXED_BYTES)
-            yield peak / min(allowed, MOST_MEMORY * FULL), peak, name
+            allowed = min(allowed, MOST_MEMORY * FULL)
+            if status == 200 and name.startswith(_STORED):
+                allowed = FIXED_BYTES + STORED_TIMES * len(body) + STORED_VALUE_BYTES * weight_at_most(body)
+            yield peak / allowed, peak, name
 
 
 def _search(worst: _Worst, count: int) -> None:
@@ -243,6 +252,12 @@ def _bodies(endpoint: Endpoint) -> Iterator[tuple[str, bytes]]:
         name = endpoint.batch.list_name
         members = b",".join(VALID[name] % number for number in range(endpoint.batch.most - 1))
         yield "the longest valid batch", b'{"%b":[%b,%b]}' % (name.encode(), VALID[name].replace(b"%d", b""), members)
+        # The most that an ordinary token may send. deploy/security.md says what management's batches cost.
+        for rows in (28, 70):
+            for shape, body in stored_batches(name, rows).items():
+                if len(body) <= BATCH_BYTES and weight_at_most(body) <= BATCH_VALUES:
+                    # With other IDs, so that each makes new rows.
+                    yield _STORED + shape, body.replace(b'"ID":"x', b'"ID":"%d-' % len(body))
     for size in sorted({PIECE_BYTES, limit}):
         yield from stuffed(endpoint.body.schema(), size)
 

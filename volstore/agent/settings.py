@@ -197,7 +197,7 @@ SETTINGS: tuple[Setting, ...] = (
         "max_bodies_bytes",
         "SIZE",
         between(parse_size, "1MiB", "16GiB"),
-        "The total of all request bodies in flight; beyond it requests get 503. A quarter is for bodies up to 64 KiB.",
+        "All bodies in flight, with 24 bytes for each value; beyond it requests get 503. A quarter is for small ones.",
         "32MiB",
         number=True,
     ),

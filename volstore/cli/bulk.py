@@ -14,8 +14,8 @@ from volstore.cli.volume_changes import CHANGED, CREATED, Change, change
 from volstore.client import HttpError, SyncClient, segment
 from volstore.hcl.api_json import definition
 
-_MOST_VOLUMES, _MOST_BYTES = 500, 2 << 20
-"""The most volumes and bytes of one request. A server accepts 1,000 and 4 MiB."""
+_MOST_VOLUMES, _MOST_BYTES = 500, 1_000_000
+"""The most volumes and bytes of one request. A server accepts 1,000, and 1 MiB from an ordinary token."""
 _OF_ONE_VOLUME = (
     HTTPStatus.BAD_REQUEST,
     HTTPStatus.NOT_FOUND,

@@ -7,6 +7,8 @@ their effect. So the requests under way may exceed it.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec.msgpack import encode
 
 from volstore.core.claim_rules import is_held
@@ -24,6 +26,32 @@ SMALL_STUB_BYTES = 1024
 REWRITTEN_BYTES = 2 * 1024 * 1024
 """The most bytes of stored volumes that one batch may name. `apply` encodes and hashes all of each in one turn of the
 loop, however little the request says about it."""
+BATCH_BYTES, BATCH_VALUES = 1024 * 1024, 20_000
+"""The most bytes of a batch's body, and the most values that it stores in maps and lists. Every member decodes them in
+one turn of the loop."""
+
+
+def batch_refusal(command: Command, body_bytes: int, body_values: Callable[[], int]) -> Refusal | None:
+    """The refusal of a batch that would hold every member's loop for too long. Allocations store all `body_values`."""
+    if not isinstance(command, (MergeVolumes, UpdateVolumes, StoreAllocations)):
+        return None
+    name = "Allocations" if isinstance(command, StoreAllocations) else "Volumes"
+    if body_bytes > BATCH_BYTES:
+        has = f"{body_bytes} bytes, and your token may send {BATCH_BYTES}"
+    else:
+        values = body_values() if isinstance(command, StoreAllocations) else sum(map(_values, command.volumes))
+        if values <= BATCH_VALUES:
+            return None
+        has = f"{values} values, and your token may send {BATCH_VALUES}"
+    return Refusal(413, f"validation: {name}: this batch has {has}: send fewer at once")
+
+
+def _values(volume: Volume) -> int:
+    request, options = volume.requested_topologies, volume.mount_options
+    topologies = volume.topologies + (request.required + request.preferred if request else ())
+    flags = options.mount_flags if options else ()
+    flat = volume.context, volume.parameters, volume.secrets, volume.requested_capabilities, flags, topologies
+    return sum(len(one) for one in flat if one) + sum(len(one.segments) for one in topologies)
 
 
 def room_refusal(most_bytes: int, state: State, command: Command) -> Refusal | None:

@@ -207,7 +207,7 @@ async def test_the_cache_is_bounded(registry: InProcessRegistry, monkeypatch: py
 
 def read_all(renderer: VolumeRenderer, state: State, ids: list[str] = IDS) -> list[bytes]:
     found = (state.volume("default", id) for id in ids)
-    return [renderer.view(state, volume, UNRESTRICTED) for volume in found if volume is not None]
+    return [json for volume in found if volume and (json := renderer.view(state, volume, UNRESTRICTED))]
 
 
 def test_of_what_is_read_no_more_than_a_bound_is_kept(

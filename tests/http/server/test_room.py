@@ -121,3 +121,18 @@ async def test_an_allocation_without_room_is_refused_alone_also_when_the_batch_i
         assert (status, answer["Stored"]) == (200, ["a"])
         assert [(one["ID"], why in one["Error"]) for one in answer["Refused"]] == [("alloc-default", True)]
     assert not any("Other" in row.stub for row in api.registry.state.allocations())
+
+
+@pytest.mark.parametrize(("keys", "length", "what"), [(700, 1, "values"), (1, 40_000, "bytes")])
+async def test_a_token_can_not_send_a_batch_that_holds_every_member(
+    api: Api, keys: int, length: int, what: str
+) -> None:
+    much, ids = {f"{key}": "x" * length for key in range(keys)}, [f"x{number}" for number in range(30)]
+    assert await put(api, MANAGEMENT, "allocations", {"Allocations": [stub(id, NodeID="n1") for id in ids]}) == 200
+    for secret, name, rows in (
+        (client(api, 1, WRITES), "Volumes", [volume(id, Context=much) for id in ids]),
+        (NODE_SECRET, "Allocations", [stub(id, NodeID="n1", Other=much) for id in ids]),
+    ):
+        status, _, text = await api.do("PUT", f"/v1/{name.lower()}", json={name: rows}, **with_token(secret))
+        assert (status, f"{what}, and your token may send" in text) == (413, True)
+        assert await put(api, MANAGEMENT, name.lower(), {name: rows}) == 200
