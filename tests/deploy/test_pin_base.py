@@ -31,14 +31,8 @@ def test_no_stage_is_built_on_a_tag_alone() -> None:
 def test_the_first_build_pins_its_base_and_later_ones_keep_it(tmp_path: Path) -> None:
     for name in ("container", "kubernetes"):
         shutil.copytree(CONTAINER.parent / name, tmp_path / "deploy" / name)
-    command = [
-        "make",
-        "-sf",
-        str(CONTAINER.parents[1] / "Makefile"),
-        "image",
-        "ENGINE=echo",
-        f"PYTHON={sys.executable}",
-    ]
+    shutil.copy(CONTAINER.parents[1] / "Makefile", tmp_path)
+    command = ["make", "-s", "image", "ENGINE=echo", f"PYTHON={sys.executable}"]
     for script in ("printf one", "exit 1"):
         (tmp_path / "skopeo").write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / "skopeo").chmod(0o700)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import AsyncIterator
+from io import BytesIO
 from typing import Any
 
 import pytest
@@ -133,6 +135,7 @@ async def test_a_token_can_not_send_a_batch_that_holds_every_member(
         (client(api, 1, WRITES), "Volumes", [volume(id, Context=much) for id in ids]),
         (NODE_SECRET, "Allocations", [stub(id, NodeID="n1", Other=much) for id in ids]),
     ):
-        status, _, text = await api.do("PUT", f"/v1/{name.lower()}", json={name: rows}, **with_token(secret))
+        path, body = f"/v1/{name.lower()}", json.dumps({name: rows}).encode()
+        status, _, text = await api.do("PUT", path, data=BytesIO(body), **with_token(secret))
         assert (status, f"{what}, and your token may send" in text) == (413, True)
-        assert await put(api, MANAGEMENT, name.lower(), {name: rows}) == 200
+        assert (await api.do("PUT", path, data=BytesIO(body), **with_token(MANAGEMENT)))[0] == 200
