@@ -64,7 +64,7 @@ FIXED_OF_REPORTS = {"/v1/allocations": 6 * 2**20, "/v1/node/{id}/attachments": 2
 STORED_TIMES, STORED_VALUE_BYTES = 17, 400
 """A batch that is stored may take this many times its body, and this much for each value: the request, the log's entry,
 the new rows and the answer exist at once, and a text with one wide character takes four bytes for each."""
-_WEIGHED = 3
+_WEIGHED = 4
 """The bodies of each route and order of size whose memory is counted, which is slow."""
 _STORED = "stored: "
 _TRIES = 3
@@ -251,7 +251,10 @@ def _bodies(endpoint: Endpoint) -> Iterator[tuple[str, bytes]]:
     if endpoint.batch is not None:
         name = endpoint.batch.list_name
         members = b",".join(VALID[name] % number for number in range(endpoint.batch.most - 1))
-        yield "the longest valid batch", b'{"%b":[%b,%b]}' % (name.encode(), VALID[name].replace(b"%d", b""), members)
+        yield (
+            _STORED + "the longest batch",
+            b'{"%b":[%b,%b]}' % (name.encode(), VALID[name].replace(b"%d", b""), members),
+        )
         # The most that an ordinary token may send. deploy/security.md says what management's batches cost.
         for rows in (28, 70):
             for shape, body in stored_batches(name, rows).items():
