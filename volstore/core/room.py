@@ -50,8 +50,8 @@ def _values(volume: Volume) -> int:
     request, options = volume.requested_topologies, volume.mount_options
     topologies = volume.topologies + (request.required + request.preferred if request else ())
     flags = options.mount_flags if options else ()
-    flat = volume.context, volume.parameters, volume.secrets or {}, volume.requested_capabilities, flags, topologies
-    return sum(map(len, flat)) + sum(len(one.segments) for one in topologies)
+    flat = volume.context, volume.parameters, volume.secrets, volume.requested_capabilities, flags, topologies
+    return sum(map(len, flat)) + sum(len(one.segments or ()) for one in topologies)
 
 
 def room_refusal(most_bytes: int, state: State, command: Command) -> Refusal | None:

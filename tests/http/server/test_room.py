@@ -132,7 +132,7 @@ async def test_a_token_can_not_send_a_batch_that_holds_every_member(
     much, ids = {f"{key}": "x" * length for key in range(keys)}, [f"x{number}" for number in range(30)]
     assert await put(api, MANAGEMENT, "allocations", {"Allocations": [stub(id, NodeID="n1") for id in ids]}) == 200
     for secret, name, rows in (
-        (client(api, 1, WRITES), "Volumes", [volume(id, Context=much) for id in ids]),
+        (client(api, 1, WRITES), "Volumes", [volume(id, Context=much, Topologies=[{"Segments": None}]) for id in ids]),
         (NODE_SECRET, "Allocations", [stub(id, NodeID="n1", Other=much) for id in ids]),
     ):
         path, body = f"/v1/{name.lower()}", json.dumps({name: rows}).encode()
