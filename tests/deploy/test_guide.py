@@ -21,8 +21,7 @@ if os.environ.get("WHOLE_GUIDE"):  # `make try-guide`: each start of a node cost
     WALKED[1:1] = ["Restarts and upgrades", "A lost disk: the same name again"]
 _BLOCK = re.compile(r"^```(sh)?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "-- done\n"
-_CLONE = "/home/you/volstore"
-"""Where the guide's reader has the clone."""
+_HOME = "/home/you"
 
 
 def blocks(*sections: str) -> Iterator[tuple[bool, str]]:
@@ -89,9 +88,10 @@ def test_the_guide_leads_from_a_clone_to_a_cluster(tmp_path: Path) -> None:
                 if is_commands:
                     printed = paste(terminal, text)
                     continue
-                assert shape(printed.replace(str(clone), _CLONE)) == shape(text)
+                assert shape(printed.replace(str(tmp_path), _HOME)) == shape(text)
                 # "Run the commands that it prints."
                 if following := [line for line in printed.splitlines() if line.startswith("  ")]:
                     printed = paste(terminal, "\n".join(following))
     except NoMachines as error:
         pytest.skip(str(error))
+    assert not list(clone.rglob("*.pem")), "`git add` would publish keys in the clone, and `make clean` remove them"
