@@ -162,12 +162,14 @@ class Clocks:
 
     def look(self, server: Server) -> None:
         """After a step of this node: no token has ended too early on it."""
-        now, machine = self._world.scheduler.now, server.machine
+        now, state = self._world.scheduler.now, server.machine.fsm.state
+        log_time = server.machine.clock.now(state) if self._tokens else 0
         lives = _TTL * self._slowest
         while self._tokens and self._tokens[0].began + lives < now - 1:
             self._tokens.pop(0)
         for made in self._tokens:
-            if made.index <= machine.fsm.state.index and now < made.began + lives and not self._works(server, made):
+            must_work = made.index <= state.index and now < made.began + lives
+            if must_work and state.access.token_of(made.secret_hash, log_time) is None:
                 self._world.violated("tokens live", f"{made.secret_hash!r} ended after {now - made.began:.3f} s")
 
     @staticmethod

@@ -15,6 +15,8 @@ from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
 from typing import Any, TypeVar, cast
 
+from msgspec import Struct
+
 T = TypeVar("T")
 
 BUSY = 100_000
@@ -22,6 +24,25 @@ BUSY = 100_000
 and before each a leader may check 40 times for more commands."""
 _EARLY = 1e-6
 """Seconds by which a timer may fire early, from rounding between a node's clock and true time."""
+
+
+class Handle(Struct, eq=False):
+    """A scheduled callback, cheaper than asyncio's own. `due` is by the loop's clock."""
+
+    loop: NodeLoop
+    callback: Callable[..., object] | None
+    args: tuple[Any, ...]
+    context: Context
+    due: float | None = None
+
+    def cancel(self) -> None:
+        self.callback, self.args = None, ()
+
+    def cancelled(self) -> bool:
+        return self.callback is None
+
+    def when(self) -> float | None:
+        return self.due
 
 
 class Scheduler:
@@ -34,30 +55,30 @@ class Scheduler:
         self.busy: Callable[[], None] | None = None
         """Called when time doesn't get on."""
         self._second = (0.0, 0)
-        self._timers: list[tuple[float, int, asyncio.Handle, NodeLoop]] = []
-        self._ready: deque[tuple[asyncio.Handle, NodeLoop]] = deque()
+        self._timers: list[tuple[float, int, Handle]] = []
+        self.ready: deque[Handle] = deque()
         self._sequence = 0
 
-    def push(self, when: float, handle: asyncio.Handle, loop: NodeLoop) -> None:
+    def push(self, when: float, handle: Handle) -> None:
         self._sequence += 1
-        heapq.heappush(self._timers, (when, self._sequence, handle, loop))
-
-    def push_now(self, handle: asyncio.Handle, loop: NodeLoop) -> None:
-        self._ready.append((handle, loop))
+        heapq.heappush(self._timers, (max(self.now, when), self._sequence, handle))
 
     def run(self, until: float) -> None:
         """Let time pass up to `until`, or until somebody sets `stopped`."""
-        timers, ready = self._timers, self._ready
+        timers, ready = self._timers, self.ready
+        running = None
         try:
             while not self.stopped:
                 while timers and timers[0][0] <= self.now:
-                    _when, _sequence, handle, loop = heapq.heappop(timers)
-                    ready.append((handle, loop))
+                    ready.append(heapq.heappop(timers)[2])
                 if ready:
-                    handle, loop = ready.popleft()
-                    if not handle.cancelled():
+                    handle = ready.popleft()
+                    if handle.callback is not None:
                         self.steps += 1
-                        loop.execute(handle)
+                        if handle.loop is not running:  # each change is a system call
+                            running = handle.loop
+                            events._set_running_loop(running.face)
+                        handle.loop.execute(handle)
                     if self.steps > self._second[1] + BUSY:
                         self._check_pace()
                 elif timers and timers[0][0] <= until:
@@ -103,7 +124,7 @@ class NodeLoop:
         self._paused = False
         self._frozen_at: float | None = None
         self.was_frozen = False
-        self._withheld: list[asyncio.Handle] = []
+        self._withheld: list[Handle] = []
 
     # Asyncio's side.
 
@@ -112,23 +133,23 @@ class NodeLoop:
             return self._frozen_at
         return self._offset + self._rate * self.scheduler.now
 
-    def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> asyncio.Handle:
-        handle = asyncio.Handle(callback, args, self.face, context or copy_context())
+    def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> Handle:
+        handle = Handle(self, callback, args, context or copy_context())
         if not self.dead:
-            self.scheduler.push_now(handle, self)
+            self.scheduler.ready.append(handle)
         return handle
 
     def call_later(
         self, delay: float, callback: Callable[..., object], *args: Any, context: Context | None = None
-    ) -> asyncio.TimerHandle:
+    ) -> Handle:
         return self.call_at(self.time() + delay, callback, *args, context=context)
 
     def call_at(
         self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None
-    ) -> asyncio.TimerHandle:
-        handle = asyncio.TimerHandle(when, callback, args, self.face, context or copy_context())
+    ) -> Handle:
+        handle = Handle(self, callback, args, context or copy_context(), when)
         if not self.dead:
-            self.scheduler.push(self._true(when), handle, self)
+            self.scheduler.push(self.true_time(when), handle)
         return handle
 
     def create_future(self) -> asyncio.Future[Any]:
@@ -162,23 +183,23 @@ class NodeLoop:
         if not self.dead:
             self._failed(context.get("exception") or RuntimeError(context["message"]))
 
-    def _timer_handle_cancelled(self, _handle: asyncio.TimerHandle) -> None:
-        """Asyncio tells when a timer is cancelled; the scheduler skips it when it is due."""
-
     # The world's side.
 
-    def execute(self, handle: asyncio.Handle) -> None:
+    def execute(self, handle: Handle) -> None:
         if self.dead:
             return
         if self._paused:
             self._withheld.append(handle)
             return
-        if isinstance(handle, asyncio.TimerHandle) and handle.when() > self.time() + _EARLY:
+        if handle.due is not None and handle.due > self.time() + _EARLY:
             # The clock stood still for a while.
-            self.scheduler.push(self._true(handle.when()), handle, self)
+            self.scheduler.push(self.true_time(handle.due), handle)
             return
-        events._set_running_loop(self.face)
-        handle._run()
+        assert handle.callback is not None
+        try:
+            handle.context.run(handle.callback, *handle.args)
+        except (Exception, asyncio.CancelledError) as error:
+            self.call_exception_handler({"exception": error})
         if self._after is not None:
             self._after()
 
@@ -199,9 +220,8 @@ class NodeLoop:
         if self._frozen_at is not None:
             self._offset = self._frozen_at - self._rate * self.scheduler.now
         self._paused, self._frozen_at = False, None
-        withheld, self._withheld = self._withheld, []
-        for handle in withheld:
-            self.scheduler.push_now(handle, self)
+        self.scheduler.ready.extend(self._withheld)
+        self._withheld.clear()
 
     def kill(self) -> None:
         """End the process. Only the clean-up of dropped coroutines still runs, and it finds loop, disk and network
@@ -224,6 +244,3 @@ class NodeLoop:
     def true_time(self, local: float) -> float:
         """The true time at which this loop's clock shows `local`, if it isn't frozen meanwhile."""
         return (local - self._offset) / self._rate
-
-    def _true(self, when: float) -> float:
-        return max(self.scheduler.now, self.true_time(when))
