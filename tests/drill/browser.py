@@ -21,6 +21,8 @@ from typing import Any
 import aiohttp
 
 START_LIMIT = 60.0
+_PROGRAMS = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
+"""The first is the same engine without the windows and profiles around it."""
 _UNUSED = (
     # Each window would render the popups of its address bar: a second of processor time.
     "WebUIOmniboxPopup",
@@ -62,7 +64,7 @@ _FLAGS = (
 @cache
 def chromium() -> str | None:
     """The browser's program; None where there is none that runs (Ubuntu has one that only names its successor)."""
-    for program in filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))):
+    for program in filter(None, map(shutil.which, _PROGRAMS)):
         asked = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
         if asked.returncode == 0 and asked.stdout.startswith(("Chromium ", "Google Chrome ")):
             return program
