@@ -14,6 +14,8 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests.lanes import CORES, Lanes, place
+
 # The duration of an example depends on how busy the machine is, so it has no deadline.
 settings.register_profile("volstore", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("volstore")
@@ -31,7 +33,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 def pytest_collection(session: pytest.Session) -> Iterator[None]:
     """Collected tests live until the end. Each garbage collection would spend a third of a second on them."""
     gc.disable()
-    if session.config.args == session.config.getini("testpaths"):
+    if _runs_all(session.config):
         _compile_a_share(getattr(session.config, "workerinput", {}))
     try:
         return (yield)
@@ -39,6 +41,10 @@ def pytest_collection(session: pytest.Session) -> Iterator[None]:
         gc.freeze()
         gc.set_threshold(20_000)  # With the default of 700, collections take a twentieth of the tests' time.
         gc.enable()
+
+
+def _runs_all(config: pytest.Config) -> bool:
+    return bool(config.args == config.getini("testpaths"))
 
 
 def _compile_a_share(worker: Mapping[str, Any]) -> None:
@@ -52,25 +58,18 @@ def _compile_a_share(worker: Mapping[str, Any]) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Spread the tests with time limits over the first half, the longest first, and run simulations between them.
-
-    The former wait for most of their time, the latter only compute: side by side they leave no core idle. At the end
-    the long ones would run alone.
-    """
-    limits = {item: marker.args[0] for item in items if (marker := item.get_closest_marker("timeout"))}
-    long = sorted(limits, key=lambda item: -limits[item])
-    others = sorted(
-        (item for item in items if item not in limits), key=lambda item: "simulation" not in item.path.parts
-    )
-    between = len(others) // 2 // max(len(long), 1)
-    items[:] = [one for n, item in enumerate(long) for one in (item, *others[n * between : (n + 1) * between])]
-    items += others[len(long) * between :]
+    items.sort(key=lambda item: place(item.nodeid))
 
 
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_auto_num_workers() -> int:
-    """`-n auto`: two processes for each core, as most tests wait for a disk, a process or an election."""
-    return 2 * (os.cpu_count() or 1)
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Lanes | None:
+    return Lanes(config, log) if config.getvalue("dist") == "loadgroup" else None
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """`-n auto`: a process for each core, and some for tests that wait for a disk, a process or an election."""
+    return CORES + (4 if _runs_all(config) else 1)
 
 
 @pytest.fixture
