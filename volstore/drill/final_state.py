@@ -14,6 +14,7 @@ _EVERY = 0.1
 _WITHIN = 2.0
 _LIST_WITHIN = 60.0
 _AT_ONCE = 16
+_TRIES = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,11 +62,20 @@ async def _level(exchange: Exchange, nodes: Sequence[TargetNode], seconds: float
         await asyncio.sleep(_EVERY)
 
 
+async def _read(exchange: Exchange, node: TargetNode, path: str, parameters: Mapping[str, str]) -> Answer:
+    """A busy machine may be late with a connection or an election. That must not count as a lost write."""
+    for _ in range(_TRIES):
+        answer = await exchange.ask("GET", node.url, path, parameters, within=_LIST_WITHIN)
+        if answer.sent and answer.status != 503:
+            break
+    return answer
+
+
 async def _final(exchange: Exchange, node: TargetNode, said: Answer, prefix: str) -> Final:
     if said.status != 200:
         return Final(node.name, error=f"the request for its digest was answered: {said.status or ''} {said.text}")
     parameters = {"type": "csi", "namespace": NAMESPACE, "prefix": f"{prefix}-", "consistent": "true"}
-    answer = await exchange.ask("GET", node.url, "/v1/volumes", parameters, within=_LIST_WITHIN)
+    answer = await _read(exchange, node, "/v1/volumes", parameters)
     if answer.status != 200:
         return Final(node.name, error=f"the request for its volumes was answered: {answer.status or ''} {answer.text}")
     own, waiting = said.json(), asyncio.Semaphore(_AT_ONCE)
@@ -75,7 +85,7 @@ async def _final(exchange: Exchange, node: TargetNode, said: Answer, prefix: str
         async with waiting:
             path = f"/v1/volume/csi/{volume}"
             where = {"namespace": NAMESPACE, "consistent": "true"}
-            return volume, await exchange.ask("GET", node.url, path, where, within=_LIST_WITHIN)
+            return volume, await _read(exchange, node, path, where)
 
     for volume, found in await asyncio.gather(*(read(one["ID"]) for one in answer.json())):
         if found.status != 200:
