@@ -301,6 +301,7 @@ STAGED: dict[str, Act] = {
     "estrange": staged.estrange,
     "cut-off-leader": staged.cut_off_leader,
     "stall-leader-disk": staged.stall_leader_disk,
+    "slow-heir": staged.slow_heir,
     "hand-over": staged.hand_over,
     "stutter": staged.stutter,
     "go-back": staged.go_back,

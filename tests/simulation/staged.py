@@ -79,6 +79,39 @@ async def stall_leader_disk(world: World, fault: Fault) -> None:
         await asyncio.sleep(2.5)
 
 
+async def slow_heir(world: World, fault: Fault) -> None:
+    """A leader of three dies with a commit that only it knows of. The next one's disk hangs before its first commit."""
+    async with world.stage:
+        leader = await _well(world)
+        if leader is None or leader.node is None or world.calm:
+            return
+        others = [server for server in world.members() if server is not leader]
+        engine, send = leader.node.engine, leader.node.send
+        known = engine.commit_index
+        setattr(leader.node, "send", lambda peer, frame: engine.commit_index > known or send(peer, frame))  # noqa: B010
+        for server in others:
+            _stall_once_it_leads(server, fault.duration)
+        while engine.commit_index == known and not world.calm:  # noqa: ASYNC110 (nothing tells of a commit)
+            await asyncio.sleep(0.01)
+        leader.crash()
+        await asyncio.sleep(fault.duration + world.timing.election_max)
+        leader.start()
+
+
+def _stall_once_it_leads(server: Server, seconds: float) -> None:
+    node = server.node
+    assert node is not None
+    when_synced = node.journal.when_synced
+
+    def stalling(then: Callable[[BaseException | None], None]) -> None:
+        if node.engine.leads and not server.world.calm:
+            server.speed.stalled_until = server.world.scheduler.now + seconds
+            setattr(node.journal, "when_synced", when_synced)  # noqa: B010 (a method is replaced)
+        when_synced(then)
+
+    setattr(node.journal, "when_synced", stalling)  # noqa: B010 (as above)
+
+
 async def hand_over(world: World, fault: Fault) -> None:
     """A leader under load hands over to a member that is well: it leads, in the term after, at once (hole 24)."""
     async with world.stage:

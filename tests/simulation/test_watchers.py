@@ -4,27 +4,35 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from functools import cache
 from typing import Any
 
 import pytest
 
 from cluster.node.freshness import Freshness
+from tests.simulation.faults import Fault
 from tests.simulation.run import Plan, Result, draw_plan, run
 from volstore.core.events import Event, VolumeChanged
 from volstore.http.server.deadlines import Deadlines
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.watch import Watch
 
-BEHIND = {"deaf": 6.0, "between-two": 4.0, "slow-link": 3.0, "kill": 1.0}
-"""Followers fall behind and get snapshots."""
-NEW_LEADERS = {"kill": 12.0, "slow-link": 12.0, "slow-disk": 12.0, "one-way": 4.0}
-"""Leaders come and go, and are slow to commit their no-ops."""
+Faults = tuple[Fault, ...]
+
+BEHIND: Faults = ()
+"""Each seed draws its faults: followers fall behind and get snapshots."""
+_KINDS = {"deaf": 6.0, "between-two": 4.0, "slow-link": 3.0, "kill": 1.0}
+# Few seeds draw the next two by chance, and after each change of `cluster` others do.
+NEW_LEADERS = tuple(Fault(at, "slow-heir", "", "", 1.5, 0.0) for at in (0.0, 5.0))
+"""New leaders are slow to commit what shows them what was committed before."""
+WITHOUT_SNAPSHOTS = (Fault(1.5, "crash", "follower", "", 2.5, 0.0), Fault(3.5, "unreadable", "leader", "", 0.0, 1.0))
+"""A follower that fell behind waits for a snapshot, and hears its leader meanwhile."""
 SEEDS = (*range(5000, 5030), 7000)
 pytestmark = pytest.mark.xdist_group("watchers")  # most mistakes are found by one seed, which must pass once only
 
 
-def plan(seed: int, kinds: dict[str, float] = BEHIND) -> Plan:
+def plan(seed: int, faults: Faults) -> Plan:
     """Many clients watch for changes."""
     changes = {
         "registry": True,
@@ -34,16 +42,13 @@ def plan(seed: int, kinds: dict[str, float] = BEHIND) -> Plan:
         "think": 0.15,
         "nodes": 3,
     }
-    return draw_plan(seed, kinds=lambda _random: dict(kinds), changes=changes)
-
-
-WITHOUT_SNAPSHOTS = {"deaf": 6.0, "between-two": 4.0, "unreadable": 12.0}
-"""Followers that fell behind wait for a snapshot, and hear their leader meanwhile."""
+    drawn = draw_plan(seed, kinds=lambda _random: dict(_KINDS), changes=changes)
+    return replace(drawn, faults=faults or drawn.faults)
 
 
 @cache
-def without_a_mistake(seed: int, kinds: tuple[tuple[str, float], ...]) -> Result:
-    return run(plan(seed, dict(kinds)))
+def without_a_mistake(seed: int, faults: Faults) -> Result:
+    return run(plan(seed, faults))
 
 
 Break = Callable[[pytest.MonkeyPatch], None]
@@ -136,7 +141,7 @@ def _counts_from_every_heartbeat(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Freshness, "heard", heard)
 
 
-MISTAKES: tuple[tuple[Break, str, dict[str, float]], ...] = (
+MISTAKES: tuple[tuple[Break, str, Faults], ...] = (
     (_loses_some_events, "no lost wake-up", BEHIND),
     (_wakes_no_lists, "no lost wake-up", BEHIND),
     (_wakes_nobody_for_a_snapshot, "no lost wake-up", BEHIND),
@@ -155,30 +160,28 @@ MISTAKES: tuple[tuple[Break, str, dict[str, float]], ...] = (
 FIRST: dict[Break, int] = {
     _wakes_nobody_for_a_snapshot: 2,
     _waits_between_the_look_and_the_place: 3,
-    _counts_a_new_leaders_state_as_fresh: 3,
-    _counts_from_every_heartbeat: 8,
 }
 """Where among the seeds to begin, as those before don't show it at present."""
 
 
-@pytest.mark.parametrize(("mistake", "invariant", "kinds"), MISTAKES, ids=lambda value: getattr(value, "__name__", ""))
+@pytest.mark.parametrize(("mistake", "invariant", "faults"), MISTAKES, ids=lambda value: getattr(value, "__name__", ""))
 def test_a_mistake_in_the_way_of_a_read_is_found_by_seeds_that_pass_without_it(
-    mistake: Break, invariant: str, kinds: dict[str, float], monkeypatch: pytest.MonkeyPatch
+    mistake: Break, invariant: str, faults: Faults, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for seed in SEEDS[FIRST.get(mistake, 0) :]:
         with monkeypatch.context() as patch:
             mistake(patch)
-            found = run(plan(seed, kinds)).violation
+            found = run(plan(seed, faults)).violation
         if found is not None:
             assert found[0] == invariant, f"seed {seed}: {found}"
-            assert without_a_mistake(seed, tuple(kinds.items())).violation is None
+            assert without_a_mistake(seed, faults).violation is None
             return
     pytest.fail(f"none of {SEEDS} finds it")
 
 
 def test_a_client_that_follows_something_is_woken_by_changes_and_hangs_up_at_times() -> None:
     """Otherwise nobody would find the mistakes above."""
-    result = without_a_mistake(SEEDS[0], tuple(BEHIND.items()))
+    result = without_a_mistake(SEEDS[0], BEHIND)
     assert result.violation is None
     assert result.woken > 50
     assert result.hung_up > 10
