@@ -147,7 +147,7 @@ class World:
             loop.call_soon(event.set)
         return outcome
 
-    async def changed(self, loop: asyncio.AbstractEventLoop, seconds: float) -> None:
+    async def changed(self, loop: object, seconds: float) -> None:
         """Until something was applied, at most so long."""
         event = asyncio.Event()
         assert isinstance(loop, NodeLoop)
