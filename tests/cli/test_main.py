@@ -226,6 +226,8 @@ async def test_completion_prints_a_script_for_each_shell(shell: str, cli: Cli) -
     result = await cli("completion", shell)
     assert result.code == 0
     assert "_VOLSTORE_COMPLETE" in result.stdout
+    assert ("split --max 1" in result.stdout) is (shell == "fish")
+    assert ("\ncompdef _volstore_completion volstore\nif" in result.stdout) is (shell == "zsh")
     assert "volstore" in result.stdout
 
 
@@ -247,6 +249,7 @@ async def test_commands_and_ids_are_completed(server: RecordedServer) -> None:
     server.will_answer("GET", "/v1/plugins?type=csi", json=[{"ID": "ebs"}, {"ID": "nfs"}])
 
     assert await completed("volstore vol") == ["volume"]
+    assert await completed("volstore volume status -wa") == ["-watch"]
     assert await completed("volstore volume ") == [
         "apply",
         "claim",

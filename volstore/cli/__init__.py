@@ -101,7 +101,12 @@ def completion(ctx: click.Context, shell: str) -> None:
     """
     found = get_completion_class(shell)
     assert found is not None  # click has a class for each choice
-    echo(found(ctx.find_root().command, {}, PROGRAM, COMPLETION_VARIABLE).source())
+    script = found(ctx.find_root().command, {}, PROGRAM, COMPLETION_VARIABLE).source()
+    if shell == "fish":  # It would cut IDs and help at a comma.
+        script = script.replace('string split ","', 'string split --max 1 ","')
+    if shell == "zsh":  # From a file, as in packages, the second Tab would only register the function.
+        script = script.replace("\nif [[ $zsh", f"\ncompdef _{PROGRAM}_completion {PROGRAM}\nif [[ $zsh")
+    echo(script)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -56,6 +56,11 @@ class SingleDash(click.Command):
                 raise click.UsageError(f"There is no {name}: {instead}") from None
             raise
 
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        if incomplete[:1] != "-" or not incomplete[1:2].isalpha():
+            return super().shell_complete(ctx, incomplete)
+        return [CompletionItem(one.value[1:], help=one.help) for one in super().shell_complete(ctx, f"-{incomplete}")]
+
     def get_short_help_str(self, limit: int = 0) -> str:
         """The whole first sentence, however long: lists of commands wrap it."""
         return super().get_short_help_str(_LONGEST_SENTENCE)
