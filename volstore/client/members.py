@@ -62,14 +62,15 @@ class Members:
             return answer  # the patience is used up
         if request.method != "GET" and self.does_once:
             keyed = request._replace(headers={**request.headers, "Idempotency-Key": key or new_key()})
-            answer = await self._repeat(keyed, harmless=True)
+            answer = await self.repeat(keyed, harmless=True)
             if self._connection.token or answer.status != 400 or b"Idempotency-Key is kept for" not in answer.body:
                 return answer
             self._may_send_keys = False
-        return await self._repeat(request, harmless=request.method == "GET")
+        return await self.repeat(request, harmless=request.method == "GET")
 
-    async def _repeat(self, request: Request, *, harmless: bool) -> Answer:
-        """`harmless`: it may be repeated even if it was executed."""
+    async def repeat(self, request: Request, *, harmless: bool) -> Answer:
+        """As `ask`, without a key and at the members known so far. `harmless`: it may be repeated even if it was
+        executed."""
         end = last = None
         unusable: set[str] = set()
         for attempt in count(1):
@@ -115,9 +116,7 @@ class Members:
         """Learn the other members, if the token has the right. Nomad's members don't give their API's address."""
         headers = {"X-Nomad-Token": self._connection.token} if self._connection.token else {}
         try:
-            answer = await self._repeat(
-                Request("GET", MEMBERS, headers, seconds=min(seconds, ANSWERING)), harmless=True
-            )
+            answer = await self.repeat(Request("GET", MEMBERS, headers, seconds=min(seconds, ANSWERING)), harmless=True)
         except Unreachable as error:
             error.sent = False  # the caller's own request wasn't
             raise

@@ -1,4 +1,4 @@
-"""The registry over HTTP: one member at a time, the next one when that fails.
+"""The registry over HTTP, through `volstore.client` and its failover.
 
 All requests are about this node: its work, its reports, its claims. Its secret serves as its token; only the first
 registration needs a token with the right to write nodes.
@@ -11,13 +11,13 @@ import ssl
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlencode
 
 import msgspec
 import structlog
 
-from volstore.client import Answer, ClientError, segment
-from volstore.client.exchange import Request
+from volstore.client import Answer, ClientError, Connection, segment
+from volstore.client.exchange import request_of
+from volstore.client.members import Members
 from volstore.client.over_streams import OverStreams
 from volstore.node.identity import Identity
 from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
@@ -50,21 +50,18 @@ class Registry:
         self, servers: tuple[str, ...], identity: Identity, *, tls: ssl.SSLContext | None, token_file: Path | None
     ) -> None:
         self.identity = identity
-        self._servers = servers
-        self._tls = tls
         self._token_file = token_file
-        self._at = 0
-        self._transport: OverStreams | None = None
+        self._transport = OverStreams(tls)
+        # Without patience: the agent's loops have their own pauses, and say meanwhile why they wait.
+        self._members = Members(Connection(",".join(servers)), self._transport, patience=0)
         self.known, self.unknown = asyncio.Event(), asyncio.Event()
         """Whether the registry knows this node, according to its answers."""
 
     async def __aenter__(self) -> Registry:
-        self._transport = OverStreams(self._tls)
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        if self._transport is not None:
-            await self._transport.close()
+        await self._transport.close()
 
     async def ask(
         self,
@@ -76,42 +73,19 @@ class Registry:
         seconds: float = ANSWER_SECONDS,
         token: str | None = None,
     ) -> Answer:
-        """The answer of the first member that gives one; 5xx and 429 don't count. Raises RegistryUnavailable with the
-        last error.
-        """
-        why = "no server is given"
-        for _ in self._servers:
-            server = self._servers[self._at % len(self._servers)]
-            try:
-                answer = await self._ask_one(server, method, path, body, parameters or {}, seconds, token)
-            except ClientError as error:
-                why = str(error)
-            else:
-                if answer.status < 500 and answer.status != 429:
-                    return answer
-                why = f"{server}: {answer.text.strip()[:_TEXT] or answer.status}"
-            self._at += 1
-        raise RegistryUnavailable(why)
+        """The answer of the first member that gives one; 5xx and 429 don't count. Raises RegistryUnavailable.
 
-    async def _ask_one(
-        self,
-        server: str,
-        method: str,
-        path: str,
-        body: Any,
-        parameters: Mapping[str, str],
-        seconds: float,
-        token: str | None,
-    ) -> Answer:
-        if self._transport is None:
-            raise RuntimeError("the registry is used outside of its `async with`")
-        data = None if body is None else (body if isinstance(body, bytes) else msgspec.json.encode(body))
-        target = f"{path}?{urlencode(parameters)}" if parameters else path
-        headers = {
-            "X-Nomad-Token": self.identity.secret if token is None else token,
-            "Content-Type": "application/json",
-        }
-        return await self._transport.send(server, Request(method, target, headers, data, seconds))
+        Each request of an agent says what is or shall be, so it may be executed twice.
+        """
+        caller = Connection(token=self.identity.secret if token is None else token)
+        request = request_of(caller, method, path, (parameters or {}).items(), msgspec.to_builtins(body), seconds)
+        try:
+            answer = await self._members.repeat(request, harmless=True)
+        except ClientError as error:
+            raise RegistryUnavailable(str(error)) from None
+        if answer.status >= 500 or answer.status == 429:
+            raise RegistryUnavailable(f"{answer.server}: {answer.text[:_TEXT] or answer.status}")
+        return answer
 
     async def done(self, method: str, path: str, body: Any = None, **options: Any) -> Answer:
         """As `ask`, but also raises Refused."""
