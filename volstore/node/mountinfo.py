@@ -81,17 +81,17 @@ def _mount(line: bytes) -> Mount:
         dash = fields.index(b"-", 6)
         return Mount(
             device=fields[2].decode(),
-            root=_plain(fields[3]),
-            point=_plain(fields[4]),
+            root=plain(fields[3]),
+            point=plain(fields[4]),
             options=frozenset(fields[5].decode().split(",")),
-            fs_type=_plain(fields[dash + 1]),
+            fs_type=plain(fields[dash + 1]),
             shared=any(field.startswith(b"shared:") for field in fields[6:dash]),
         )
     except (IndexError, ValueError):
         raise ValueError(f"this is no line of mountinfo: {line[:200]!r}") from None
 
 
-def _plain(field: bytes) -> str:
+def plain(field: bytes) -> str:
     """Decode space, tab, newline and backslash, which are octal numbers here. `os.fsencode` restores bytes that aren't
     UTF-8."""
     if b"\\" in field:

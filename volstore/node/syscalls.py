@@ -1,10 +1,13 @@
-"""mount(2), umount2(2) and setns(2). Each may hang: call them through `children.in_child`."""
+"""System calls that Python lacks. Mounting and unmounting may hang: do them through `children.in_child`."""
 
 from __future__ import annotations
 
 import ctypes
+import fcntl
 import os
-from typing import Final
+import struct
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 from volstore.node.mountinfo import Mount
 
@@ -17,6 +20,13 @@ _MS_STRICTATIME: Final = 1 << 24
 _MNT_DETACH: Final = 2
 _UMOUNT_NOFOLLOW: Final = 8
 _CLONE_NEWNS: Final = 1 << 17
+_NS_GET_NSTYPE: Final = 0xB703
+_NS_MNT_GET_NEXT: Final = 0x8010B70B
+_NS_MNT_GET_PREV: Final = 0x8010B70C
+_AT_FDCWD: Final = -100
+_AT_STATX_DONT_SYNC: Final = 0x4000
+_STATX_TYPE_INO_MNT_ID: Final = 0x1101
+_STATX: Final = struct.Struct("=28xH2xQ88xIIIIQ104x")
 # Options that a remount would otherwise remove.
 _KEPT: Final = {"nosuid": 2, "nodev": 4, "noexec": 8, "noatime": 1024, "nodiratime": 2048, "relatime": 1 << 21}
 
@@ -25,9 +35,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 def _mount(source: str | None, target: str, flags: int) -> None:
     from_ = os.fsencode(source) if source is not None else None
-    if _libc.mount(from_, os.fsencode(target), None, ctypes.c_ulong(flags), None) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), target)
+    _checked(_libc.mount(from_, os.fsencode(target), None, ctypes.c_ulong(flags), None), target)
 
 
 def bind(source: str, target: str) -> None:
@@ -54,17 +62,61 @@ def make_read_only(mount: Mount) -> None:
 def unmount(target: str, *, detach: bool = False) -> None:
     """Remove the topmost mount. A busy one stays (EBUSY), unless `detach` removes it now and frees it later."""
     flags = _UMOUNT_NOFOLLOW | (_MNT_DETACH if detach else 0)
-    if _libc.umount2(os.fsencode(target), flags) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), target)
+    _checked(_libc.umount2(os.fsencode(target), flags), target)
 
 
-def unmount_for(process: str, target: str) -> None:
-    """Unmount a path as the process with this directory in /proc sees it. The caller stays in that namespace."""
-    namespace, root = (os.open(f"{process}/{name}", os.O_RDONLY) for name in ("ns/mnt", "root"))
-    if _libc.setns(namespace, _CLONE_NEWNS) != 0:
+def enter(namespace: int) -> None:
+    """Move this process to the root of the mount namespace with this descriptor."""
+    _checked(_libc.setns(namespace, _CLONE_NEWNS))
+
+
+def is_mount_namespace(namespace: int) -> bool:
+    return fcntl.ioctl(namespace, _NS_GET_NSTYPE) == _CLONE_NEWNS
+
+
+def mount_namespaces() -> Iterator[int]:
+    """A descriptor of each other mount namespace, open until the next one. Raises OSError before Linux 6.12."""
+    for direction in (_NS_MNT_GET_NEXT, _NS_MNT_GET_PREV):
+        present = os.open("/proc/self/ns/mnt", os.O_RDONLY)
+        try:
+            while True:
+                last, present = present, fcntl.ioctl(present, direction, bytearray(16))
+                os.close(last)
+                yield present
+        except FileNotFoundError:  # the end of the list
+            continue
+        finally:
+            os.close(present)
+
+
+def memory_file() -> int:
+    """A descriptor of a file without a name or a disk."""
+    return _checked(_libc.memfd_create(b"volstore", 1))
+
+
+class FileFacts(NamedTuple):
+    """`device` and `mount_id` are as in mountinfo. `mount_id` is 0 before Linux 5.8."""
+
+    device: str
+    inode: int
+    mode: int
+    mount_id: int
+    stands_for: int
+    """The device of a device node."""
+
+
+def file_facts(link: str) -> FileFacts | None:
+    """What the kernel remembers of a file, as behind a link in /proc. Unlike stat(2), this asks no server that may be
+    dead. None if the file is gone."""
+    found = ctypes.create_string_buffer(_STATX.size)
+    if _libc.statx(_AT_FDCWD, os.fsencode(link), _AT_STATX_DONT_SYNC, _STATX_TYPE_INO_MNT_ID, found) != 0:
+        return None
+    mode, inode, *node, major, minor, mount_id = _STATX.unpack(found.raw)
+    return FileFacts(f"{major}:{minor}", inode, mode, mount_id, os.makedev(*node))
+
+
+def _checked(result: int, path: str | None = None) -> int:
+    if result < 0:
         number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), process)
-    os.fchdir(root)
-    os.chroot(".")
-    unmount(target)
+        raise OSError(number, os.strerror(number), path)
+    return result

@@ -120,13 +120,13 @@ async def hide(host: Host, path: str, origin: tuple[str, str], *, detach: bool) 
 async def hide_copies(host: Host, target: str, path: str, origin: tuple[str, str]) -> None:
     """Unmount the path in private copies of the host's mounts, as the kernel does in all other copies. Raises Refused
     if one is in use. One that stays for another reason holds the volume in the next step (`users.other_mount`)."""
-    for process, point in await users.copies(host.paths, target, path, origin):
+    for namespace, point in await users.copies(host.paths, target, path, origin):
         try:
-            await in_child(partial(syscalls.unmount_for, str(process), point))
+            await in_child(partial(namespace.unmount, point))
         except OSError as error:
             if error.errno == errno.EBUSY:
-                raise Refused(f"{host.busy(point)}, in the mount namespace of process {process.name}") from None
-            log.warning("copy_not_unmounted", path=point, process=process.name, reason=error.strerror)
+                raise Refused(f"{host.busy(point)}, in {namespace.name}") from None
+            log.warning("copy_not_unmounted", path=point, namespace=namespace.number, reason=error.strerror)
 
 
 def _opened(path: str) -> int:

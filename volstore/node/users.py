@@ -3,30 +3,47 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import stat
-from collections.abc import Callable, Collection, Iterator
-from operator import itemgetter
+from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 
-from volstore.node import mountinfo
+import structlog
+
+from volstore.node import mountinfo, namespaces, processes, syscalls
+from volstore.node.children import in_child
 from volstore.node.mountinfo import Mount
+from volstore.node.namespaces import Namespace
 from volstore.node.paths import NAMELESS, Paths, VolumeKey
+from volstore.node.processes import named
+
+_LINKS_A_TURN = 256
+
+log = structlog.get_logger()
 
 
 def using(path: str) -> list[str]:
     """Processes with their directory, root or open files in a mount."""
-    return _named(lambda process: any(_links_into(process, path)))
+    return named(lambda process: any(_is_in(processes.link(one), path) for one in processes.handles(process)))
 
 
 def writing(path: str) -> list[str]:
-    """Processes that could go on writing to a mount after a lazy unmount."""
-    return _named(lambda process: _writes(process, path))
+    """Processes and loop devices that could go on writing to a mount after a lazy unmount."""
+    found = named(lambda process: _writes(process, path))
+    for file in Path("/sys/block").glob("loop*/loop/backing_file"):
+        try:
+            if _is_in(os.fsdecode(file.read_bytes()).removesuffix("\n"), path):
+                found.append(f"/dev/{file.parts[3]}")
+        except OSError:  # it was detached meanwhile
+            continue
+    return found
 
 
 def naming(path: str) -> list[str]:
     """Processes with a path in their command line, as `mount` has."""
-    return _named(lambda process: os.fsencode(path) in (process / "cmdline").read_bytes())
+    return named(lambda process: os.fsencode(path) in (process / "cmdline").read_bytes())
 
 
 async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idle: bool) -> str:
@@ -35,6 +52,8 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
     which no process writes now.
     """
     target, table = paths.target(key, item), mountinfo.read()
+    if idle and (user := await _device_user(target, key)):
+        return user
     if not table.at(target):
         return ""
     volume = table.at(target)[-1]
@@ -43,14 +62,17 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
     drivers = tuple(mount.point for mount in here[: here.index(volume)])
     others = {one.origin for one in here if one.point.startswith(paths.base + "/") and key.hash not in one.point}
     own_end = target.removeprefix(paths.base)
-    for processes in _by_namespace():
-        home = Path(f"/proc/{os.getpid()}") in processes
-        await asyncio.sleep(0)
-        mounts = [mount for mount in _mounts_of(processes, volume.device) if _shows(mount, volume)]
+    visible: list[tuple[list[Path], set[int]]] = []
+    async for namespace in namespaces.every():
+        home = namespace.is_home
+        visible.append((namespace.processes, {int(line.split()[0]) for line in namespace.lines(volume.device)}))
+        mounts = [mount for mount in namespace.mounts(volume.device) if _shows(mount, volume)]
         # A namespace with the target is the host's, a copy of it, or the driver's.
         start = next((at for at, mount in enumerate(mounts) if mount.point.endswith(own_end)), None)
         if start is None and any(key.hash in mount.point for mount in mounts):
             continue  # it belongs to another agent on this kernel
+        if idle and (point := _overlay_on(namespace, target, path)):
+            return f"an overlay at {point} writes to the volume, for {', '.join(_users(namespace))}"
         for at, mount in enumerate(mounts):
             # Without a record, any bind on this host may be the user's path.
             harmless = mount.read_only and not (home and item.startswith(NAMELESS))
@@ -63,31 +85,101 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
                 continue
             # A copy of our mount ends with it. One that has outlasted it counts as any other mount.
             follows = ours and start is not None and (key.hash in mount.point or bool(table.at(path)))
-            if idle and not follows:
-                who = ["this host"] if home else _named(Path.exists, processes)
-            else:
-                who = _writers(processes, mount.point)
-            if who:
+            if who := _users(namespace) if idle and not follows else _writers(namespace.processes, mount.point):
                 return f"the volume is also mounted at {mount.point}, for {', '.join(who)}"
+    if not idle or any(mount.origin == volume.origin for mount in table.at(path)):
+        return ""  # the costly search of all open files comes once, after the user's path is gone
+    for some, mount_ids in visible:
+        for process in some:
+            if await _writes_unseen(process, mount_ids, volume, path) and (who := named(Path.exists, [process])):
+                return f"a lazily unmounted or foreign mount of the volume is open in {who[0]}"
     return ""
 
 
-async def copies(paths: Paths, target: str, path: str, origin: tuple[str, str]) -> list[tuple[Path, str]]:
-    """Copies of our mount at a user's path, in namespaces that began as copies of the host's: a process there, and the
-    mount point as it sees it. Copies that another mount covers are left out."""
-    own_end, found = target.removeprefix(paths.base), []
-    for processes in _by_namespace():
-        await asyncio.sleep(0)
-        if Path(f"/proc/{os.getpid()}") in processes:
+async def _device_user(target: str, key: VolumeKey) -> str:
+    """Describes a use of a block volume that doesn't go through its target; "" if there is none."""
+    device = syscalls.file_facts(target)
+    if device is None or not stat.S_ISBLK(device.mode):
+        return ""
+    try:
+        await in_child(lambda: os.open(target, os.O_RDONLY | os.O_EXCL | os.O_NONBLOCK))
+    except OSError as error:
+        if error.errno == errno.EBUSY:
+            return "a mounted file system, a device mapper or a program holds the device (see lsblk)"
+        log.warning("device_not_checked", path=target, reason=error.strerror)  # a dead one must be able to leave
+
+    def writes(link: str) -> bool:
+        found = syscalls.file_facts(link)
+        same = found is not None and stat.S_ISBLK(found.mode) and found.stands_for == device.stands_for
+        return same and _may_write_in(link)
+
+    async for namespace in namespaces.every():
+        # A driver's own program may have the device open, as those for NBD do.
+        others = () if namespace.is_home or key.hash.encode() in namespace.table else namespace.processes
+        if who := named(lambda process: any(map(writes, processes.handles(process))), others):
+            return f"the device is open in {', '.join(who)}"
+    return ""
+
+
+def _users(namespace: Namespace) -> list[str]:
+    return ["this host"] if namespace.is_home else named(Path.exists, namespace.processes) or [namespace.name]
+
+
+def _overlay_on(namespace: Namespace, *paths: str) -> str:
+    """The mount point of an overlay whose upper directory is in one of the paths. It has a hidden mount of that."""
+    for line in namespace.lines("overlay"):
+        upper = mountinfo.plain(line.partition(b",upperdir=")[2].partition(b",")[0])
+        if any(path and _is_in(upper, path) for path in paths):
+            return mountinfo.plain(line.split(b" ")[4])
+    return ""
+
+
+async def _writes_unseen(process: Path, mount_ids: set[int], volume: Mount, path: str) -> bool:
+    """Whether it can write to the volume through a mount that its namespace lacks, as after `umount -l`."""
+    try:
+        links = [*processes.handles(process), *processes.shared_mappings(process)]
+    except OSError:  # it has ended meanwhile
+        return False
+    others: set[int] = set()
+    for count, link in enumerate(links):
+        if count % _LINKS_A_TURN == 0:
+            await asyncio.sleep(0)
+        name = processes.link(link)
+        found = syscalls.file_facts(link) if name.startswith("/") else None
+        if found is None or found.device != volume.device or not found.mount_id or found.mount_id in mount_ids:
             continue
-        if any(mount.point.endswith(own_end) for mount in _mounts_of(processes, origin[0])):
-            visible = {mount.point: mount.origin for mount in _mounts_of(processes) if mount.point.endswith(path)}
-            found += [(processes[0], point) for point, shown in visible.items() if shown == origin]
+        if found.inode in others or stat.S_ISCHR(found.mode) or not _may_write_in(link):
+            continue
+        if volume.root == "/" or _is_in(name, volume.point) or (path and _is_in(name, path)):
+            return True
+        # The volume is a part of its file system. The name begins at the mount's root, which may be the volume's.
+        try:
+            await in_child(partial(_find, volume.point + name.rstrip("/"), found.inode))
+        except (FileNotFoundError, NotADirectoryError):
+            others.add(found.inode)
+        else:
+            return True
+    return False
+
+
+def _find(path: str, inode: int) -> None:
+    if os.lstat(path).st_ino != inode:
+        raise OSError(errno.ENOENT, "another file has this name")
+
+
+async def copies(paths: Paths, target: str, path: str, origin: tuple[str, str]) -> list[tuple[Namespace, str]]:
+    """Copies of our mount at a user's path, in namespaces that began as copies of the host's, with their mount points.
+    Copies that another mount covers are left out."""
+    own_end, found = target.removeprefix(paths.base), []
+    async for namespace in namespaces.every():
+        if not namespace.is_home and any(mount.point.endswith(own_end) for mount in namespace.mounts(origin[0])):
+            visible = {mount.point: mount.origin for mount in namespace.mounts() if mount.point.endswith(path)}
+            found += [(namespace, point) for point, shown in visible.items() if shown == origin]
     return found
 
 
-def _writers(processes: Collection[Path], path: str) -> list[str]:
-    return _named(lambda process: _writes(process, path), processes)
+def _writers(among: Collection[Path], path: str) -> list[str]:
+    return named(lambda process: _writes(process, path), among)
 
 
 def _shows(mount: Mount, volume: Mount) -> bool:
@@ -98,66 +190,9 @@ def _is_in(path: str, directory: str) -> bool:
     return path == directory or path.startswith(directory.rstrip("/") + "/")
 
 
-def _all() -> list[Path]:
-    return [process for process in Path("/proc").iterdir() if process.name.isdigit()]
-
-
-def _by_namespace() -> Collection[list[Path]]:
-    """A process sees only the mounts below its root. So each list begins with the widest view: this process, or the one
-    with the shortest root. The kernel's threads, which may see nothing, are left out."""
-    found: dict[str, list[tuple[int, Path]]] = {}
-    own = str(os.getpid())
-    for process in _all():
-        try:
-            _, namespace, root = (os.readlink(f"{process}/{name}") for name in ("exe", "ns/mnt", "root"))  # noqa: PTH115  # 1,000s
-        except OSError:  # it has ended meanwhile, or has no program
-            continue
-        found.setdefault(namespace, []).append((0 if process.name == own else len(root), process))
-    return [[process for _, process in sorted(some, key=itemgetter(0))] for some in found.values()]
-
-
-def _mounts_of(processes: list[Path], device: str = "") -> list[Mount]:
-    """The mounts in the namespace of these processes: those of a device, or all."""
-    wanted = f" {device} ".encode() if device else b""
-    for process in processes:
-        try:
-            lines = (process / "mountinfo").read_bytes().split(b"\n")
-        except OSError:  # it has ended meanwhile
-            continue
-        return list(mountinfo.parse(b"\n".join(line for line in lines if wanted in line)))
-    return []
-
-
-def _named(are_meant: Callable[[Path], bool], among: Collection[Path] = (), most: int = 5) -> list[str]:
-    """Processes as "name[pid]", chosen by their directories in /proc."""
-    found = []
-    for process in among or _all():
-        try:
-            if are_meant(process):
-                found.append(f"{(process / 'comm').read_text(errors='replace').strip()}[{process.name}]")
-        except OSError:  # it has ended meanwhile
-            continue
-        if len(found) == most:
-            break
-    return found
-
-
-def _links_into(process: Path, path: str) -> Iterator[str]:
-    for link in (process / "cwd", process / "root", *(process / "fd").iterdir()):
-        try:
-            to = os.readlink(link)  # noqa: PTH115  # 10,000s of these
-        except OSError:  # it was closed meanwhile
-            continue
-        if _is_in(to, path):
-            yield str(link)
-
-
 def _writes(process: Path, path: str) -> bool:
-    if any(map(_may_write_in, _links_into(process, path))):
-        return True
-    # A shared mapping needs no open file.
-    shared = (line for line in (process / "maps").read_bytes().split(b"\n") if b" rw-s " in line)
-    return any(_is_in(os.fsdecode(line.split(maxsplit=5)[-1]), path) for line in shared)
+    links = (*processes.handles(process), *processes.shared_mappings(process))
+    return any(_is_in(processes.link(link), path) and _may_write_in(link) for link in links)
 
 
 def _may_write_in(link: str) -> bool:
@@ -165,9 +200,11 @@ def _may_write_in(link: str) -> bool:
     parent, _, name = link.rpartition("/")
     if not parent.endswith("/fd"):
         return True
+    if (found := syscalls.file_facts(link)) is None:
+        return os.path.lexists(link)
+    if stat.S_ISDIR(found.mode):
+        return True
     try:
-        if stat.S_ISDIR(os.stat(link).st_mode):  # noqa: PTH116  # of /proc
-            return True
         with open(f"{parent}info/{name}") as file:  # noqa: PTH123
             flags = next(line.split()[1] for line in file if line.startswith("flags:"))
     except (OSError, StopIteration):  # The file was closed meanwhile, or its storage is gone.

@@ -1,0 +1,145 @@
+"""Mounts that no process has in its table hold a volume, too."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from tests.csi.world import World, attachment, claim, needs_root, until
+from tests.node.test_leaving import _MAPS, mounted, release, running
+from volstore.node import mountinfo, namespaces, syscalls
+
+pytestmark = needs_root
+_THREAD = """
+import ctypes, os, sys, threading
+def stay():
+    libc, namespace = ctypes.CDLL(None), os.open(sys.argv[1], os.O_RDONLY)
+    assert libc.unshare(0x200) == libc.setns(namespace, 0) == 0
+    os.close(namespace)
+    print(flush=True)
+    sys.stdin.read()
+threading.Thread(target=stay).start()
+"""
+
+
+@contextlib.contextmanager
+def deserted(world: World, holder: str, script: str = "true") -> Iterator[str]:
+    """A private copy of the host's mounts whose last process has ended. Gives a path to it."""
+    with contextlib.ExitStack() as held:
+        with running("unshare", "-m", "sh", "-ec", f"{script}; echo; exec cat") as pid:
+            way = f"/proc/{pid}/ns/mnt"
+            if holder == "descriptor":
+                way = f"/proc/{os.getpid()}/fd/{held.enter_context(Path(way).open()).fileno()}"
+            elif holder == "thread":
+                owner = held.enter_context(running(sys.executable, "-ISc", _THREAD, way))
+                way = next(f"{one}/ns/mnt" for one in Path(f"/proc/{owner}/task").iterdir() if one.name != str(owner))
+            else:
+                (file := world.root / "namespace").touch()
+                syscalls.bind(str(file), str(file))
+                syscalls.make_private(str(file))
+                syscalls.bind(way, way := str(file))
+                held.callback(syscalls.unmount, way, detach=True)
+        yield way
+
+
+def refusal(world: World) -> str:
+    release(world)
+    until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+    return world.error()
+
+
+def goes(world: World) -> None:
+    release(world, force=True)  # other work ends the pause
+    until(lambda: world.state("a1") == "gone", world.error)
+
+
+@pytest.mark.parametrize("holder", ["file", "descriptor", "thread"])
+def test_a_bind_in_a_namespace_without_a_process_holds_the_volume(world: World, holder: str) -> None:
+    async def found() -> list[int]:
+        return [one.number async for one in namespaces.every() if os.fsencode(inside) in one.table]
+
+    world.volume()
+    (inside := world.root / "inside").mkdir()
+    with deserted(world, holder, f"mount --bind {mounted(world)} {inside}") as way:
+        number = Path(way).stat().st_ino
+        assert f"also mounted at {inside}, for mount namespace {number}" in refusal(world)
+        with mock.patch.object(syscalls, "mount_namespaces", side_effect=OSError(errno.ENOTTY, "an older kernel")):
+            assert asyncio.run(found()) == [number]
+    goes(world)
+
+
+def test_a_mere_copy_without_a_process_loses_the_volume(world: World) -> None:
+    world.volume()
+    (world.user / "db").mkdir()
+    path = mounted(world)
+    with deserted(world, "file") as way:
+        release(world)
+        until(lambda: world.state("a1") == "gone", world.error)
+        assert subprocess.check_output(["nsenter", f"--mount={way}", "ls", path]) == b""
+
+
+@pytest.mark.parametrize("script", ["exec 3>> {path}/data", "cd {path}", 'exec "$0" -ISc "$1" {path}/data'])
+def test_a_writer_in_a_lazily_unmounted_path_holds_the_volume(world: World, script: str) -> None:
+    world.volume()
+    path = mounted(world)
+    with running("sh", "-ec", f"{script.format(path=path)}; echo; exec cat", sys.executable, _MAPS) as pid:
+        syscalls.unmount(str(path), detach=True)
+        assert f"[{pid}]" in refusal(world)
+    goes(world)
+
+
+def test_an_overlay_holds_the_volume_with_its_upper_directory(world: World) -> None:
+    world.volume()
+    path, over = mounted(world), world.root / "over"
+    for directory in (over, path / "upper", path / "work"):
+        directory.mkdir()
+    options = f"lowerdir={over},upperdir={path}/upper,workdir={path}/work"
+    if subprocess.run(["mount", "-t", "overlay", "-o", options, "overlay", over], check=False).returncode:
+        pytest.skip("this kernel mounts no overlay on the file system of /tmp")
+    assert f"an overlay at {over}" in refusal(world)
+    syscalls.unmount(str(over))
+    goes(world)
+
+
+def test_force_leaves_no_file_to_a_loop_device(world: World) -> None:
+    (world.volume() / "image").write_bytes(bytes(4096))
+    loop = subprocess.check_output(["losetup", "--find", "--show", mounted(world) / "image"], text=True).strip()
+    try:
+        release(world, force=True)
+        until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+        assert f"{loop} would go on writing" in world.error()
+    finally:
+        subprocess.run(["losetup", "--detach", loop], check=True)
+
+
+@pytest.mark.parametrize(
+    ("script", "words"),
+    [
+        ("mkfs.ext4 -q {target}; mount {target} {inside}", "holds the device"),
+        ("cp -a {target} {inside}/node; umount -l {base}; exec 3<> {inside}/node", "the device is open in"),
+    ],
+)
+def test_a_block_volume_stays_while_its_device_is_used(world: World, script: str, words: str) -> None:
+    disk = partial(attachment, external_id=world.block(size=4 << 20).name, attachment_mode="block-device")
+    (inside := world.root / "inside").mkdir()
+    world.start_driver()
+    world.start_agent()
+    world.want(disk(claim()))
+    world.published()
+    (target,) = mountinfo.read().below(f"{world.paths.base}/p")
+    script = script.format(target=target, inside=inside, base=world.paths.base)
+    with running("unshare", "-m", "sh", "-ec", f"{script}; echo; exec cat"):
+        world.want(disk(claim(released=True), state="leaving"))
+        until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+        assert words in world.error()
+    world.gone()
