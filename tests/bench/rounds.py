@@ -3,7 +3,8 @@ root.
 
 In each round another machine mounts every volume, reads the previous one's data, and writes more.
 Meanwhile agents, drivers and the registry's leader are killed or stopped in the middle of their calls, and machines
-lose their power, are fenced, and return. No two machines may ever have one volume; in the end nothing may be left.
+lose their power, are fenced, and return. No two machines may ever have one volume; in the end nothing may be left,
+and no secret may be in a file, a log or a metric.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from tests.csi.driver import Fault
 from tests.csi.fleet import Fleet, fleet_of
 from tests.csi.machine import Machine
 from tests.csi.world import until
+from volstore.agent.keys import create_keys
 
 FILE_SYSTEMS, DISKS = ("db1", "db2"), ("disk1.img",)
 VOLUMES = FILE_SYSTEMS + DISKS
@@ -51,6 +53,12 @@ FAULTS = (
     Fault(call="ControllerPublishVolume", kind="dies_after"),
     Fault(call="ControllerUnpublishVolume", kind="dies"),
     Fault(call="ControllerUnpublishVolume", kind="fails_after"),
+)
+LONG_STOPS = (
+    ("NodePublishVolume", "driver"),
+    ("NodeUnpublishVolume", "agent"),
+    ("NodeUnstageVolume", "driver"),
+    ("NodeStageVolume", "agent"),
 )
 
 
@@ -138,13 +146,14 @@ class Rounds:
     # One round.
 
     def round(self, *, long: bool) -> None:
-        lost = self.random.choice(self.machines) if self.random.random() < 0.15 else None
+        lost = self.random.choice(self.machines) if self.random.random() < 0.15 and not long else None
         if lost is not None:
             self._lose(lost)
         targets = {volume: self._another(self.place.get(volume)) for volume in VOLUMES}
+        disturbances = [(0.0, "long stops", self._long_stop())] if long else self._disturbances()
         with ThreadPoolExecutor() as pool:
             moves = [pool.submit(self._move, volume, target) for volume, target in targets.items()]
-            disturbing = [pool.submit(self._disturb, *each) for each in self._disturbances(long=long)]
+            disturbing = [pool.submit(self._disturb, *each) for each in disturbances]
             _results(moves + disturbing)
         self._check_places()
         if lost is not None:
@@ -200,7 +209,7 @@ class Rounds:
 
     # Faults.
 
-    def _disturbances(self, *, long: bool) -> list[tuple[float, str, Callable[[], None]]]:
+    def _disturbances(self) -> list[tuple[float, str, Callable[[], None]]]:
         """When in the round, what, and how."""
         machines = [machine for machine in self.machines if machine.is_on]
         chosen: list[tuple[float, str, Callable[[], None]]] = []
@@ -218,11 +227,20 @@ class Rounds:
                 )
             )
             chosen.append((self.random.uniform(0, 4), kind, act))
-        if long:
-            machine = self.random.choice(machines)
-            process = self.random.choice((machine.agent, machine.driver))
-            chosen.append((self.random.uniform(0.5, 1.5), "long stops", lambda: _stop(process, self.long_seconds)))
         return chosen
+
+    def _long_stop(self) -> Callable[[], None]:
+        """Make the next call of some kind slow. The result stops its driver or its agent in the middle of it."""
+        call, who = LONG_STOPS[self.done.get("long stops", 0) % len(LONG_STOPS)]
+        before = len(self.fleet.calls(call))
+        self.fleet.faults(Fault(call=call, kind="late", seconds=5))
+
+        def stop() -> None:
+            request = str(until(lambda: self.fleet.calls(call)[before:], f"{call} is made", COMMAND_SECONDS)[0])
+            time.sleep(1)  # the drivers share a lock while they choose a fault
+            _stop(getattr(next(one for one in self.machines if one.paths.base in request), who), self.long_seconds)
+
+        return stop
 
     def _disturb(self, after: float, kind: str, act: Callable[[], None]) -> None:
         time.sleep(after)
@@ -275,6 +293,8 @@ class Rounds:
         self.guard.end()
         if self.guard.found:
             raise Broken(self.guard.found)
+        if leaks := self.fleet.leaks():
+            raise Broken(f"the secret is in {', '.join(leaks)}")
         return time.monotonic() - began
 
     def close(self) -> None:
@@ -319,7 +339,9 @@ def main() -> int:
         print("mounting needs root")
         return 1
     folder = Path(tempfile.mkdtemp(prefix="vr-", dir="/tmp"))
-    with fleet_of(folder, asked.servers, attaches=True, needs_secret=True) as fleet:
+    create_keys(folder / "keys")
+    flags = ("--encryption-key-file", str(folder / "keys"))
+    with fleet_of(folder, asked.servers, flags, attaches=True, needs_secret=True) as fleet:
         rounds = Rounds(fleet, asked.seed, asked.long_seconds)
         try:
             rounds.begin()

@@ -235,6 +235,15 @@ class Fleet:
             return []
         return [call for line in lines if (call := msgspec.json.decode(line))["call"] == name]
 
+    def leaks(self) -> list[str]:
+        """The files, logs and metrics of servers and hosts that contain the volumes' secret."""
+        folders = {*(server.folder for server in self.servers), *(host.root for host in self.hosts)}
+        texts = {str(file): file.read_bytes() for folder in folders for file in folder.rglob("*") if file.is_file()}
+        for server in self.servers:
+            client = SyncClient(Connection(server.url, **self.identity))
+            texts[f"metrics of {server.name}"], _ = client.transfer("GET", "/v1/metrics?format=prometheus")
+        return [name for name, text in texts.items() if SECRET.encode() in text]
+
     def close(self) -> None:
         for host in self.hosts:
             host.close()
@@ -242,8 +251,8 @@ class Fleet:
 
 
 @contextlib.contextmanager
-def fleet_of(folder: Path, servers: int = 1, **driver: Any) -> Iterator[Fleet]:
-    with agents(folder, servers, *SERVER_FLAGS) as members:
+def fleet_of(folder: Path, servers: int = 1, flags: tuple[str, ...] = (), **driver: Any) -> Iterator[Fleet]:
+    with agents(folder, servers, *SERVER_FLAGS, *flags) as members:
         fleet = Fleet(members, **driver)
         try:
             fleet.serve()
