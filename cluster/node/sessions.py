@@ -68,6 +68,12 @@ def encode_batch(items: list[Item]) -> bytes:
     return _pack([_FORMAT, items])
 
 
+def lone_batch(session: bytes, command: bytes) -> bytes:
+    """The batch of a command that no running member proposes. `session` is new; a leader ends it, as it is no
+    member's."""
+    return encode_batch([opening(session.hex(), session, b""), proposal(session, 1, 1, command)])
+
+
 class ReplicatedState:
     """The replicated state: the state machine and the members' sessions."""
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from cluster.api import LogError, Member
 from cluster.ports import Disk, Random
-from cluster.raft.engine import CONFIGURATION
+from cluster.raft.engine import BATCH, CONFIGURATION
 from cluster.raft.membership import Configuration, Configurations
 from cluster.storage import identity
 from cluster.storage.identity import DataIdentity
@@ -36,17 +36,18 @@ class Plan(Struct, frozen=True):
 
 async def plan(disk: Disk, keys: Keyring) -> Plan:
     """Preview `recover`. Raises LogError if it is impossible, or if a node runs on the directory."""
-    return await _with_survivor(disk, keys, None, "")
+    return await _with_survivor(disk, keys, None, "", b"")
 
 
-async def recover(disk: Disk, keys: Keyring, random: Random, address: str = "") -> Plan:
+async def recover(disk: Disk, keys: Keyring, random: Random, address: str = "", first: bytes = b"") -> Plan:
     """Recover. Returns the plan with the new cluster's id. `keys` are the directory's encryption keys. `address`
-    replaces the member's own, unless it is empty. Raises LogError if it fails; it may then be repeated.
+    replaces the member's own, unless it is empty. `first`: a batch that tells the state machine of the loss, before
+    any other of the new cluster. Raises LogError if it fails; it may then be repeated.
     """
-    return await _with_survivor(disk, keys, random, address)
+    return await _with_survivor(disk, keys, random, address, first)
 
 
-async def _with_survivor(disk: Disk, keys: Keyring, random: Random | None, address: str) -> Plan:
+async def _with_survivor(disk: Disk, keys: Keyring, random: Random | None, address: str, first: bytes) -> Plan:
     try:
         disk.lock()
     except BlockingIOError as error:
@@ -57,7 +58,7 @@ async def _with_survivor(disk: Disk, keys: Keyring, random: Random | None, addre
             raise LogError("this is no member's data directory: it holds no identity")
         journal = Journal.open(disk, reserve_bytes=0, keys=keys, owner=who.incarnation)
         try:
-            return await _survivor(disk, keys, who, journal, random, address)
+            return await _survivor(disk, keys, who, journal, random, address, first)
         finally:
             await journal.close()
     except (JournalError, OSError) as error:
@@ -67,7 +68,7 @@ async def _with_survivor(disk: Disk, keys: Keyring, random: Random | None, addre
 
 
 async def _survivor(
-    disk: Disk, keys: Keyring, who: DataIdentity, journal: Journal, random: Random | None, address: str
+    disk: Disk, keys: Keyring, who: DataIdentity, journal: Journal, random: Random | None, address: str, first: bytes
 ) -> Plan:
     snapshot = _newest_snapshot(SealedDisk(disk, keys, who.incarnation), journal)
     members = _members(journal, snapshot)
@@ -84,6 +85,8 @@ async def _survivor(
         identity.replace(disk, who)
         alone = Configuration((Member(mine.name, address or mine.address, mine.incarnation),))
         journal.set_vote(journal.term + 1, None)
+        if first:  # before the configuration: with that, the node can serve
+            journal.append(bytes([BATCH]) + first, journal.term)
         journal.append(bytes([CONFIGURATION]) + alone.encode(), journal.term)
         await journal.sync()
     lost = tuple(sorted(m.name for m in members if m.name != who.name))

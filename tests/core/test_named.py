@@ -9,6 +9,7 @@ import pytest
 from tests.core.machine import volume
 from volstore.core import named
 from volstore.core.acl.commands import PutClusterKeys
+from volstore.core.attach.commands import ConfirmHosts, NoteRecovery
 from volstore.core.commands import (
     AdvanceTime,
     BoundHistory,
@@ -21,7 +22,7 @@ from volstore.core.commands import (
 from volstore.core.frozen import Frozen
 from volstore.core.named import named_in
 
-OF_THE_CLUSTER = {AdvanceTime, BoundHistory, PutClusterKeys}
+OF_THE_CLUSTER = {AdvanceTime, BoundHistory, ConfirmHosts, NoteRecovery, PutClusterKeys}
 
 
 @pytest.mark.parametrize("command", [kind for kind in get_args(Command) if kind not in OF_THE_CLUSTER])

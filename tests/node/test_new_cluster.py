@@ -1,14 +1,18 @@
-"""A backup goes into a new cluster, while a host that it lacks has a volume."""
+"""A new cluster begins with a backup or an outdated disk, while a host that it lacks has a volume."""
 
 from __future__ import annotations
 
 import shutil
+from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
-from tests.csi.fleet import Fleet
-from tests.csi.world import needs_root, until
+from tests.csi.fleet import Fleet, fleet_of
+from tests.csi.world import PLUGIN, needs_root, until
 from tests.node.test_leaving import done, told
+from volstore.agent import offline
+from volstore.cli import node_repairs
 from volstore.client import Connection, HttpError, SyncClient
 
 SNAPSHOT = "/v1/operator/snapshot"
@@ -39,3 +43,44 @@ def test_a_host_that_joined_after_the_backup_keeps_its_volume(fleet: Fleet) -> N
     client.transfer("PUT", f"{SNAPSHOT}?hosts_checked=true", backup)
     until(lambda: f"node {late.id} has it" in str(list(told(early, Do="mount", Volume="db1", Wait=0))), early.text)
     assert (early.holds(), late.holds()) == (False, True)
+
+
+@needs_root
+@pytest.mark.parametrize("way", ["recover", "restore from before the first agent", "the same, in place"])
+def test_a_silent_host_keeps_a_volume_whose_claim_was_lost(tmp_path: Path, way: str) -> None:
+    with fleet_of(tmp_path) as fleet:  # its storage lets any number of hosts mount a volume
+        (server,), other, silent = fleet.servers, fleet.host("h1"), fleet.host("h2")
+        client, data = SyncClient(Connection(server.url)), server.folder / server.name
+        if way == "recover":
+            other.start()
+        else:
+            client.request("PUT", "/v1/node/n", {}, {"Status": "ready", "CSINodePlugins": {PLUGIN: {"Healthy": True}}})
+        fleet.volume()
+        backup, _ = client.transfer("GET", SNAPSHOT)
+        shutil.copytree(data, tmp_path / "outdated")
+        silent.start()
+        done(silent, Do="mount", Volume="db1")
+        silent.kill_agent()
+        if way != "the same, in place":
+            server.kill()
+            shutil.rmtree(data)
+            if way == "recover":
+                offline.recover((tmp_path / "outdated").rename(data))
+            fleet.serve()
+        if way != "recover":
+            client.transfer("PUT", SNAPSHOT, backup)
+            other.start()
+
+        def refused(words: str) -> bool:
+            answers = str(list(told(other, Do="mount", Volume="db1", Wait=0)))
+            assert "'Text': 'claimed'" not in answers
+            return words in answers
+
+        if way != "the same, in place":
+            until(lambda: refused("volstore node hosts-checked"), other.text)
+            silent.start_agent()
+            until(lambda: fleet.node(silent.id), silent.text)
+            assert CliRunner().invoke(node_repairs.hosts_checked, ["-address", server.url]).exit_code == 0
+        until(lambda: refused(f"node {silent.id} has it"), other.text)
+        client.request("PUT", f"/v1/node/{silent.id}/fence", {}, {"Force": True})
+        done(other, Do="mount", Volume="db1")

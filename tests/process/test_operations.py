@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import msgspec
 import pytest
 
 from cluster.storage.disk import RealDisk
@@ -19,6 +20,7 @@ from tests.bench.failover import Load
 from tests.process.agents import Agent, add_plugin, agents, free_ports, get, leader, ready, until, volume
 from volstore.agent import offline
 from volstore.backup.archive import unpack
+from volstore.core.attach.rows import Loss
 from volstore.core.snapshot import Reader
 
 
@@ -206,6 +208,7 @@ async def test_a_backup_under_load_is_restored_elsewhere_byte_for_byte(tmp_path:
         assert before <= await registered(session, others[0])
         for node in others:
             *restored, note = rows(await backup(session, node))
+            restored.remove(msgspec.msgpack.encode(Loss(restored_at, recovered=False)))  # hosts are yet to be checked
             assert restored == rows(saved)
             assert b"restores" in note  # the history's own word of it
         digests = {(await get(session, f"{node.url}/v1/operator/node"))[1]["digest"] for node in others}

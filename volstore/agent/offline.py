@@ -9,11 +9,13 @@ import os
 import random
 import shutil
 import stat
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from cluster.api import LogError
+from cluster.node.sessions import lone_batch
 from cluster.storage import identity, kept
 from cluster.storage.disk import RealDisk
 from cluster.storage.first_sealing import seal_directory
@@ -22,6 +24,8 @@ from cluster.storage.sealing import Keyring
 from cluster.tools import inspect
 from cluster.tools import recover as disaster
 from volstore.agent.keys import KeysError, node_keyring
+from volstore.core import log_format
+from volstore.core.attach.commands import NoteRecovery
 
 DEV_MARKER = "volstore-dev"
 _LOCK = "lock"
@@ -129,15 +133,19 @@ def recover(directory: Path, key_file: Path | None = None, address: str = "") ->
     return (
         f"{plan.name} is a cluster of one now, with the new cluster id {plan.cluster_id}. Start it {how} (if its "
         "configuration has a cluster_id, put the new one there), check its state, then start new nodes with empty "
-        "data directories and --join."
+        "data directories and --join.\n"
+        "With node agents: mounted volumes stay, but hosts get no others until you run `volstore node hosts-checked`. "
+        "All fences have ended: fence again each host that is still off."
     )
 
 
 def _plan(directory: Path, key_file: Path | None, *, for_real: bool, address: str = "") -> disaster.Plan:
     keys, disk = _keyring(key_file), _open_to_write(directory)
     try:
-        work = disaster.recover(disk, keys, random.SystemRandom(), address) if for_real else disaster.plan(disk, keys)
-        return asyncio.run(work)
+        if not for_real:
+            return asyncio.run(disaster.plan(disk, keys))
+        first = lone_batch(os.urandom(16), log_format.encode(log_format.Stamped(time.time_ns(), NoteRecovery())))
+        return asyncio.run(disaster.recover(disk, keys, random.SystemRandom(), address, first))
     except LogError as error:
         raise OfflineError(f"{directory}: {error}") from None
     finally:

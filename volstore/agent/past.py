@@ -29,6 +29,7 @@ from cluster.storage.sealing import Keyring
 from cluster.storage.snapshot_format import SnapshotDamaged
 from cluster.tools import past
 from volstore.agent.keys import KeysError, node_keyring
+from volstore.core.attach.commands import NoteRecovery
 from volstore.core.commands import AdoptRestore, CommitRestore, ReplaceRegistry, ReplaceState, RestoreBackup
 from volstore.core.fsm import Fsm
 from volstore.core.log_format import UnknownCommand, decode
@@ -38,7 +39,7 @@ NICE = 10
 """The running node has priority on the processor."""
 
 
-_RESTORING = AdoptRestore | CommitRestore | ReplaceRegistry | ReplaceState | RestoreBackup
+_RESTORING = AdoptRestore | CommitRestore | ReplaceRegistry | ReplaceState | RestoreBackup | NoteRecovery
 """Commands that may move the index by more than one."""
 
 
@@ -65,7 +66,7 @@ class _Until:
         outcome = self.fsm.apply(command)
         self.fsm.take_events()
         if before is not None and self._index is not None and self.fsm.state.index > self._index:
-            self.fsm.restore(before.chunks())  # The backup came from another cluster with higher indexes.
+            self.fsm.restore(before.chunks())  # The index has leapt over the requested one.
             raise _Reached
         self.time = stamped.time
         return outcome

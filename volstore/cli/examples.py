@@ -45,6 +45,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "plugin dir": ("volstore plugin dir /srv/volumes -socket=/run/dir/csi.sock -node-id=host-1",),
     "plugin status": ("volstore plugin status", "volstore plugin status -verbose ebs"),
     "node adopt": ("volstore node adopt",),
+    "node hosts-checked": ("volstore node hosts-checked",),
     "node cancel": ("volstore node cancel op-1234-0",),
     "node drain": (
         "volstore node drain d5000001",

@@ -1,4 +1,4 @@
-"""Repairs of differences between hosts and the registry: `volstore node adopt` and `node cancel`."""
+"""Repairs of differences between hosts and the registry: `volstore node adopt`, `cancel` and `hosts-checked`."""
 
 from __future__ import annotations
 
@@ -50,4 +50,20 @@ def cancel(client: SyncClient, operation_id: str) -> None:
     echo(f"Operation {operation_id} counts as done")
 
 
-COMMANDS = (adopt, cancel)
+@click.command("hosts-checked", cls=SingleDash)
+@connected
+def hosts_checked(client: SyncClient) -> None:
+    """Let hosts get volumes again after a recovery.
+
+    After `operator recover`, or a restore into a new cluster, a host that the registry doesn't know may have volumes.
+    You vouch that each host with an agent is off, or listed by `volstore node status`. If that isn't true, two hosts
+    may write to one disk.
+    """
+    try:
+        client.request("PUT", "/v1/operator/hosts-checked", {})
+    except ClientError as error:
+        raise Failed(f"Error confirming the hosts: {error}") from None
+    echo("Hosts get volumes again, once each listed one has reported or is fenced")
+
+
+COMMANDS = (adopt, cancel, hosts_checked)

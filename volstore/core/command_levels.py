@@ -28,10 +28,12 @@ from volstore.core.acl.rights import level_of_rules
 from volstore.core.attach.commands import (
     CancelOperation,
     CloseAttempt,
+    ConfirmHosts,
     DrainNode,
     EndAttempt,
     FenceHost,
     FenceNode,
+    NoteRecovery,
     PutManagedNode,
     ReportAttachments,
     ReportHost,
@@ -62,6 +64,7 @@ from volstore.core.commands import (
     ReplaceState,
     ReportAllocations,
     RestoreBackup,
+    RestoreElsewhere,
     RestorePiece,
     SetNodeStatus,
     StoreAllocations,
@@ -158,6 +161,9 @@ CAME_AT: dict[type, int] = {
     FenceHost: 7,
     ReportHost: 7,
     RestoreBackup: 7,
+    NoteRecovery: 8,
+    ConfirmHosts: 8,
+    RestoreElsewhere: 8,
 }
 """The level that introduced each kind. A command is proposed only if every member knows its level."""
 
@@ -224,6 +230,8 @@ def older_form(command: Command) -> Command | None:
             return PutManagedNode(first) if manages else PutNode(first)
         case UpdateDrain(id, drain):
             return DrainNode(id, drain is not None)
+        case RestoreElsewhere(id, keep_access):
+            return RestoreBackup(id, keep_access)
         case RestoreBackup(id, keep_access):
             return ReplaceRegistry(id) if keep_access else ReplaceState(id)
         case ReplaceState():

@@ -252,6 +252,12 @@ class RestoreBackup(Frozen, frozen=True, tag="restore-backup"):
     keep_access: bool = False
 
 
+class RestoreElsewhere(RestoreBackup, frozen=True, tag="restore-elsewhere"):
+    """As RestoreBackup, for another cluster's backup (attach/losses.py). `hosts_checked`: as ConfirmHosts."""
+
+    hosts_checked: bool = False
+
+
 class AbandonRestore(Frozen, frozen=True, tag="abandon-restore"):
     """Drop the received pieces."""
 
@@ -285,6 +291,7 @@ Command = (
     | ReplaceState
     | ReplaceRegistry
     | RestoreBackup
+    | RestoreElsewhere
     | NoteLeader
     | BoundHistory
     | MergeVolumes

@@ -18,7 +18,7 @@ from volstore.core.acl import apply as acl_tables
 from volstore.core.acl import grants, methods
 from volstore.core.acl.check import check_caller
 from volstore.core.attach import apply as attach
-from volstore.core.attach import calls, claiming, fences, unlisted
+from volstore.core.attach import calls, claiming, fences, losses, unlisted
 from volstore.core.commands import (
     AbandonRestore,
     AdoptRestore,
@@ -32,6 +32,7 @@ from volstore.core.commands import (
     ReplaceRegistry,
     ReplaceState,
     RestoreBackup,
+    RestoreElsewhere,
     RestorePiece,
 )
 from volstore.core.events import Event, LeaderNoted
@@ -277,6 +278,10 @@ def _restore_backup(state: State, command: RestoreBackup) -> Refusal | None:
             if after.attachments.host(host.id) is None and unlisted.may_have_any(state, host):
                 nodes.carry_over(state, after, host.id)
             unlisted.remember(state, after, host)
+        losses.keep(state, after)
+        if isinstance(command, RestoreElsewhere):
+            losses.begin(after, recovered=False, checked=command.hosts_checked)
+            state.index = after.index
     return refusal
 
 
@@ -310,6 +315,7 @@ _APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     ReplaceState: _replace_state,
     ReplaceRegistry: _replace_registry,
     RestoreBackup: _restore_backup,
+    RestoreElsewhere: _restore_backup,
     NoteLeader: _note_leader,
     BoundHistory: _bound_history,
     AbandonRestore: _abandon_restore,

@@ -494,7 +494,7 @@ class State:
             "staged": state.staging.load,
             **({timers: state.timers.load} if timers in names else {}),
             **state.access.loaders(names),
-            **(state.attachments.loaders() if state.attachments.hosts.name in names else {}),
+            **state.attachments.loaders(names),
             **(state.pools.loaders() if state.pools.table.name in names else {}),
             **(state.host_volumes.loaders() if state.host_volumes.volumes.name in names else {}),
             **({history: state.recorder.table.load} if history in names else {}),

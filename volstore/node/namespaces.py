@@ -63,18 +63,19 @@ async def every() -> AsyncIterator[Namespace]:
         listed = [os.fstat(descriptor).st_ino for descriptor in syscalls.mount_namespaces()]
     except OSError:  # this kernel doesn't list them, or not for us
         listed = None
+    ways: list[tuple[int, _Enter]]
     ways = await _held() if listed is None else [(number, partial(_enter_listed, number)) for number in listed]
     for number, some in inhabited.items():
         await asyncio.sleep(0)
         if (found := _through_a_process(number, some)) is not None:
             seen.add(number)
-            ways += _bound_in(found) if listed is None else ()
+            ways.extend(_bound_in(found) if listed is None else ())
             yield found
     while ways:
         number, enter = ways.pop()
         if number not in seen and (found := await _visited(number, enter)) is not None:
             seen.add(number)
-            ways += _bound_in(found) if listed is None else ()
+            ways.extend(_bound_in(found) if listed is None else ())
             yield found
 
 

@@ -21,9 +21,11 @@ from volstore.core.acl.commands import (
 )
 from volstore.core.attach.commands import (
     CancelOperation,
+    ConfirmHosts,
     DrainNode,
     FenceHost,
     FenceNode,
+    NoteRecovery,
 )
 from volstore.core.commands import (
     AdoptRestore,
@@ -34,6 +36,7 @@ from volstore.core.commands import (
     ReplaceRegistry,
     ReplaceState,
     RestoreBackup,
+    RestoreElsewhere,
     SweepClaims,
     SweepNode,
 )
@@ -76,6 +79,9 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         FenceHost,
         DrainNode,
         CancelOperation,
+        NoteRecovery,
+        ConfirmHosts,
+        RestoreElsewhere,
         EndDrain,
         PutNodePool,
         DeleteNodePool,

@@ -45,6 +45,7 @@ from volstore.core.commands import (
     ReplaceRegistry,
     ReplaceState,
     RestoreBackup,
+    RestoreElsewhere,
     RestorePiece,
 )
 from volstore.core.fsm import Fsm
@@ -169,7 +170,7 @@ def _restore(backup: bytes, last: type[ReplaceState | ReplaceRegistry | RestoreB
 restores_of_backups = st.builds(
     _restore,
     st.sampled_from([_backup(measured=True), _backup(measured=False)]),
-    st.sampled_from((ReplaceRegistry, ReplaceRegistry, ReplaceState, RestoreBackup)),
+    st.sampled_from((ReplaceRegistry, ReplaceRegistry, ReplaceState, RestoreBackup, RestoreElsewhere)),
 )
 one_step = st.builds(Stamped, st.integers(1, 20).map(lambda t: t * SECOND), commands, st.none(), callers)
 begins_measuring = st.just(Stamped(SECOND, AdvanceTime(0, 0, SECOND)))

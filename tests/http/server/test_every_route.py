@@ -50,7 +50,7 @@ BODIES: dict[str, Any] = {
     "putNamedNodePool": {"Name": "v"},
 }
 NOWHERE = "resource not found: GET /v1/openapi.json lists what is there"
-REFUSED = {"reportOutcome": 409, "cancelOperation": 404, "deleteGroupClaim": 404}
+REFUSED = {"confirmHosts": 409, "reportOutcome": 409, "cancelOperation": 404, "deleteGroupClaim": 404}
 """There is no operation that these could be of."""
 
 

@@ -19,6 +19,7 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=0, help="the first of them")
     parser.add_argument("--seconds", type=float, default=1200, help="virtual seconds with faults")
     parser.add_argument("--restores", action="store_true", help="the registry goes back to old backups, too")
+    parser.add_argument("--loses", action="store_true", help="the registry is recovered from an outdated disk")
     parser.add_argument("--forgets", action="store_true", help="agents that are killed lose their records")
     parser.add_argument("--mistake", choices=list(MISTAKES), help="switch this rule of the product off")
     parser.add_argument("--level", type=int, default=LEVEL, help="the feature level of the oldest member")
@@ -33,7 +34,7 @@ def _say(text: str) -> None:
 
 
 def _run(asked: argparse.Namespace) -> int:
-    world = partial(World, restores=asked.restores, forgets=asked.forgets, level=asked.level)
+    world = partial(World, restores=asked.restores, loses=asked.loses, forgets=asked.forgets, level=asked.level)
     if asked.seed is not None:
         broken = world(asked.seed, show=_say).run(asked.seconds)
         _say(broken or "all rules hold")

@@ -54,3 +54,8 @@ def test_a_missing_rule_is_noticed(rule: str) -> None:
 @pytest.mark.parametrize("seed", [136, 138])
 def test_a_host_without_records_cleans_up_by_itself(seed: int) -> None:
     assert World(seed, forgets=True, level=7).run(FAULTY_SECONDS) == ""
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_a_registry_that_is_recovered_from_an_outdated_disk_gives_no_disk_to_two_hosts(seed: int) -> None:
+    assert World(seed, loses=True).run(FAULTY_SECONDS) == ""

@@ -18,7 +18,14 @@ from tests.node.simulation.computers import ATTACHING, PLAIN, SECRET, Computer, 
 from tests.node.simulation.registry import Link
 from tests.node.simulation.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
-from volstore.core.attach.commands import CancelOperation, DrainNode, FenceHost, PutManagedNode
+from volstore.core.attach.commands import (
+    CancelOperation,
+    ConfirmHosts,
+    DrainNode,
+    FenceHost,
+    NoteRecovery,
+    PutManagedNode,
+)
 from volstore.core.command_levels import level_of, older_form
 from volstore.core.commands import (
     AdvanceTime,
@@ -31,6 +38,7 @@ from volstore.core.commands import (
     PutAllocations,
     ReleaseClaim,
     RestoreBackup,
+    RestoreElsewhere,
     RestorePiece,
     SetNodeStatus,
     UseVolume,
@@ -86,12 +94,13 @@ class World:
         seed: int,
         *,
         restores: bool = False,
+        loses: bool = False,
         forgets: bool = False,
         level: int = LEVEL,
         show: Callable[[str], None] | None = None,
     ) -> None:
         """`restores`: the registry goes back to backups. `forgets`: an agent that is killed loses its records.
-        `level`: that of the oldest member."""
+        `loses`: it goes back without knowing its later state. `level`: that of the oldest member."""
         self._level = level
         self.draw = Random(seed)
         self._show = show
@@ -105,7 +114,8 @@ class World:
         self.disks = list(dict.fromkeys(one.disk for one in VOLUMES.values()))
         self.single = list(dict.fromkeys(one.disk for one in VOLUMES.values() if one.capabilities == (WRITER,)))
         self.faulty = True
-        self.restores = restores
+        self.restores = restores or loses
+        self._loses = loses
         self._forgets = forgets
         self._backup: bytes | None = None
         self._machine = Machine().measured()
@@ -358,17 +368,29 @@ class World:
             return
         backup, self._backup = self._backup, None
         self.note("", "restored")
+        last = RestoreBackup("r")
+        if self._loses:
+            self._machine.fsm.restore([backup])
+            self.later(self.draw.choice((0.1, 30.0)), self._confirm)
+            self.do(NoteRecovery())
+            if self.draw.random() < 0.5:
+                self._adopt()
+                return
+            last = RestoreElsewhere("r")
         self.do(BeginRestore("r", len(backup), sha256(backup).digest()))
         self.do(RestorePiece("r", 1, backup))
-        self.do(RestoreBackup("r"))
+        self.do(last)
         self._adopt()
+
+    def _confirm(self) -> None:
+        self.do(ConfirmHosts())
 
     def _adopt(self) -> None:
         """As `Mounting.adopt`, for every host that can be asked."""
         again = False
         for computer in self.computers.values():
             host = self.state.attachments.host(computer.name)
-            again = again or host is None or host.reported_index < self.state.restored_at
+            again = again or host is None or host.reported_index < self.state.attachments.restored_at
             for one in host.unexpected if host is not None else ():
                 key = VolumeKey(one.plugin_id, one.external_id)
                 id = next((id for id, kind in VOLUMES.items() if kind.disk == key), None)
@@ -421,6 +443,9 @@ class World:
     def _unfence(self, computer: Computer) -> None:
         """As soon as the registry lets the host back, the storage does too."""
         host = self.state.attachments.host(computer.name)
+        if host is not None and self._loses and not host.fenced and computer.isolated:
+            self.do(FenceHost(computer.name, True, "again, as the guide says", force=True))
+            host = self.state.attachments.host(computer.name)
         if host is not None and host.fenced and self.do(FenceHost(computer.name, False)).status != 200:
             self.later(60.0, lambda: self._unfence(computer))
             return

@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from volstore.core.attach import calls, fences, reports, unlisted
+from volstore.core.attach import calls, fences, losses, reports, unlisted
 from volstore.core.attach.commands import (
     CancelOperation,
     CloseAttempt,
+    ConfirmHosts,
     DrainNode,
     EndAttempt,
     FenceHost,
     FenceNode,
+    NoteRecovery,
     ReportAttachments,
     ReportHost,
     ReportOutcome,
@@ -55,5 +57,7 @@ APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     FenceHost: unlisted.fence,
     DrainNode: fences.drain,
     CancelOperation: fences.cancel,
+    NoteRecovery: losses.note_recovery,
+    ConfirmHosts: losses.confirm,
 }
 """PutManagedNode isn't here: it extends PutNode."""

@@ -112,6 +112,14 @@ class CancelOperation(Frozen, frozen=True, tag="cancel-operation"):
     id: str
 
 
+class NoteRecovery(Frozen, frozen=True, tag="note-recovery"):
+    """The first command of a cluster that was made from a survivor: committed ones may be missing. Level 8."""
+
+
+class ConfirmHosts(Frozen, frozen=True, tag="confirm-hosts"):
+    """The operator vouches that each host with an agent is off or known here (losses.py). Level 8."""
+
+
 AttachCommand = (
     PutManagedNode
     | ReportAttachments
@@ -124,4 +132,6 @@ AttachCommand = (
     | FenceHost
     | DrainNode
     | CancelOperation
+    | NoteRecovery
+    | ConfirmHosts
 )

@@ -74,6 +74,14 @@ def _lift(state: State, host: Host) -> Refusal | None:
     return None
 
 
+def forget(state: State, host: Host) -> None:
+    """Drop a fence that may be outdated."""
+    for row in state.attachments.on_node(host.id):
+        if row.fenced:
+            state.attachments.put(replace(row, fenced=False), state.index)
+    state.attachments.put_host(replace(host, fenced=False, reason="", revoked=(), work_index=state.index))
+
+
 def keep(before: State, after: State) -> None:
     """Keep the present fences (of `before`) when a backup replaces the state. The backup's are outdated: a host fenced
     then may be back, and another may be off now.
@@ -82,10 +90,7 @@ def keep(before: State, after: State) -> None:
     for host in list(attachments.hosts):
         now = before.attachments.host(host.id)
         if host.fenced and not (now is not None and now.fenced):
-            for row in attachments.on_node(host.id):
-                if row.fenced:
-                    attachments.put(replace(row, fenced=False), after.index)
-            attachments.put_host(replace(host, fenced=False, reason="", revoked=(), work_index=after.index))
+            forget(after, host)
     for was in before.attachments.hosts:
         if was.fenced and attachments.host(was.id) is not None:
             fence(after, FenceNode(was.id, True, was.reason, force=True))

@@ -30,7 +30,7 @@ def check_report(state: State, command: ReportAttachments) -> Refusal | None:
 def says_nothing_new(state: State, command: ReportAttachments) -> bool:
     """Whether the report would change nothing, so that it needs no log entry."""
     host = state.attachments.host(command.node_id)
-    if host is None or check_report(state, command) is not None or host.reported_index < state.restored_at:
+    if host is None or check_report(state, command) is not None or host.reported_index < state.attachments.restored_at:
         return False
     rows, volumes = state.attachments.on_node(host.id), _by_disk(command)
     return (

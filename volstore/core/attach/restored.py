@@ -39,13 +39,16 @@ def _has_had(state: State, key: Key, date: int) -> bool:
     return any(change.date == date for change in state.recorder.table.changes(key))
 
 
-def unknown_hosts(state: State, backup: Lineage, *, own: bool, checked: bool) -> str:
-    """The refusal of a restore after which a host that nobody knows may still write; "" if there is none. `own`: the
-    backup has this cluster's ID and an index of its past. A cluster that was made again may have both, so it must know
-    one of the volumes, too. `checked`: the operator vouches for all hosts, as for one with a fence."""
+def is_own(state: State, backup: Lineage) -> bool:
+    """Whether a backup with this cluster's ID and an index of its past is its own. A cluster that was made again may
+    have both, so it must know one of the volumes, too."""
+    return not backup.registered or any(_has_had(state, *one) for one in backup.registered.items())
+
+
+def unknown_hosts(state: State, backup: Lineage, *, checked: bool) -> str:
+    """The refusal of another cluster's backup, as a host that nobody knows may still write; "" if there is none.
+    `checked`: the operator vouches for all hosts, as for one with a fence."""
     if not (backup.hosts or state.attachments.used):
-        return ""
-    if own and (not backup.registered or any(_has_had(state, *one) for one in backup.registered.items())):
         return ""
     if not checked:
         return (
@@ -69,11 +72,11 @@ def waits(state: State, row: Attachment) -> str:
 
 def set_up_waits(state: State, row: Attachment) -> str:
     """The reason why a volume of the backup can't be attached or mounted on its node yet; "" if it can."""
-    if row.epoch > state.restored_at or row.access_mode in _SHARED:
+    if row.epoch > state.attachments.restored_at or row.access_mode in _SHARED:
         return ""
     for id in state.attachments.unlisted_on(row.plugin_id, row.external_id):
         if id != row.node_id:
-            return f"a backup was restored, and node {id} has it: release this claim, unmount it there, or fence it"
+            return f"{cause(state)}, and node {id} has it: release this claim, unmount it there, or fence it"
     return _unheard(state, row.plugin_id, but=row.node_id, controllers=False)
 
 
@@ -85,7 +88,7 @@ def call_waits(state: State, call: ControllerCall) -> str:
         return ""
     if why := _unheard(state, call.plugin_id, controllers=True):
         return why
-    if row.epoch > state.restored_at:
+    if row.epoch > state.attachments.restored_at:
         return ""
     if call.kind != DETACH:
         return set_up_waits(state, row)
@@ -93,27 +96,56 @@ def call_waits(state: State, call: ControllerCall) -> str:
     if row.fenced and host is not None and host.fenced:
         return ""
     if row.node_id in state.attachments.unheard():
-        return _silent(row.node_id)
+        return silence(state, row.node_id)
     if row.node_id in state.attachments.unlisted_on(row.plugin_id, row.external_id):
-        return f"a backup was restored, and node {row.node_id} has it again: unmount it there"
+        return f"{cause(state)}, and node {row.node_id} has it again: unmount it there"
     if row.staged or any(claim.reported for claim in row.claims):
-        return f"a backup was restored, and node {row.node_id} hasn't unmounted it yet"
+        return f"{cause(state)}, and node {row.node_id} hasn't unmounted it yet"
     return ""
 
 
 def _unheard(state: State, plugin_id: str, *, controllers: bool, but: str = "") -> str:
-    """The text about a node that runs the plugin and hasn't reported its volumes; "" if there is none."""
+    """The text about hosts that may have the plugin's volumes and haven't reported; "" if there are none."""
+    if why := unchecked(state):
+        return why
+    id = silent_host(state, plugin_id, controllers=controllers, but=but)
+    return silence(state, id) if id else ""
+
+
+def silent_host(state: State, plugin_id: str, *, controllers: bool, but: str) -> str:
+    """A node that may run the plugin and hasn't reported its volumes; "" if there is none."""
     for id in state.attachments.unheard():
-        node, host = state.node(id), state.attachments.host(id)
-        off = host is not None and host.fenced
-        if id != but and not off and node is not None and plugin_id in _plugins(node, controllers=controllers):
-            return _silent(id)
+        node, host, loss = state.node(id), state.attachments.hosts.rows[id], state.attachments.loss
+        if id == but or host.fenced or node is None:
+            continue
+        # It may have got any plugin in the lost part of the log.
+        outdated = loss is not None and host.reported_index < loss.index and node.create_index <= loss.checked_at
+        if outdated or plugin_id in _plugins(node, controllers=controllers):
+            return id
     return ""
+
+
+def unchecked(state: State) -> str:
+    """The text about hosts that nobody knows (losses.py); "" if there can't be any."""
+    loss = state.attachments.loss
+    if loss is None or loss.checked_at:
+        return ""
+    return (
+        f"{cause(state)}, so an unknown host may have volumes: see that each host with an agent is off or listed by "
+        "volstore node status, then run volstore node hosts-checked"
+    )
+
+
+def cause(state: State) -> str:
+    """Why hosts may have more than the registry lists."""
+    loss = state.attachments.loss
+    recovered = loss is not None and loss.recovered and loss.index > state.restored_at
+    return "the cluster was recovered" if recovered else "a backup was restored"
 
 
 def _plugins(node: Node, *, controllers: bool) -> Collection[str]:
     return node.controller_plugins if controllers else node.node_plugins
 
 
-def _silent(id: str) -> str:
-    return f"a backup was restored, and node {id} hasn't said yet what it has: start its agent, or fence it"
+def silence(state: State, id: str) -> str:
+    return f"{cause(state)}, and node {id} hasn't said yet what it has: start its agent, or fence it"

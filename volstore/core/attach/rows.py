@@ -168,3 +168,12 @@ class Host(Frozen, frozen=True, kw_only=True):
     draining: bool = False
     revoked: tuple[RevokedVolume, ...] = ()
     unexpected: tuple[UnexpectedMount, ...] = ()
+
+
+class Loss(Frozen, frozen=True):
+    """The last loss of the log's end, noted at `index`. `recovered`: by a recovery, and not by a restore. `checked_at`:
+    the index at which an operator said that no unknown host has a volume, 0 before that. Level 8."""
+
+    index: int
+    recovered: bool
+    checked_at: int = 0

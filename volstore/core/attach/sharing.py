@@ -8,6 +8,7 @@ Without an agent on the node neither is known for sure, so only the volume itsel
 from __future__ import annotations
 
 from volstore.core.attach.claiming import words
+from volstore.core.attach.restored import cause, silent_host, unchecked
 from volstore.core.attach.rows import DETACHING, LEAVING, Attachment
 from volstore.core.claim_rules import other_node_refusal, writers_refusal
 from volstore.core.model import SINGLE_NODE_MODES, WRITE, Allocation, MountOptions, Volume
@@ -68,15 +69,14 @@ def _unlisted_refusal(state: State, volume: Volume, allocation: Allocation, mode
                 f"volume max claim reached: node {id} has it, though the registry doesn't list that: run volstore node "
                 f"adopt there{fence}",
             )
-    for id in attachments.unheard():
-        node, host = state.node(id), attachments.host(id)
-        fenced = host is not None and host.fenced
-        if id != allocation.node_id and not fenced and node is not None and volume.plugin_id in node.node_plugins:
-            return Refusal(
-                409,
-                f"volume max claim reached: a backup was restored, and node {id} hasn't said yet what it has: start "
-                f"its agent, or, if that host is off for good: volstore node fence {id}",
-            )
+    if why := unchecked(state):
+        return Refusal(409, f"volume max claim reached: {why}")
+    if id := silent_host(state, volume.plugin_id, controllers=False, but=allocation.node_id):
+        return Refusal(
+            409,
+            f"volume max claim reached: {cause(state)}, and node {id} hasn't said yet what it has: start "
+            f"its agent, or, if that host is off for good: volstore node fence {id}",
+        )
     return None
 
 

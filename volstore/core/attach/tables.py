@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
+from typing import Any
 
 from msgspec.structs import replace
 
-from volstore.core.attach.rows import ASSIGNED, Attachment, AttachmentKey, ControllerCall, Host, WatchedAttachment
+from volstore.core.attach.rows import ASSIGNED, Attachment, AttachmentKey, ControllerCall, Host, Loss, WatchedAttachment
 from volstore.core.events import Event, HostChanged
 from volstore.core.tables import Table, grown
 
@@ -33,6 +34,7 @@ class Attachments:
         "_unlisted",
         "calls",
         "hosts",
+        "losses",
         "moved_floor",
         "restored_at",
         "rows",
@@ -44,6 +46,7 @@ class Attachments:
             "attachments", Attachment, lambda row: row.key, grown(Attachment, WatchedAttachment)
         )
         self.calls: Table[str, ControllerCall] = Table("operations", ControllerCall, lambda row: row.id)
+        self.losses: Table[str, Loss] = Table("losses", Loss, lambda row: "")
         self._note = note
         self._by_node: dict[str, dict[AttachmentKey, None]] = {}
         self._by_volume: dict[tuple[str, str], dict[AttachmentKey, None]] = {}
@@ -55,11 +58,15 @@ class Attachments:
         self.moved_floor = 0
         """Changes up to this index may be missing in `_moved`, which isn't part of the state's bytes."""
         self.restored_at = 0
-        """The state's `restored_at`. Set it before hosts are loaded, or by `restored`."""
+        """The index of the last restore or loss. Set it before hosts are loaded, or by `restored`."""
 
     @property
     def used(self) -> bool:
         return bool(self.hosts.rows)
+
+    @property
+    def loss(self) -> Loss | None:
+        return self.losses.get("")
 
     # Reads.
 
@@ -83,7 +90,7 @@ class Attachments:
         return sorted(self._unlisted.get((plugin_id, external_id), ()))
 
     def unheard(self) -> list[str]:
-        """The nodes that haven't reported since a backup was restored."""
+        """The nodes that haven't reported since `restored_at`."""
         return list(self._unheard)
 
     def count_on(self, node_id: str, plugin_id: str) -> int:
@@ -121,7 +128,7 @@ class Attachments:
             self._note(HostChanged(node_id))
 
     def restored(self, index: int) -> None:
-        """The state was replaced by a backup at `index`: hosts may have more than these tables list."""
+        """The state went back to an earlier one at `index`: hosts may have more than these tables list."""
         self.restored_at = index
         self._unheard = dict.fromkeys(self.hosts.rows)
 
@@ -193,17 +200,23 @@ class Attachments:
 
     # Snapshots.
 
-    def tables(self) -> Iterator[Table[str, Host] | Table[AttachmentKey, Attachment] | Table[str, ControllerCall]]:
+    def tables(self) -> Iterator[Table[Any, Any]]:
         """The tables; none before they are part of the state."""
+        if self.losses.rows:
+            yield self.losses
         if self.used:
             yield from (self.hosts, self.rows, self.calls)
 
-    def loaders(self) -> dict[str, Callable[[bytes], object]]:
-        return {
-            self.hosts.name: lambda encoded: self._follow_host(None, self.hosts.load(encoded)),
-            self.rows.name: lambda encoded: self._index(self.rows.load(encoded)),
-            self.calls.name: lambda encoded: self._index_call(self.calls.load(encoded)),
-        }
+    def loaders(self, names: Collection[str]) -> dict[str, Callable[[bytes], object]]:
+        """For a snapshot with tables of these names."""
+        found: dict[str, Callable[[bytes], object]] = {}
+        if self.losses.name in names:
+            found[self.losses.name] = lambda row: self.restored(max(self.restored_at, self.losses.load(row).index))
+        if self.hosts.name in names:
+            found[self.hosts.name] = lambda row: self._follow_host(None, self.hosts.load(row))
+            found[self.rows.name] = lambda row: self._index(self.rows.load(row))
+            found[self.calls.name] = lambda row: self._index_call(self.calls.load(row))
+        return found
 
 
 def _discard(index: dict, key: object, member: object) -> None:  # type: ignore[type-arg]  # of any keys

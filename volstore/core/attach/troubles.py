@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from volstore.core.attach.restored import silence, unchecked
 from volstore.core.attach.rows import ATTACH, DETACHING, LEAVING, Attachment
 from volstore.core.state import State
 from volstore.text import shortened
@@ -23,6 +24,12 @@ def stuck(state: State) -> Iterator[Attachment]:
 
 def descriptions(state: State) -> Iterator[str]:
     """All problems as texts, with possible remedies."""
+    if state.attachments.used and (why := unchecked(state)):
+        yield why
+    for id in state.attachments.unheard():
+        node = state.node(id)
+        if node is not None and node.status == "down" and not state.attachments.hosts.rows[id].fenced:
+            yield silence(state, id)
     for row in stuck(state):
         why = row.error or next(claim.error for claim in row.claims if claim.error)
         yield f"volume {row.volume_id} ({row.external_id}) doesn't leave node {row.node_id}: {shortened(why, _SHOWN)}"

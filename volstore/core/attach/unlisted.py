@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from volstore.core.attach import calls, claiming, fences, reports
 from volstore.core.attach.commands import FenceHost, ReportHost
+from volstore.core.attach.restored import cause
 from volstore.core.attach.rows import DETACHING, Host, RevokedVolume, UnexpectedMount
 from volstore.core.attach.tables import LONGEST_UNEXPECTED
 from volstore.core.rules import Refusal
@@ -21,10 +22,10 @@ MOST_REVOKED = 10 * LONGEST_UNEXPECTED
 
 def fence(state: State, command: FenceHost) -> Refusal | None:
     host = state.attachments.host(command.node_id)
-    if not command.on and host is not None and host.fenced and host.reported_index < state.restored_at:
+    if not command.on and host is not None and host.fenced and host.reported_index < state.attachments.restored_at:
         return Refusal(
             409,
-            f"a backup was restored, and node {host.id} hasn't said yet what it has: let its agent run, then repeat",
+            f"{cause(state)}, and node {host.id} hasn't said yet what it has: let its agent run, then repeat",
         )
     refusal = fences.fence(state, command)
     if refusal is None:
@@ -44,7 +45,7 @@ def may_have_more(state: State, node_id: str) -> bool:
     host = state.attachments.host(node_id)
     if host is None or host.fenced:
         return False
-    return host.reported_index < state.restored_at or any(one.external_id for one in host.unexpected)
+    return host.reported_index < state.attachments.restored_at or any(one.external_id for one in host.unexpected)
 
 
 def may_have_any(state: State, host: Host) -> bool:

@@ -17,13 +17,14 @@ from volstore.backup.sealed import BackupKeys
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import SNAPSHOT_SAVE
 from volstore.core.acl.rows import MANAGEMENT_TYPE
-from volstore.core.attach.restored import Lineage, lineage_of, unknown_hosts
+from volstore.core.attach.restored import Lineage, is_own, lineage_of, unknown_hosts
 from volstore.core.commands import (
     RESTORE_PIECE_BYTES,
     AbandonRestore,
     BeginRestore,
     Command,
     RestoreBackup,
+    RestoreElsewhere,
     RestorePiece,
 )
 from volstore.core.errors import ApiError
@@ -210,7 +211,8 @@ async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
     registry = call.service.registry
     await registry.barrier(stale=False, deadline=asyncio.get_running_loop().time() + call.service.settings.deadline)
     own = meta.cluster_id == admin.node().cluster_id and meta.index <= registry.state.index
-    if why := unknown_hosts(registry.state, lineage, own=own, checked=call.query.flag("hosts_checked")):
+    own, checked = own and is_own(registry.state, lineage), call.query.flag("hosts_checked")
+    if not own and (why := unknown_hosts(registry.state, lineage, checked=checked)):
         raise ApiError(409, why)
     call.audited.concerns((meta.id,))
     id = os.urandom(8).hex()
@@ -220,7 +222,7 @@ async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
         await _done(call, BeginRestore(id, len(data), digest))
         for number, start in enumerate(range(0, len(data), RESTORE_PIECE_BYTES), 1):
             await _done(call, RestorePiece(id, number, data[start : start + RESTORE_PIECE_BYTES]))
-        outcome = await _done(call, RestoreBackup(id, keep))
+        outcome = await _done(call, RestoreBackup(id, keep) if own else RestoreElsewhere(id, keep, checked))
     except ApiError as error:
         # If the pieces can't be dropped now, the next restore drops them, or they expire after an hour.
         _log.warning("restore_failed", restore=id, reason=error.text)

@@ -66,7 +66,7 @@ class ReadWork(Struct, frozen=True):
             attachments=[_attachment(state, row) for row in attached],
             host_volumes=[_host_volume(row) for row in state.host_volumes.on_node(host.id)],
             operations=[_assigned(state, call, self.log_now()) for call in calls],
-            restored_index=state.restored_at,
+            restored_index=state.attachments.restored_at,
             revoked=[RevokedView(plugin_id=note.plugin_id, external_id=note.external_id) for note in host.revoked],
         )
         rows = [*attached, *(state.attachments.get(call.attachment_key) for call in calls)]

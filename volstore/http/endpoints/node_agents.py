@@ -11,6 +11,7 @@ from volstore.core.acl.callers import Rights
 from volstore.core.attach.commands import (
     CancelOperation,
     CloseAttempt,
+    ConfirmHosts,
     FenceHost,
     ReportHost,
     TargetState,
@@ -206,5 +207,11 @@ CANCEL = Write(
     summary="Treat a detach that doesn't succeed as done",
     statuses=(404,),
     command=_cancel,
+    render=no_body,
+)
+CONFIRM = Write(
+    name="confirmHosts",
+    summary="Declare after a recovery or restore that each host with an agent is off or known",
+    command=lambda call: ConfirmHosts(),
     render=no_body,
 )

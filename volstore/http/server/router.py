@@ -132,6 +132,7 @@ API: tuple[Route, ...] = (
     ),
     Route("/v1/node/pool/{id}/nodes", {"GET": node_pools.NODES}),
     Route("/v1/operations", {"GET": operations.LIST}),
+    Route("/v1/operator/hosts-checked", {"PUT": node_agents.CONFIRM, "POST": node_agents.CONFIRM}),
     Route("/v1/operation/{id}", {"DELETE": node_agents.CANCEL}),
     Route("/v1/operation/{id}/outcome", {"PUT": node_agents.OUTCOME, "POST": node_agents.OUTCOME}),
     Route("/v1/allocations", {"GET": allocations.LIST, "PUT": allocations.PUT_MANY, "POST": allocations.PUT_MANY}),

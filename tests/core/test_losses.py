@@ -1,0 +1,98 @@
+"""After a recovery, or a restore into another cluster, no volume is given away that some host may have."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from hashlib import sha256
+
+import pytest
+
+from tests.core.machine import Machine, node
+from tests.core.test_attachments import fleet, row, take
+from tests.core.test_levels import begin_restore
+from tests.core.test_unlisted import FENCE, MOUNT, tell
+from volstore.core.attach import restored, troubles
+from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, PutManagedNode, ReportHost
+from volstore.core.command_levels import older_form
+from volstore.core.commands import BeginRestore, RestoreBackup, RestoreElsewhere, RestorePiece
+
+Lose = Callable[[Machine], Machine]
+
+
+def recovered(machine: Machine) -> Machine:
+    machine.done(NoteRecovery())
+    return machine
+
+
+def moved(machine: Machine) -> Machine:
+    backup, new = b"".join(machine.fsm.capture().chunks()), Machine().measured()
+    new.done(BeginRestore("r", len(backup), sha256(backup).digest()))
+    new.done(RestorePiece("r", 1, backup))
+    assert new.do(RestoreElsewhere("r")).index == new.state.index
+    return new
+
+
+@pytest.fixture(params=[recovered, moved, lambda machine: recovered(machine).restored()])
+def lose(request: pytest.FixtureRequest) -> Lose:
+    way: Lose = request.param
+    return way
+
+
+def test_a_claim_waits_for_the_operator_and_for_each_known_host(lose: Lose) -> None:
+    machine = lose(fleet())
+    assert machine.restored().fsm.digest() == machine.fsm.digest()
+    assert "volstore node hosts-checked" in take(machine, "a2")[1]
+    assert "volstore node hosts-checked" in next(troubles.descriptions(machine.state))
+    machine.done(ConfirmHosts())
+    assert "node n1 hasn't said yet" in take(machine, "a2")[1]
+    tell(machine, "n1", MOUNT)
+    assert "node n1 has it" in take(machine, "a2")[1]
+    tell(machine, "n1")
+    assert take(machine, "a2") == (200, "")
+
+
+@pytest.mark.parametrize("attaches", [True, False])
+def test_an_old_claim_is_not_set_up_before_the_operator_has_checked(lose: Lose, attaches: bool) -> None:
+    take(machine := fleet(attaches=attaches), "a1")
+    machine = lose(machine)
+    tell(machine, "n1")
+    tell(machine, "n2")
+    assert (old := row(machine)) is not None
+    assert "hosts-checked" in restored.waits(machine.state, old)
+    machine.done(ConfirmHosts())
+    assert restored.waits(machine.state, old) == ""
+    assert machine.state.attachments.hosts.rows["n1"].work_index == machine.state.index
+
+
+def test_a_report_about_lost_work_does_not_count(lose: Lose) -> None:
+    lost = (machine := fleet()).state.index + 3
+    machine = lose(machine)
+    for _ in range(5):
+        machine.done(ConfirmHosts())
+    machine.done(ReportHost("n1", "boot", lost))
+    assert "node n1 hasn't said yet" in take(machine, "a2")[1]
+
+
+@pytest.mark.parametrize("outdated", [FENCE, PutManagedNode(node("n1"))])
+def test_a_host_may_have_lost_its_fence_or_got_the_plugin(lose: Lose, outdated: PutManagedNode) -> None:
+    (machine := fleet(attaches=False)).done(outdated)
+    (machine := lose(machine)).done(ConfirmHosts())
+    assert "node n1 hasn't said yet" in take(machine, "a2")[1]
+    machine.done(FENCE)
+    assert take(machine, "a2") == (200, "")
+
+
+def test_a_restore_does_not_end_the_wait() -> None:
+    begin_restore(machine := fleet())
+    recovered(machine).done(RestoreBackup("r"))
+    assert "hosts-checked" in take(machine, "a2")[1]
+
+
+def test_a_registry_without_agents_goes_on_as_before(lose: Lose) -> None:
+    machine = lose(Machine().measured())
+    assert machine.state.index < 10
+    assert not list(troubles.descriptions(machine.state))
+
+
+def test_a_backup_is_restored_beside_older_members() -> None:
+    assert older_form(RestoreElsewhere("r", True, True)) == RestoreBackup("r", True)
