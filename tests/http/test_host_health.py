@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.core.attach.test_attachments import call, end, fleet, release, report, take
 from tests.core.machine import Machine, fingerprint, node
-from tests.core.test_attachments import call, end, fleet, release, report, take
 from volstore.core.attach.commands import PutManagedNode, ReportAttachments, TargetState, VolumeState
 from volstore.core.attach.rows import UnexpectedMount
 from volstore.http.host_health import LOSSES, MOST_SHOWN, WINDOW_SECONDS, Flapping, families, problems

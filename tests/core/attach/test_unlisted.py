@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import astuple
 
+from tests.core.attach.test_attachments import fleet, managed, release, row, take
+from tests.core.attach.test_sharing import restored
 from tests.core.machine import Machine, fingerprint, node
-from tests.core.test_attachments import fleet, managed, release, row, take
 from tests.core.test_levels import begin_restore
-from tests.core.test_sharing import restored
 from volstore.agent import sweep
 from volstore.core.attach.commands import CloseAttempt, FenceHost, PutManagedNode, ReportHost
 from volstore.core.attach.rows import UnexpectedMount

@@ -7,10 +7,10 @@ from hashlib import sha256
 
 import pytest
 
+from tests.core.attach.test_attachments import fleet, row, take
+from tests.core.attach.test_unlisted import FENCE, MOUNT, tell
 from tests.core.machine import Machine, node
-from tests.core.test_attachments import fleet, row, take
 from tests.core.test_levels import begin_restore
-from tests.core.test_unlisted import FENCE, MOUNT, tell
 from volstore.core.attach import restored, troubles
 from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, PutManagedNode, ReportHost
 from volstore.core.command_levels import older_form
