@@ -44,7 +44,6 @@ from volstore.core.acl.commands import PutAclToken
 from volstore.core.attach.commands import PutManagedNode
 from volstore.core.log_format import Outcome
 from volstore.core.model import Fingerprint, Node
-from volstore.core.room import BATCH_BYTES, BATCH_VALUES
 from volstore.http.endpoints.operator import operator_routes
 from volstore.http.json.reader import PIECE_BYTES
 from volstore.http.json.scan import weight_at_most
@@ -220,6 +219,8 @@ class _Worst:
             tracemalloc.stop()
             allowed = MOST_MEMORY * len(body) + FIXED_OF_REPORTS.get(self._path, FIXED_BYTES)
             allowed = min(allowed, MOST_MEMORY * FULL)
+            if status == 413 and name.startswith(_STORED):  # It is read up to the bounds of a batch.
+                allowed = min(MOST_MEMORY * len(body) + FIXED_OF_REPORTS["/v1/allocations"], MOST_MEMORY * FULL)
             if status == 200 and name.startswith(_STORED):
                 allowed = FIXED_BYTES + STORED_TIMES * len(body) + STORED_VALUE_BYTES * weight_at_most(body)
             yield peak / allowed, peak, name
@@ -255,12 +256,10 @@ def _bodies(endpoint: Endpoint) -> Iterator[tuple[str, bytes]]:
             _STORED + "the longest batch",
             b'{"%b":[%b,%b]}' % (name.encode(), VALID[name].replace(b"%d", b""), members),
         )
-        # The most that an ordinary token may send. deploy/security.md says what management's batches cost.
-        for rows in (28, 70):
+        for rows in (28, 70, 280):  # Near the bounds of stored values, of stored bytes, and of a body.
             for shape, body in stored_batches(name, rows).items():
-                if len(body) <= BATCH_BYTES and weight_at_most(body) <= BATCH_VALUES:
-                    # With other IDs, so that each makes new rows.
-                    yield _STORED + shape, body.replace(b'"ID":"x', b'"ID":"%d-' % len(body))
+                # With other IDs, so that each makes new rows.
+                yield _STORED + shape, body.replace(b'"ID":"x', b'"ID":"%d-' % len(body))
     for size in sorted({PIECE_BYTES, limit}):
         yield from stuffed(endpoint.body.schema(), size)
 

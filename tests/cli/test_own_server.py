@@ -195,6 +195,16 @@ async def test_nodes_and_allocations_are_reported_from_a_file(registry: InProces
     assert registry.state.allocation("a1") is not None
 
 
+@pytest.mark.parametrize(
+    ("count", "other"), [(1001, 0), (30, [0] * 900), (30, "x" * 40_000)], ids=["rows", "values", "bytes"]
+)
+async def test_a_report_may_exceed_one_batch(registry: InProcessRegistry, cli: Cli, count: int, other: object) -> None:
+    stub = {"NodeID": "n", "JobID": "j", "ClientStatus": "running", "DesiredStatus": "run", "Other": other}
+    write("fleet.json", json.dumps({"Allocations": [{"ID": f"many-{number}", **stub} for number in range(count)]}))
+    result = await cli("node", "report", "fleet.json")
+    assert (result.code, len(list(registry.state.allocations("many-")))) == (0, count)
+
+
 @pytest.mark.parametrize("text", ["{", "[]", '{"Node": []}', '{"Nodes": [{}]}'])
 async def test_a_report_that_is_none_is_refused(registry: InProcessRegistry, cli: Cli, text: str) -> None:
     write("fleet.json", text)

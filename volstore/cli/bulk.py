@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from http import HTTPStatus
 from itertools import groupby
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from volstore.cli.definitions import Key
 from volstore.cli.output import complain
 from volstore.cli.volume_changes import CHANGED, CREATED, Change, change
 from volstore.client import HttpError, SyncClient, segment
 from volstore.hcl.api_json import definition
+from volstore.http.json.scan import weight_at_most
 
-_MOST_VOLUMES, _MOST_BYTES = 500, 1_000_000
-"""The most volumes and bytes of one request. A server accepts 1,000, and 1 MiB from an ordinary token."""
+T = TypeVar("T")
+
+_MOST_ROWS, _MOST_BYTES, _MOST_VALUES = 500, 400_000, 20_000
+"""The most of one request. A server stores 1,000 rows, 1 MiB and 20,000 values, and an allocation's IDs count twice."""
 _OF_ONE_VOLUME = (
     HTTPStatus.BAD_REQUEST,
     HTTPStatus.NOT_FOUND,
@@ -43,7 +46,7 @@ def register(client: SyncClient, changes: Iterable[Change]) -> Iterator[Outcome]
         return one.key[0], one.kind != CREATED and "Secrets" not in one.body
 
     for (namespace, keep), group in groupby(sorted(changes, key=apart), key=apart):
-        for batch in _batches(group):
+        for batch in batches(group, lambda change: change.body):
             yield from _put(client, namespace, batch, keep_secrets=keep)
 
 
@@ -60,16 +63,18 @@ def deregister(client: SyncClient, keys: Iterable[Key]) -> Iterator[Outcome]:
         yield Outcome(REMOVED, f"{namespace}/{id}", refusal)
 
 
-def _batches(changes: Iterable[Change]) -> Iterator[list[Change]]:
-    batch: list[Change] = []
-    size = 0
-    for one in changes:
-        bytes_ = len(json.dumps(one.body))
-        if batch and (len(batch) == _MOST_VOLUMES or size + bytes_ > _MOST_BYTES):
+def batches(rows: Iterable[T], body_of: Callable[[T], object] = lambda row: row) -> Iterator[list[T]]:
+    """Group volumes or allocations so that a server takes each group in one request."""
+    batch: list[T] = []
+    size = values = 0
+    for one in rows:
+        text = json.dumps(body_of(one)).encode()
+        weight = weight_at_most(text)
+        if batch and (len(batch) == _MOST_ROWS or size + len(text) > _MOST_BYTES or values + weight > _MOST_VALUES):
             yield batch
-            batch, size = [], 0
+            batch, size, values = [], 0, 0
         batch.append(one)
-        size += bytes_
+        size, values = size + len(text), values + weight
     if batch:
         yield batch
 

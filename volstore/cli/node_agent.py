@@ -156,6 +156,8 @@ def report(client: SyncClient, file: Any, heartbeat: bool) -> None:
     {"Nodes": [{"ID": "host-1", "Name": "host-1", "CSINodePlugins":
       {"plugin-id1": {"Provider": "ebs", "Healthy": true}}}]}
     """
+    from volstore.cli.bulk import batches  # The node agent starts from this module, and must stay small.
+
     try:
         given = json.load(file)
     except ValueError as error:
@@ -173,7 +175,9 @@ def report(client: SyncClient, file: Any, heartbeat: bool) -> None:
     try:
         waits = {id: _report_node(client, node) for id, node in nodes.items()}
         allocations = given.get("Allocations", [])
-        refused = client.put("/v1/allocations", {"Allocations": allocations})["Refused"] if allocations else []
+        refused = []
+        for batch in batches(allocations):
+            refused += client.put("/v1/allocations", {"Allocations": batch})["Refused"]
     except ClientError as error:
         raise Failed(f"Error reporting: {error}") from None
     echo(f"Reported {len(nodes)} nodes and {len(allocations) - len(refused)} allocations")

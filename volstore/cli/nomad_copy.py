@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Sequence
 from http import HTTPStatus
 from typing import Any
 
-from volstore.cli.bulk import Outcome, deregister, register
+from volstore.cli.bulk import Outcome, batches, deregister, register
 from volstore.cli.definitions import Key, each, listed, read_volume
 from volstore.cli.heartbeats import Heartbeats
 from volstore.cli.nomad_source import ENDED, NOT_USED, Nomad, Used
@@ -20,8 +20,6 @@ from volstore.client import HttpError, SyncClient, segment
 from volstore.core.merging import REDACTED
 from volstore.hcl.api_json import definition
 
-_MOST_ALLOCATIONS = 500
-"""The most allocations of one request. A server accepts 1,000."""
 _AT_ONCE = 200
 """The most volumes between two looks at the heartbeats."""
 _MOST_SAID = 100_000
@@ -213,8 +211,8 @@ class Copy:
 
     def _store(self, stubs: Sequence[dict[str, Any]]) -> None:
         """Report allocations."""
-        for start in range(0, len(stubs), _MOST_ALLOCATIONS):
-            body = {"Allocations": stubs[start : start + _MOST_ALLOCATIONS]}
+        for batch in batches(stubs):
+            body = {"Allocations": batch}
             try:
                 answer = self._client.put("/v1/allocations", body)
             except HttpError as error:

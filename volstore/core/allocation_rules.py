@@ -26,15 +26,15 @@ def check_put_allocations(state: State, command: PutAllocations | ReportAllocati
     return next(iter(refused.values()), None)
 
 
-def check_store(state: State, command: StoreAllocations) -> Refusal | None:
+def check_store(state: State, command: StoreAllocations) -> Refusal | dict[str, Refusal]:
     """As check_put_allocations, but an allocation that is malformed or contradicts its claims doesn't refuse the
-    others."""
+    others. Unless the whole is refused, it returns `refused_parts_of`."""
     refusal = _ids_refusal(command)
     if refusal is not None:
         return refusal
     refused = refused_parts_of(state, command)
     if len(refused) < min(len(command.allocations), MOST_REFUSED + 1):
-        return None
+        return refused
     first, more = next(iter(refused.values())), len(refused) - 1
     return first._replace(text=f"{first.text}; {more} more are refused, and none was stored") if more else first
 
@@ -89,15 +89,10 @@ def _forms_refusal(command: AnyReport) -> Refusal | None:
 
 def allocation_refusal(allocation: Allocation) -> str | None:
     """The refusal of an allocation that is malformed in any state."""
-    wanted = (
-        ("allocation id", allocation.id),
-        ("node id", allocation.node_id),
-        ("job id", allocation.job_id),
-        ("client status", allocation.client_status),
-        ("desired status", allocation.desired_status),
-    )
-    missing = [f"missing {name}" for name, value in wanted if not value]
-    if missing:
+    given = allocation.id, allocation.node_id, allocation.job_id, allocation.client_status, allocation.desired_status
+    if not all(given):
+        names = "allocation id", "node id", "job id", "client status", "desired status"
+        missing = [f"missing {name}" for name, value in zip(names, given, strict=True) if not value]
         return "validation: " + ", ".join(missing)
     refusal = id_refusal("allocation", allocation.id) or id_refusal("node", allocation.node_id)
     if refusal is not None:

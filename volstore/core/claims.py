@@ -45,10 +45,9 @@ def _put_allocations(state: State, command: PutAllocations | ReportAllocations) 
 
 
 def _store_allocations(state: State, command: StoreAllocations) -> Refusal | None:
-    refusal = allocation_rules.check_store(state, command)
-    if refusal is not None:
-        return refusal
-    refused = allocation_rules.refused_parts_of(state, command)
+    refused = allocation_rules.check_store(state, command)
+    if isinstance(refused, Refusal):
+        return refused
     stored = [allocation for allocation in command.allocations if allocation.id not in refused]
     _store(state, stored)
     for allocation in stored:

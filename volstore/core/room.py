@@ -7,8 +7,6 @@ their effect. So the requests under way may exceed it.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from msgspec.msgpack import encode
 
 from volstore.core.claim_rules import is_held
@@ -26,32 +24,6 @@ SMALL_STUB_BYTES = 1024
 REWRITTEN_BYTES = 2 * 1024 * 1024
 """The most bytes of stored volumes that one batch may name. `apply` encodes and hashes all of each in one turn of the
 loop, however little the request says about it."""
-BATCH_BYTES, BATCH_VALUES = 1024 * 1024, 20_000
-"""The most bytes of a batch's body, and the most values that it stores in maps and lists. Every member decodes them in
-one turn of the loop."""
-
-
-def batch_refusal(command: Command, body_bytes: int, body_values: Callable[[], int]) -> Refusal | None:
-    """The refusal of a batch that would hold every member's loop for too long. Allocations store all `body_values`."""
-    if not isinstance(command, (MergeVolumes, UpdateVolumes, StoreAllocations)):
-        return None
-    name = "Allocations" if isinstance(command, StoreAllocations) else "Volumes"
-    if body_bytes > BATCH_BYTES:
-        has = f"{body_bytes} bytes, and your token may send {BATCH_BYTES}"
-    else:
-        values = body_values() if isinstance(command, StoreAllocations) else sum(map(_values, command.volumes))
-        if values <= BATCH_VALUES:
-            return None
-        has = f"{values} values, and your token may send {BATCH_VALUES}"
-    return Refusal(413, f"validation: {name}: this batch has {has}: send fewer at once")
-
-
-def _values(volume: Volume) -> int:
-    request, options = volume.requested_topologies, volume.mount_options
-    topologies = volume.topologies + (request.required + request.preferred if request else ())
-    flags = options.mount_flags if options else ()
-    flat = volume.context, volume.parameters, volume.secrets, volume.requested_capabilities, flags, topologies
-    return sum(map(len, flat)) + sum(len(one.segments or ()) for one in topologies)
 
 
 def room_refusal(most_bytes: int, state: State, command: Command) -> Refusal | None:
@@ -61,7 +33,6 @@ def room_refusal(most_bytes: int, state: State, command: Command) -> Refusal | N
             for volume in command.volumes:
                 if state.volume_sizes.of(volume.namespace) >= most_bytes and _volume_grows(state, volume):
                     return _full(volume.namespace, "volumes", most_bytes)
-            return _rewriting_refusal(state, command.volumes) if len(command.volumes) > 1 else None
         case UseVolume() if state.volume_sizes.of(command.namespace) >= WITH_CLAIMS * most_bytes:
             row = state.volume(command.namespace, command.id)
             if row is not None and not is_held(row, command):
@@ -89,8 +60,11 @@ def _any_grows(old: object, given: object, *fields: str) -> bool:
     return any(len(encode(getattr(given, name))) > len(encode(getattr(old, name))) for name in fields)
 
 
-def _rewriting_refusal(state: State, volumes: tuple[Volume, ...]) -> Refusal | None:
-    stored = sum(state.volume_bytes(volume.namespace, volume.id) for volume in volumes)
+def rewriting_refusal(state: State, command: Command) -> Refusal | None:
+    """The refusal of a batch that names more than REWRITTEN_BYTES, whoever sends it."""
+    if not isinstance(command, (MergeVolumes, UpdateVolumes)) or len(command.volumes) == 1:
+        return None
+    stored = sum([state.volume_bytes(volume.namespace, volume.id) for volume in command.volumes])
     if stored <= REWRITTEN_BYTES:
         return None
     return Refusal(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import AsyncIterator
 from io import BytesIO
 from typing import Any
@@ -74,7 +75,8 @@ async def test_a_short_batch_cannot_have_many_large_volumes_rewritten(
     monkeypatch.setattr(room, "REWRITTEN_BYTES", 5000)
     writer = client(api, 1, WRITES)
     assert await put(api, writer, "volumes", {"Volumes": [volume(id, Context=MUCH) for id in "abc"]}) == 200
-    assert await put(api, writer, "volumes", {"Volumes": [volume(id) for id in "abc"]}) == 413
+    for caller in (writer, MANAGEMENT):
+        assert await put(api, caller, "volumes", {"Volumes": [volume(id) for id in "abc"]}) == 413
     assert await put(api, writer, "volumes", {"Volumes": [volume(id) for id in "ab"]}) == 200
 
 
@@ -126,9 +128,7 @@ async def test_an_allocation_without_room_is_refused_alone_also_when_the_batch_i
 
 
 @pytest.mark.parametrize(("keys", "length", "what"), [(700, 1, "values"), (1, 40_000, "bytes")])
-async def test_a_token_can_not_send_a_batch_that_holds_every_member(
-    api: Api, keys: int, length: int, what: str
-) -> None:
+async def test_nobody_can_send_a_batch_that_holds_every_member(api: Api, keys: int, length: int, what: str) -> None:
     much, ids = {f"{key}": "x" * length for key in range(keys)}, [f"x{number}" for number in range(30)]
     assert await put(api, MANAGEMENT, "allocations", {"Allocations": [stub(id, NodeID="n1") for id in ids]}) == 200
     for secret, name, rows in (
@@ -136,6 +136,10 @@ async def test_a_token_can_not_send_a_batch_that_holds_every_member(
         (NODE_SECRET, "Allocations", [stub(id, NodeID="n1", Other=much) for id in ids]),
     ):
         path, body = f"/v1/{name.lower()}", json.dumps({name: rows}).encode()
-        status, _, text = await api.do("PUT", path, data=BytesIO(body), **with_token(secret))
-        assert (status, f"{what}, and your token may send" in text) == (413, True)
-        assert (await api.do("PUT", path, data=BytesIO(body), **with_token(MANAGEMENT)))[0] == 200
+        for caller in (secret, MANAGEMENT):
+            status, _, text = await api.do("PUT", path, data=BytesIO(body), **with_token(caller))
+            advice = re.search(rf"{name}: a batch may store \d+ {what}: send (\d+) at once", text)
+            assert status == 413
+            assert advice is not None
+        fewer = json.dumps({name: rows[: int(advice[1])]}).encode()
+        assert (await api.do("PUT", path, data=BytesIO(fewer), **with_token(MANAGEMENT)))[0] == 200

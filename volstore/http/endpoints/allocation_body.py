@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 from volstore.core.model import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
 from volstore.http.endpoints.kinds import IDENTIFIER, NAME, TimeKind
 from volstore.http.json.names import REQUESTS, Names
-from volstore.http.json.reader import read_json
-from volstore.http.json.scan import DEEPEST
+from volstore.http.json.reader import PIECE_WEIGHT, read_json
+from volstore.http.json.scan import DEEPEST, weight_at_most
 from volstore.http.json.shape import (
     INT64_MIN,
     MOST_MEMBERS,
@@ -279,6 +279,9 @@ class ManyKind:
         if not allocations:
             raise Misshapen('missing allocation definition: expected {"Allocations": [...]}')
         return allocations
+
+    def stored_values(self, member: Listed, text: bytes) -> int:
+        return 0 if isinstance(member, Malformed) else min(weight_at_most(text), PIECE_WEIGHT)
 
     def too_large(self, error: Misshapen) -> Listed:
         return Malformed("", (), error.text)

@@ -113,6 +113,13 @@ class RegisterKind:
             raise Misshapen(f"{_MISSING}: Volumes is empty")
         return volumes
 
+    def stored_values(self, member: Volume, text: bytes) -> int:
+        request, options = member.requested_topologies, member.mount_options
+        topologies = member.topologies + (request.required + request.preferred if request else ())
+        flags = options.mount_flags if options else ()
+        flat = member.context, member.parameters, member.secrets, member.requested_capabilities, flags, topologies
+        return sum(map(len, flat)) + sum(len(one.segments or ()) for one in topologies)
+
     def too_large(self, error: Misshapen) -> Volume:
         raise error
 

@@ -16,6 +16,7 @@ from volstore.core.log_format import Outcome
 from volstore.core.merging import merge_form_refusal
 from volstore.core.model import Key, Volume
 from volstore.core.queries import VolumeQuery
+from volstore.core.room import rewriting_refusal
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.http.endpoints import warnings
@@ -299,6 +300,7 @@ REGISTER_VOLUMES = Write(
     body=REGISTER,
     batch=REGISTER,
     command=_register,
+    foresee=rewriting_refusal,
     render=_registered,
 )
 REGISTER_ANY = replaced(REGISTER_VOLUMES, name="putVolumes")

@@ -27,6 +27,9 @@ PIECE_WEIGHT = 10_000
 also bound each row of the state. `scan.py` defines the weight."""
 BODY_WEIGHT = 200_000
 """The bound of a whole batch. `tests.bench.costs` has the memory that follows from it."""
+BATCH_BYTES, BATCH_VALUES = 1024 * 1024, 20_000
+"""The most bytes that a batch stores, and the most values in its maps and lists. Every member of the cluster decodes
+them in one turn of its loop."""
 _SURELY_LIGHT = PIECE_WEIGHT // 4
 """The length up to which a body can't weigh more than PIECE_WEIGHT."""
 
@@ -87,9 +90,10 @@ def in_one_turn(body: bytes) -> bool:
 def read_batch(body: bytes, kind: Batch[T]) -> Generator[None, None, tuple[T, ...]]:
     """Read the members of a large body one by one. It yields after each, so that other tasks can run. The body without
     its list must be a valid document, too, and each member a small one. So the result is the same as from `read_json`.
-    Raises InvalidBody.
+    Raises InvalidBody, and ApiError 413 as soon as the members exceed BATCH_BYTES or BATCH_VALUES.
     """
     found, name = Outline(), kind.list_name
+    size = values = 0
     try:
         yield from outline(body, found, BODY_WEIGHT, name, kind.most)
         around = _around(body, found, name)
@@ -107,6 +111,11 @@ def read_batch(body: bytes, kind: Batch[T]) -> Generator[None, None, tuple[T, ..
                 read.append(_member(body, start, end, kind))
             except Misshapen as error:
                 raise error.inside(len(read)).inside(name) from None
+            size += len(msgspec.msgpack.encode(read[-1]))
+            values += kind.stored_values(read[-1], body[start : min(end, start + PIECE_BYTES)])
+            if size > BATCH_BYTES or values > BATCH_VALUES:
+                bound = f"{BATCH_BYTES} bytes" if size > BATCH_BYTES else f"{BATCH_VALUES} values"
+                raise ApiError(413, f"validation: {name}: a batch may store {bound}: send {len(read) - 1} at once")
             yield
         return tuple(read)
     except Misshapen as error:

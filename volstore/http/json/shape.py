@@ -285,5 +285,9 @@ class Batch(Kind[tuple[T, ...]], Protocol[T]):
     names: Names
     """The names of the members beside the list."""
 
+    def stored_values(self, member: T, text: bytes) -> int:
+        """The number of values that a member, which was read from `text`, keeps in maps and lists."""
+        ...
+
     def too_large(self, error: Misshapen) -> T:
         """The placeholder for a member that is too large to be read. Raises `error` if that refuses the whole body."""

@@ -15,12 +15,11 @@ from volstore.core.errors import ApiError, NoLeader
 from volstore.core.idempotency import TOO_MANY_OF_ONE
 from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.named import named_in
-from volstore.core.room import batch_refusal, room_refusal
+from volstore.core.room import room_refusal
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.http.json.parameters import WAIT_JITTER
 from volstore.http.json.replies import Reply, refusal
-from volstore.http.json.scan import weight_at_most
 from volstore.http.registry import Contact
 from volstore.http.server.answers import indent
 from volstore.http.server.authorize import admit, authorize
@@ -166,7 +165,7 @@ class Pipeline:
             idempotency = _key_of(call, idempotency)
         if caller.restricted and settings.namespace_bytes:
             command = await self._within_quota(endpoint, call, command, idempotency)
-        if endpoint.foresee is not None:
+        if endpoint.foresee is not None and endpoint.foresee(registry.state, command):
             await self._refuse_here(call, endpoint.foresee, command, idempotency)
         deadline = asyncio.get_running_loop().time() + settings.deadline
         if endpoint.unchanged is not None and endpoint.unchanged(registry.state, command):
@@ -204,9 +203,6 @@ class Pipeline:
     async def _within_quota(self, endpoint: Write, call: Call, command: Command, key: Idempotency | None) -> Command:
         """The part of the command that has room. Raises ApiError 413."""
         state, refusal = call.service.registry.state, partial(room_refusal, call.service.settings.namespace_bytes)
-        is_long = call.batch is not None and len(call.batch) > 1 and _has_quota(call)
-        if is_long and (heavy := batch_refusal(command, len(call.body), partial(weight_at_most, call.body))):
-            raise ApiError(*heavy)
         if endpoint.fitting is not None:
             if _has_quota(call) and not _is_repeated(state, key):
                 return await endpoint.fitting(call, command)
