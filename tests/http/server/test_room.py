@@ -138,8 +138,7 @@ async def test_nobody_can_send_a_batch_that_holds_every_member(api: Api, keys: i
         path, body = f"/v1/{name.lower()}", json.dumps({name: rows}).encode()
         for caller in (secret, MANAGEMENT):
             status, _, text = await api.do("PUT", path, data=BytesIO(body), **with_token(caller))
-            advice = re.search(rf"{name}: a batch may store \d+ {what}: send (\d+) at once", text)
             assert status == 413
-            assert advice is not None
-        fewer = json.dumps({name: rows[: int(advice[1])]}).encode()
+            (advice,) = re.findall(rf"{name}: a batch may store \d+ {what}: send (\d+) at once", text)
+        fewer = json.dumps({name: rows[: int(advice)]}).encode()
         assert (await api.do("PUT", path, data=BytesIO(fewer), **with_token(MANAGEMENT)))[0] == 200

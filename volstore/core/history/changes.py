@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from functools import cache
+from itertools import compress
+from operator import ne
 from typing import Any
 
 import msgspec
@@ -116,7 +118,8 @@ def difference(context: Context, old: Volume, new: Volume | None, claimants: Col
     if new is None:
         whole = _encode(Change(index, date, at, cause, who, row=replace(dated(old), secrets=NOTHING), gone=True))
         return whole if len(whole) <= MOST_BYTES else _encode(Change(index, date, at, cause, who, gone=True, cut=True))
-    fields = () if astuple(old)[:_TOLD_COUNT] == astuple(new)[:_TOLD_COUNT] else tuple(_fields_moved(old, new))
+    before, after = astuple(old)[:_TOLD_COUNT], astuple(new)[:_TOLD_COUNT]
+    fields = () if before == after else tuple(_fields_moved(before, after))
     claims, more = _claims_moved(old, new, claimants)
     if not fields and not claims:
         return None
@@ -138,14 +141,12 @@ def beside(context: Context) -> bytes:
     return _encode((context.index, context.date, context.at, context.cause, context.who))
 
 
-def _fields_moved(old: Volume, new: Volume) -> Iterator[FieldMoved]:
-    for name in _TOLD:
-        before, after = getattr(old, name), getattr(new, name)
-        if before is not after and before != after:
-            if name == "secrets":
-                yield FieldMoved(name, _NIL, _NIL)
-            else:
-                yield FieldMoved(name, msgspec.Raw(_encode(before)), msgspec.Raw(_encode(after)))
+def _fields_moved(before: tuple[Any, ...], after: tuple[Any, ...]) -> Iterator[FieldMoved]:
+    for place in compress(range(_TOLD_COUNT), map(ne, before, after)):
+        if _TOLD[place] == "secrets":
+            yield FieldMoved("secrets", _NIL, _NIL)
+        else:
+            yield FieldMoved(_TOLD[place], msgspec.Raw(_encode(before[place])), msgspec.Raw(_encode(after[place])))
 
 
 def _claims_moved(old: Volume, new: Volume, claimants: Collection[str] | None) -> tuple[tuple[ClaimMoved, ...], bool]:
