@@ -57,6 +57,8 @@ def look_at_many() -> float:
         target = paths.target(key, f"a{number}")
         mounts.append(Mount("8:1", f"/v{number}", target, frozenset({"rw"}), "ext4", True))
     lines = "".join(f"1 2 {one.device} {one.root} {one.point} rw shared:1 - ext4 /dev/x rw\n" for one in mounts)
+    mountinfo.parse.cache_clear()
+    mountinfo._mount.cache_clear()
     started = time.perf_counter()
     table: MountTable = mountinfo.parse(lines.encode())
     for key, record in records.items():

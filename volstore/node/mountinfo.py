@@ -9,6 +9,7 @@ import bisect
 import re
 import select
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from typing import NamedTuple
 
 _TRIES = 20
@@ -70,11 +71,13 @@ class MountTable:
         return tuple(self._points[start:end])
 
 
+@lru_cache(maxsize=1)  # Each step of each volume reads the file, and finds few lines changed or none.
 def parse(data: bytes) -> MountTable:
     """The table of a mountinfo file's content. Raises ValueError for anything else."""
-    return MountTable(_mount(line) for line in data.split(b"\n") if line)  # a path may contain a carriage return
+    return MountTable(map(_mount, filter(None, data.split(b"\n"))))  # a path may contain a carriage return
 
 
+@lru_cache(maxsize=4096)
 def _mount(line: bytes) -> Mount:
     fields = line.split(b" ")
     try:
