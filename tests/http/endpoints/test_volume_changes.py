@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.core.machine import node
 from tests.http.conftest import Api
 from tests.http.guarded import EVERYWHERE, MANAGEMENT, SEES_PROD, make_token, served, with_token
 from tests.http.registry import InProcessRegistry
@@ -17,6 +18,7 @@ from tests.http.server.test_wakeups import BEGINNING, STEPS, Restore
 from volstore.core import departures
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
+from volstore.core.attach.commands import NoteRecovery, PutManagedNode
 from volstore.core.commands import Command, SetNodeStatus
 from volstore.core.queries import VolumeQuery
 from volstore.http.endpoints import volume_changes
@@ -149,3 +151,15 @@ async def test_changes_show_what_the_list_shows_and_rights_that_changed_are_a_41
         now = 'namespace "test" { capabilities = ["csi-list-volume"] }'
         api.registry.apply(PutAclPolicy(f"p-{secret[:8]}", "", now, parse_policy(now)))
         assert (await api.get(path, **with_token(secret)))[0] == 410
+
+
+@pytest.mark.parametrize(("query", "status"), [("changes=true", 410), ("changes=false", 200)])
+async def test_a_client_with_an_index_that_a_recovery_lost_learns_of_it_at_once(
+    api: Api, query: str, status: int
+) -> None:
+    api.registry.apply(PutManagedNode(node()))
+    lost = api.registry.state.index + 100
+    api.registry.apply(NoteRecovery())
+    async with asyncio.timeout(10):
+        assert (await api.get(f"/v1/volumes?type=csi&{query}&index={lost}"))[0] == status
+    assert (await api.get(f"/v1/volumes?type=csi&{query}&index={api.registry.state.index}&wait=1ms"))[0] == 200
