@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from hashlib import sha256
+from random import Random
 
 import pytest
 
 from tests.core.attach.test_attachments import fleet, row, take
 from tests.core.attach.test_unlisted import FENCE, MOUNT, tell
-from tests.core.machine import Machine, node
+from tests.core.machine import SECOND, Machine, node
 from tests.core.test_levels import begin_restore
+from tests.simulation.machine import RegistryFlavour
 from volstore.core.attach import restored, troubles
 from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, PutManagedNode, ReportHost
 from volstore.core.command_levels import older_form
-from volstore.core.commands import BeginRestore, RestoreBackup, RestoreElsewhere, RestorePiece
+from volstore.core.commands import BeginRestore, Command, RestoreBackup, RestoreElsewhere, RestorePiece
+from volstore.core.log_format import decode
 
 Lose = Callable[[Machine], Machine]
 
@@ -96,3 +99,35 @@ def test_a_registry_without_agents_goes_on_as_before(lose: Lose) -> None:
 
 def test_a_backup_is_restored_beside_older_members() -> None:
     assert older_form(RestoreElsewhere("r", True, True)) == RestoreBackup("r", True)
+
+
+@pytest.mark.parametrize("earlier", [0, 1])
+def test_two_recoveries_from_the_same_data_share_no_indexes(earlier: int) -> None:
+    first = recovered(fleet()) if earlier else fleet()
+    second = first.restored()
+    second.clock += 60 * SECOND
+    assert recovered(second).state.index >= recovered(first).state.index + 60_000
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_members_agree_through_losses_though_one_restarts_from_snapshots(seed: int) -> None:
+    draw, straight, other = Random(seed), Machine().measured(), Machine().measured()
+    backups = []
+
+    def both(command: Command) -> None:
+        assert straight.do(command) == other.do(command)
+        assert straight.fsm.digest() == other.fsm.digest()
+        assert straight.state.attachments.unheard() == other.state.attachments.unheard()
+
+    for _ in range(30):
+        for _ in range(20):
+            both(decode(RegistryFlavour().background(draw.randrange(10**6), 0)).command)
+        both(ReportHost(f"host-{draw.randrange(3)}", "boot", straight.state.index))
+        backups.append(b"".join(straight.fsm.capture().chunks()))
+        backup = draw.choice(backups[-4:])
+        both(BeginRestore("r", len(backup), sha256(backup).digest()))
+        both(RestorePiece("r", 1, backup))
+        elsewhere = RestoreElsewhere("r", draw.random() < 0.5, draw.random() < 0.5)
+        last: tuple[Command, ...] = (NoteRecovery(), ConfirmHosts(), ConfirmHosts(), RestoreBackup("r"), elsewhere)
+        both(draw.choice(last))
+        other = other.restored()

@@ -30,7 +30,8 @@ def begin(state: State, *, recovered: bool, checked: bool) -> None:
     """Agents still have work of the lost part, and their reports and outcomes name its indexes. So the index leaps
     beyond those. The date in milliseconds keeps two attempts from the same data apart."""
     if state.attachments.used:
-        state.index = max(state.index + LEAP, state.stamp // 10**6)
+        date = state.stamp // 10**6
+        state.index = max(date, state.index + LEAP + date % LEAP)  # An earlier leap may have reached the date.
     state.attachments.losses.put(Loss(state.index, recovered, state.index if checked else 0))
     state.attachments.restored(state.index)
     _wake_hosts(state)
