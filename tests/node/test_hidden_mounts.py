@@ -143,3 +143,13 @@ def test_a_block_volume_stays_while_its_device_is_used(world: World, script: str
         until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
         assert words in world.error()
     world.gone()
+
+
+@pytest.mark.parametrize("name", ["x" * 255, "loop/file"], ids=["too long once deleted", "a loop in the volume"])
+def test_a_lazily_unmounted_file_beside_the_volume_does_not_hold_it(world: World, name: str) -> None:
+    (world.volume() / "loop").symlink_to("loop")
+    (other := world.root / "other").joinpath("loop").mkdir(parents=True)
+    mounted(world)
+    script = f"mount --bind {other} {other}; exec 3> {other}/{name}; rm {other}/{name}; umount -l {other}"
+    with running("unshare", "-m", "sh", "-ec", f"{script}; echo; exec cat"):
+        assert refusal(world) == ""

@@ -20,6 +20,7 @@ from volstore.node.paths import NAMELESS, Paths, VolumeKey
 from volstore.node.processes import named
 
 _LINKS_A_TURN = 256
+_NO_SUCH_FILE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
 
 log = structlog.get_logger()
 
@@ -155,7 +156,9 @@ async def _writes_unseen(process: Path, mount_ids: set[int], volume: Mount, path
         # The volume is a part of its file system. The name begins at the mount's root, which may be the volume's.
         try:
             await in_child(partial(_find, volume.point + name.rstrip("/"), found.inode))
-        except (FileNotFoundError, NotADirectoryError):
+        except OSError as error:
+            if error.errno not in _NO_SUCH_FILE:
+                raise
             others.add(found.inode)
         else:
             return True
