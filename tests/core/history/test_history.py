@@ -206,6 +206,21 @@ def test_a_large_change_is_told_without_its_values() -> None:
         as_of(machine.state, "default", "v", came.index)
 
 
+def test_a_volume_whose_changes_were_all_dropped_is_not_denied() -> None:
+    fsm = machine_with_plugin().fsm
+    commands = (
+        BoundHistory(HistoryBounds(changes=1, total=1)),
+        MergeVolumes((volume("v"), volume("w"))),
+        DeregisterVolume("default", "v"),
+        DeregisterVolume("default", "w"),
+    )
+    for second, command in enumerate(commands, 1_700_000_000):
+        perform(fsm, Stamped(second * SECOND, command))
+    assert changes_of(fsm.state, "default", "v") == []
+    with pytest.raises(Forgotten):
+        index_at(fsm.state, "default", "v", 1_700_000_001 * SECOND)
+
+
 def test_bounds_hold_and_the_oldest_goes_first() -> None:
     machine = machine_with_plugin()
     machine.done(BoundHistory(HistoryBounds(changes=3, total=6)))

@@ -128,6 +128,8 @@ def index_at(state: State, namespace: str, id: str, date: int) -> int:
     if BEGINNING not in table:
         raise Forgotten(state.index)
     first = _earliest(state)
+    if not own and (first is None or date < first.date):  # All its changes may have been dropped.
+        raise Forgotten(state.index if first is None else first.index)
     if first is not None and date < first.date and table.forgotten(BEGINNING) < first.index - 1:
         raise Forgotten(first.index)
     return own[0].index - 1 if own else state.index
