@@ -75,5 +75,5 @@ def test_a_page_whose_name_leads_to_a_node_cannot_make_its_first_token(browser: 
         )
         rules = 'node { policy = "read" }'
         registry.apply(PutAclPolicy("anonymous", "", rules, parse_policy(rules)))
-        for disguise in ({}, {"Accept-Language": ""}, {"Sec-Fetch-Mode": "cors"}):
+        for disguise in ({}, {"Accept-Language": ""}, {"Sec-Fetch-Mode": "cors"}, {"User-Agent": "curl"}):
             assert page.evaluate(status, ["/v1/nodes", {"headers": disguise}]) == 403

@@ -43,6 +43,7 @@ FOREIGN: dict[str, Headers] = {
         "Sec-Fetch-Site": "same-origin",
     },
     "a short name, which anybody on the network may answer for": {"Host": "printer:4646", "Accept-Language": "en"},
+    "the same, in a headless browser": {"Host": "printer:4646", "User-Agent": "Mozilla/5.0 AppleWebKit/537.36"},
     "a name that begins like an address": {"Host": "127.0.0.1.evil.example"},
     "a name that is none": {"Host": "[::1.evil.example"},
 }

@@ -64,11 +64,12 @@ def _refuses_name(name: str, headers: Mapping[str, str], path: str, access: Acce
 
 def _is_browser(headers: Mapping[str, str]) -> bool:
     """Over plain HTTP, a page's reads from its own origin show only by `Accept-Language`. The `fetch` of Node.js sends
-    that too, but with `Sec-Fetch-Mode`, which no page can add."""
+    that too, but with `Sec-Fetch-Mode`, which no page can add. A headless Chromium names no language."""
     return (
         "Origin" in headers
         or "Sec-Fetch-Site" in headers
         or ("Accept-Language" in headers and "Sec-Fetch-Mode" not in headers)
+        or "AppleWebKit/" in headers.get("User-Agent", "")
     )
 
 
