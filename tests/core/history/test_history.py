@@ -208,7 +208,7 @@ def test_a_large_change_is_told_without_its_values() -> None:
 
 def test_a_volume_whose_changes_were_all_dropped_is_not_denied() -> None:
     fsm = machine_with_plugin().fsm
-    commands = (
+    commands: tuple[Command, ...] = (
         BoundHistory(HistoryBounds(changes=1, total=1)),
         MergeVolumes((volume("v"), volume("w"))),
         DeregisterVolume("default", "v"),
