@@ -130,7 +130,8 @@ def test_force_leaves_no_file_to_a_loop_device(world: World) -> None:
     ],
 )
 def test_a_block_volume_stays_while_its_device_is_used(world: World, script: str, words: str) -> None:
-    disk = partial(attachment, external_id=world.block(size=4 << 20).name, attachment_mode="block-device")
+    # The namespace also has the mounts of other tests. With one of the same name, it would pass for the driver's.
+    disk = partial(attachment, external_id=world.block(world.root.name, 4 << 20).name, attachment_mode="block-device")
     (inside := world.root / "inside").mkdir()
     world.start_driver()
     world.start_agent()

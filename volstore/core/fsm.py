@@ -237,7 +237,7 @@ def _restore_piece(state: State, command: RestorePiece) -> Refusal | None:
 
 
 def _commit_restore(
-    state: State, command: CommitRestore | AdoptRestore | ReplaceState | ReplaceRegistry
+    state: State, command: CommitRestore | AdoptRestore | ReplaceState | ReplaceRegistry | RestoreBackup
 ) -> Refusal | None:
     pieces = state.staging.whole(command.id)
     if isinstance(pieces, str):
@@ -247,18 +247,18 @@ def _commit_restore(
         backup = rebuilding.finish() if rebuilding is not None else State.restored(pieces)
     except ValueError as error:
         return Refusal(400, f"validation: the backup can't be restored: {error}")
-    state.put_on(backup)
+    state.put_on(backup, foreign=isinstance(command, RestoreElsewhere))
     return None
 
 
-def _replace_state(state: State, command: ReplaceState | ReplaceRegistry) -> Refusal | None:
+def _replace_state(state: State, command: ReplaceState | ReplaceRegistry | RestoreBackup) -> Refusal | None:
     refusal = _commit_restore(state, command)
     if state.successor is not None:
         fences.keep(state, state.successor)
     return refusal
 
 
-def _replace_registry(state: State, command: ReplaceRegistry) -> Refusal | None:
+def _replace_registry(state: State, command: ReplaceRegistry | RestoreBackup) -> Refusal | None:
     refusal = _replace_state(state, command)
     after = state.successor
     if after is not None:
@@ -267,12 +267,7 @@ def _replace_registry(state: State, command: ReplaceRegistry) -> Refusal | None:
 
 
 def _restore_backup(state: State, command: RestoreBackup) -> Refusal | None:
-    id = command.id
-    refusal = (
-        _replace_registry(state, ReplaceRegistry(id))
-        if command.keep_access
-        else _replace_state(state, ReplaceState(id))
-    )
+    refusal = _replace_registry(state, command) if command.keep_access else _replace_state(state, command)
     if (after := state.successor) is not None:
         for host in state.attachments.hosts:
             if after.attachments.host(host.id) is None and unlisted.may_have_any(state, host):

@@ -11,7 +11,7 @@ no harm. A new leader has applied the last move, too, and continues from there.
 
 Invariants, for any state of all wall clocks:
 
-- It never goes back.
+- It never goes back. Another cluster's backup brings its own: the two may have begun decades apart.
 - It never runs faster than the monotonic clock of the leader that measured: a measure names the log time from which it
   was taken (`base`), and one whose base is not the present log time moves nothing. So no second is counted twice, even
   after changes of leader and with late or repeated messages.

@@ -232,14 +232,16 @@ class State(StateReads):
             raise ValueError("the snapshot is damaged: its content isn't what its digest says")
         return state
 
-    def put_on(self, backup: State) -> None:
-        """Replace this state by `backup`, at an index above both of theirs, and wake all blocking queries."""
-        if self.index < backup.index:  # otherwise this state has everything in the backup, and later changes
+    def put_on(self, backup: State, *, foreign: bool) -> None:
+        """Replace this state by `backup`, at an index above both of theirs, and wake all blocking queries.
+        `foreign`: it is another cluster's, so our history and our log time say nothing about it."""
+        if foreign or self.index < backup.index:  # otherwise this state has all of the backup, and later changes
             self.recorder.table = backup.recorder.table
             self.recorder.follow_bounds()
         backup.recorder = self.recorder
         backup.index = self.index = max(self.index, backup.index + 1)
-        backup.log_time = max(self.log_time, backup.log_time)
+        if not (foreign and backup.timers.measured):
+            backup.log_time = max(self.log_time, backup.log_time)
         if self.timers.measured and not backup.timers.measured:
             backup.timers.begin(backup.log_time, self.stamp)
         backup.restored_at = backup.index

@@ -260,6 +260,11 @@ class StateReads:
         """The index of the last change in the volume's answer: of its row or its plugin."""
         return self._volumes.touched(volume)
 
+    @property
+    def unbroken_since(self) -> int:
+        """The index of the last restore or recovery. Nobody knows what changed after an earlier one."""
+        return max(self.restored_at, self.attachments.restored_at)
+
     def volume_moved_since(self, namespace: str, id: str, index: int) -> bool:
         return self._volumes.moved_since(namespace, id, index)
 

@@ -10,13 +10,21 @@ import pytest
 
 from tests.core.attach.test_attachments import fleet, row, take
 from tests.core.attach.test_unlisted import FENCE, MOUNT, tell
-from tests.core.machine import SECOND, Machine, node
+from tests.core.machine import SECOND, Machine, fingerprint, node, volume
 from tests.core.test_levels import begin_restore
 from tests.simulation.machine import RegistryFlavour
 from volstore.core.attach import restored, troubles
 from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, PutManagedNode, ReportHost
 from volstore.core.command_levels import older_form
-from volstore.core.commands import BeginRestore, Command, RestoreBackup, RestoreElsewhere, RestorePiece
+from volstore.core.commands import (
+    BeginRestore,
+    Command,
+    DeregisterVolume,
+    MergeVolumes,
+    RestoreBackup,
+    RestoreElsewhere,
+    RestorePiece,
+)
 from volstore.core.log_format import decode
 
 Lose = Callable[[Machine], Machine]
@@ -27,8 +35,8 @@ def recovered(machine: Machine) -> Machine:
     return machine
 
 
-def moved(machine: Machine) -> Machine:
-    backup, new = b"".join(machine.fsm.capture().chunks()), Machine().measured()
+def moved(machine: Machine, new: Machine | None = None) -> Machine:
+    backup, new = b"".join(machine.fsm.capture().chunks()), new or Machine().measured()
     new.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     new.done(RestorePiece("r", 1, backup))
     assert new.do(RestoreElsewhere("r")).index == new.state.index
@@ -95,6 +103,20 @@ def test_a_registry_without_agents_goes_on_as_before(lose: Lose) -> None:
     machine = lose(Machine().measured())
     assert machine.state.index < 10
     assert not list(troubles.descriptions(machine.state))
+
+
+@pytest.mark.parametrize("writes", [1, 100])
+def test_another_clusters_backup_keeps_its_time_and_its_history(writes: int) -> None:
+    """A write before the first measure sets log time to the date. Without one, it begins at 0."""
+    old, new = Machine().measured(), Machine()
+    old.report("n1", node_plugins={"p": fingerprint()})
+    old.done(MergeVolumes((volume(),)))
+    old.done(DeregisterVolume("default", "v"))
+    for _ in range(writes):
+        new.report("other")
+    moved(old, new.measured())
+    assert [change.gone for change in new.state.recorder.table.changes(("default", "v"))] == [True]
+    assert new.state.log_time == old.state.log_time
 
 
 def test_a_backup_is_restored_beside_older_members() -> None:

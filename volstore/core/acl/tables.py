@@ -227,7 +227,7 @@ class Access(Credentials):
             self.put_rule(rule)
         for token in others.tokens:
             expiry = others.expiry(token)
-            self.put_token(token, expiry + ahead if expiry else 0)
+            self.put_token(token, max(expiry + ahead, 1) if expiry else 0)  # 0 would mean never
         for one_time in others.one_time:
             self.put_one_time(replace(one_time, expires=one_time.expires + ahead))
         for done in others.bootstraps:

@@ -50,7 +50,7 @@ class Moved(Struct, frozen=True):
 
 def check_known(state: State, since: int) -> None:
     """Raises ApiError 410 if removals after the index `since` are no longer known."""
-    oldest = max(state.departures.floor, state.attachments.restored_at)
+    oldest = max(state.departures.floor, state.unbroken_since)
     if since < oldest:
         raise ApiError(410, f"changes are known from index {oldest} on, not from {since}: read the whole list again")
 

@@ -129,7 +129,7 @@ class Pipeline:
         """
         registry, loop, caller = call.service.registry, asyncio.get_running_loop(), call.caller
         woken = False
-        while registry.state.attachments.restored_at <= index and not caller.rights_moved_since(registry.state, index):
+        while registry.state.unbroken_since <= index and not caller.rights_moved_since(registry.state, index):
             if loop.time() >= until or registry.watch.closed:
                 break
             moved = question.moved_since(registry.state, index)
