@@ -163,3 +163,14 @@ async def test_a_parser_in_a_thread_gives_way_to_the_loop_sooner_than_usual() ->
     usual = sys.getswitchinterval()
     assert max(await asyncio.gather(*(apart(sys.getswitchinterval) for _ in range(5)))) < usual / 10
     assert sys.getswitchinterval() == usual
+
+
+async def test_a_crowd_stays_in_the_kernels_queue_while_others_wait_for_their_welcome() -> None:
+    pace = Pace()
+    usual = pace.accepts
+    crowd = [asyncio.create_task(pace.welcome("10.0.0.1")) for _ in range(2 * usual)]
+    await asyncio.sleep(0)
+    assert pace.accepts == 1
+    crowd[-1].cancel()
+    await asyncio.wait(crowd)
+    assert pace.accepts == usual

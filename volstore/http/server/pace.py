@@ -27,18 +27,24 @@ class Pace:
         """For lists, new connections, and requests that aren't light. They rest only for writes."""
         self.bulk = Turns(lambda waiting: min(waiting + 1 if self.writes else waiting - 1, 8))
         """For receiving and parsing large bodies. The more there are, the less of the loop they get together."""
+        self._unwelcomed = 0
         self._handshakes = Turns(lambda waiting: 2 if self.writes else 0)
         self.slices = Slices(self.work)
 
     @property
     def accepts(self) -> int:
-        """The most connections to accept in one turn of the loop."""
-        return 16 if self.writes < _BUSY else 64
+        """The most connections to accept in one turn of the loop. Few join those that wait for their welcome: if the
+        first of a crowd make the node busy, the others would be stuck in that queue."""
+        return max(16 - self._unwelcomed, 1) if self.writes < _BUSY else 64
 
     async def welcome(self, client: str) -> None:
         """Wait for a new connection's turn. On a busy node it would wait for many writes, and spare them little."""
         if self.writes < _BUSY:
-            await self.work.wait(client, _WELCOME_SECONDS)
+            self._unwelcomed += 1
+            try:
+                await self.work.wait(client, _WELCOME_SECONDS)
+            finally:
+                self._unwelcomed -= 1
 
     async def handshake(self, client: str) -> None:
         """Wait for a TLS handshake's turn."""
