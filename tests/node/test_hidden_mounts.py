@@ -72,7 +72,9 @@ def test_a_bind_in_a_namespace_without_a_process_holds_the_volume(world: World, 
     (inside := world.root / "inside").mkdir()
     with deserted(world, holder, f"mount --bind {mounted(world)} {inside}") as way:
         number = Path(way).stat().st_ino
-        assert f"also mounted at {inside}, for mount namespace {number}" in refusal(world)
+        assert f"also mounted at {inside}, for " in refusal(world)
+        # While another test's agent looks into the namespace, its process is named instead.
+        until(lambda: f"{inside}, for mount namespace {number}" in world.error(), world.error)
         with mock.patch.object(syscalls, "mount_namespaces", side_effect=OSError(errno.ENOTTY, "an older kernel")):
             assert asyncio.run(found()) == [number]
     goes(world)
@@ -94,6 +96,8 @@ def test_a_writer_in_a_lazily_unmounted_path_holds_the_volume(world: World, scri
     path = mounted(world)
     with running("sh", "-ec", f"{script.format(path=path)}; echo; exec cat", sys.executable, _MAPS) as pid:
         syscalls.unmount(str(path), detach=True)
+        path.rmdir()  # This ends the mount's copies in the namespaces of other tests.
+        path.mkdir()
         assert f"[{pid}]" in refusal(world)
     goes(world)
 
