@@ -161,7 +161,7 @@ async def test_the_story_of_access_control_goes_as_recorded_and_no_secret_stays_
         str(audit),
         "--audit-enforce",
     )
-    with agents(tmp_path, 1, *flags) as (node,):
+    with agents(tmp_path, 1, *flags, "--heartbeat-grace=1h") as (node,):  # The story has no heartbeats.
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=20)) as session:
             node.start()
             await leader(session, [node])

@@ -17,7 +17,7 @@ async def _knows_its_leader(session: aiohttp.ClientSession, url: str) -> bool:
 
 
 async def test_the_cluster_story_goes_as_recorded(tmp_path: Path) -> None:
-    with agents(tmp_path, 3) as nodes:
+    with agents(tmp_path, 3, "--heartbeat-grace=1h") as nodes:
 
         async def kill(_replay: Replay, _session: aiohttp.ClientSession, step: Step) -> None:
             for place in step["servers"]:
