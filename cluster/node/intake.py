@@ -48,6 +48,8 @@ class Intake:
         self._outgoing: dict[int, Pending] = {}
         self._flush_planned = False
         self._next_resend = self._open_again_at = 0.0
+        self._replaces = b""
+        """The session that our last opening named as the one to replace."""
         self._held: set[tuple[bytes, int]] = set()
         """Session and number of other members' proposals that are queued, or in an entry of this leadership, and not
         applied yet."""
@@ -160,6 +162,9 @@ class Intake:
             unsaid, self._unsaid = self._unsaid, []
             for peer, pairs, why in unsaid:
                 self._refuse(peer, pairs, why)
+        if self._open_again_at and not self.open and self._state.session_of(self._host.options.name) != self._replaces:
+            # This node was behind when it asked, so that opening has no effect.
+            self._open_again_at = self._next_resend = 0.0
         if now < self._next_resend or self._host.engine.leader is None:
             return
         self._next_resend = now + _RESEND_EVERY
@@ -172,7 +177,8 @@ class Intake:
     def _open_session(self, now: float) -> None:
         host = self._host
         name = host.options.name
-        item = sessions.opening(name, self.proposals.session, self._state.session_of(name))
+        self._replaces = self._state.session_of(name)
+        item = sessions.opening(name, self.proposals.session, self._replaces)
         if host.engine.leads:
             if self.takes:
                 self._take_opening("", item)

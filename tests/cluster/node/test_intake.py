@@ -234,3 +234,19 @@ async def test_an_ended_leadership_returns_its_queue_in_few_messages(
         node.intake.take("s9", [proposal(session, number, 0, b"x") for number in range(1, 3001)])
         node.intake.leadership_ended()
     assert [(kind, len(pairs)) for kind, pairs, _why in sent] == [("no", 1024), ("no", 1024), ("no", 952)]
+
+
+async def test_a_member_that_catches_up_asks_again_at_once_to_replace_the_session_it_finds(
+    three: Members, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its first request named an older session and had no effect. Its writes then waited for up to two seconds."""
+    asker = follower(three, await three.led())
+    node, name = asker._node, asker.options.name
+    now = node.loop.time()
+    with monkeypatch.context() as patch:
+        sent = forwarded(asker, patch)
+        node.intake.lost()
+        for found in (b"a" * 16, b"a" * 16, b"b" * 16):
+            patch.setattr(node.state, "session_of", {name: found}.get)
+            node.intake.resend(now)
+    assert [frame[1][0][3] for frame in sent] == [b"a" * 16, b"b" * 16]
