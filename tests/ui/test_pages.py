@@ -67,6 +67,14 @@ def test_problems_come_first_and_lists_narrow_to_them(page: Page, nodes: list[Ag
         expect(page.get_by_text("Nothing found")).to_be_visible()
 
 
+def test_a_page_is_never_drawn_with_the_data_of_the_page_before(page: Page) -> None:
+    """The address changes before its event comes. An answer or a click in between draws the frame again."""
+    page.goto("#/plugins/aws-ebs0")
+    expect(page.get_by_role("heading", name="aws-ebs0", exact=True)).to_be_visible()
+    page.evaluate("() => { location.hash = '#/nodes'; document.querySelector('.burger').click() }")
+    expect(page.get_by_role("heading", name="Nodes", exact=True)).to_be_visible()
+
+
 def test_events_show_as_they_happen(page: Page, nodes: list[Agent]) -> None:
     page.goto("#/events")
     expect(page.locator(".events li").first).to_be_visible()

@@ -34,6 +34,8 @@ const FADED = 5000
 const root = /** @type {HTMLElement} */ (document.querySelector('.frame'))
 /** @type {Place[]} */
 let places = []
+/** The address that is shown. The browser's changes a moment earlier, while `shown` still has the last page's data. */
+let at = read(location.hash)
 let running = new AbortController()
 /**
  * The page's present data; `of` identifies the view that they belong to.
@@ -81,7 +83,7 @@ const samePlace = (one, other) =>
  */
 function follow({ changed, reworded }) {
   const age = performance.now() - loaded.at
-  const faded = pageOf(read(location.hash))?.fades && age > FADED
+  const faded = presentPage()?.fades && age > FADED
   stale ||= changed || faded || (shown.error !== undefined && !final(shown.error))
   refresh()
   if (reworded) draw()
@@ -109,7 +111,8 @@ export function show() {
   running.abort()
   running = new AbortController()
   loading = false
-  const of = read(location.hash).path.join('/')
+  at = read(location.hash)
+  const of = at.path.join('/')
   if (shown.of !== of) shown = { of }
   const loads = load(running.signal) // first, so that the server works while the page is drawn
   draw()
@@ -118,8 +121,7 @@ export function show() {
 
 /** @param {AbortSignal} signal */
 async function load(signal) {
-  const at = read(location.hash)
-  const page = pageOf(at)
+  const page = presentPage()
   if (!page) return
   clearTimeout(resting)
   loading = true
@@ -145,8 +147,7 @@ async function load(signal) {
 /** Whether another attempt would fail in the same way. @param {unknown} error */
 const final = (error) => error instanceof Refused && !error.passes
 
-/** @param {Address} at */
-function pageOf(at) {
+function presentPage() {
   const place = places.find((one) => one.name === (at.path[0] ?? ''))
   return at.path.length > 1 ? place?.one : place?.page
 }
@@ -157,9 +158,8 @@ export function draw() {
 }
 
 function frame() {
-  const at = read(location.hash)
-  const page = pageOf(at)
-  const title = page && titleOf(page, at)
+  const page = presentPage()
+  const title = page && titleOf(page)
   document.title = title ? `${title} · volstore` : 'volstore'
   return [
     h(
@@ -186,19 +186,15 @@ function frame() {
         },
         icon(menuOpen ? 'close' : 'menu'),
       ),
-      h(
-        'nav',
-        { 'aria-label': 'Pages' },
-        places.filter((place) => place.icon).map((place) => navigation(place, at)),
-      ),
+      h('nav', { 'aria-label': 'Pages' }, places.filter((place) => place.icon).map(navigation)),
       h('div', { class: 'foot' }, clusterStrip(), account()),
     ),
-    h('main', { id: 'main', tabindex: '-1' }, lostContact(), notice(), content(page, at)),
+    h('main', { id: 'main', tabindex: '-1' }, lostContact(), notice(), content(page)),
   ]
 }
 
-/** @param {Place} place @param {Address} at */
-function navigation(place, at) {
+/** @param {Place} place */
+function navigation(place) {
   const here = place.name === (at.path[0] ?? '')
   return h(
     'a',
@@ -208,8 +204,8 @@ function navigation(place, at) {
   )
 }
 
-/** @param {Page | undefined} page @param {Address} at */
-function content(page, at) {
+/** @param {Page | undefined} page */
+function content(page) {
   const closed = shown.error instanceof Refused && shown.error.status === 403
   if (access.asking || (closed && !signedIn())) return signInPage()
   if (!page) return instead(head('There is no such page', location.hash, linkButton('To the overview', to([]))))
@@ -217,12 +213,12 @@ function content(page, at) {
     const trouble = shown.error instanceof Refused && failure(shown.error)
     return h('div', { class: 'page', key: at.path.join('/') }, trouble, page.draw(shown.data, at))
   }
-  if (shown.error) return instead(up(at), head(titleOf(page, at), ''), failure(shown.error))
+  if (shown.error) return instead(up(at), head(titleOf(page), ''), failure(shown.error))
   return h('div', { class: 'loading', 'aria-busy': 'true' }, 'Loading…')
 }
 
-/** @param {Page} page @param {Address} at */
-const titleOf = ({ title }, at) => (typeof title === 'string' ? title : title(at))
+/** @param {Page} page */
+const titleOf = ({ title }) => (typeof title === 'string' ? title : title(at))
 
 /** A link to the list that contains this object. @param {Address} at */
 function up({ path: [name = '', ...rest] }) {
