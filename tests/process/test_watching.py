@@ -13,8 +13,10 @@ from pathlib import Path
 from threading import Thread
 
 import aiohttp
+import pytest
 
 from tests.process.agents import Agent, add_plugin, agents, leader, until, volume
+from volstore.cli.watching import State, _Watch
 from volstore.client import Connection, SyncClient, members_of
 
 WATCH = [sys.executable, "-m", "volstore", "volume", "status", "-watch"]
@@ -117,3 +119,30 @@ async def test_a_pipe_gets_each_state_once_also_from_another_member(tmp_path: Pa
             told = complaints.read_text().splitlines()  # twice, if the other member lost its leader meanwhile
             assert told[0] == f"# lost {nodes[0].url}; looking for a node that answers"
             assert told[-1].removeprefix("# found ").removesuffix(" again") in {nodes[1].url, nodes[2].url}
+
+
+async def test_the_other_members_are_known_once_the_first_state_shows(tmp_path: Path) -> None:
+    """A node that died right then was waited for without end."""
+
+    class Found(Exception):
+        pass
+
+    class Killing:
+        def draw(self, state: State) -> None:
+            nodes[0].kill()
+
+        def say(self, text: str) -> None:
+            if text.startswith("found"):
+                raise Found
+            assert len(watching._others) == 2
+
+    with agents(tmp_path, 3) as nodes:
+        for node in nodes:
+            node.start()
+        client = SyncClient(Connection(nodes[0].url))
+        async with aiohttp.ClientSession() as session:
+            await leader(session, nodes)
+        await until(lambda: len(members_of(client)) == 3, what="the addresses of all members")
+        watching = _Watch(lambda asked: asked.get("/v1/nodes"), Killing())
+        with pytest.raises(Found):
+            watching.follow(client.connection)

@@ -140,28 +140,32 @@ class _Watch:
         if state.error is not None and not state.text:
             raise state.error
         while True:
-            self._draw(state)
             try:
-                self._stay(client)
+                self._stay(client, state)
             except _Lost as lost:
                 self._surface.say(f"lost {client.connection.address}{lost}; looking for a node that answers")
             before = client.connection
             client, state = self._find([*self._others, before])
             self._surface.say(f"found {client.connection.address}{' again' if client.connection == before else ''}")
 
-    def _stay(self, client: _NotingClient) -> None:
-        """Draw all changes. Never ends; raises _Lost."""
+    def _stay(self, client: _NotingClient, state: State) -> None:
+        """Draw `state` and all changes. Never ends; raises _Lost."""
         changes = _Changes()
+        self._learn_members(client)  # first: once a state shows, the watch survives its node
+        self._draw(state)
         while True:
             until = time.monotonic() + _POLL if client.polls or not client.reads else None
-            self._others = _other_members(client) or self._others
             while not changes.wait(client, until):
-                self._others = _other_members(client) or self._others
+                self._learn_members(client)
             began = time.monotonic()
             client, state = self._look(client.connection)
             self._draw(state)
             # Don't keep a slow node busy for more than half of the time.
             time.sleep(max(_PACE, time.monotonic() - began))
+            self._learn_members(client)
+
+    def _learn_members(self, client: SyncClient) -> None:
+        self._others = _other_members(client) or self._others
 
     def _find(self, members: Sequence[Connection]) -> tuple[_NotingClient, State]:
         """The first member that answers, and its state."""
