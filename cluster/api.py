@@ -131,6 +131,8 @@ class Status:
     fault: str | None = None
     """Why this node acknowledges nothing at present (disk full, I/O error, slow disk); None if it does."""
     last_sync_seconds: float = 0.0
+    last_sync_age: float = 0.0
+    """Seconds since the latest sync ended; 0 while one runs, and before the first."""
     has_reserve: bool = True
     """Whether the reserve file exists. It keeps room for the log on a full disk."""
     caught_up: bool = True

@@ -174,6 +174,7 @@ class ReplicatedLog:
 
 def _describe(node: Node) -> Status:
     engine, journal = node.engine, node.journal
+    rests = journal.last_sync_at > 0 and journal.sync_started_at is None
     return Status(
         cluster_id=node.options.cluster_id,
         name=node.options.name,
@@ -193,6 +194,7 @@ def _describe(node: Node) -> Status:
         snapshot_fault=node.snapshot_fault,
         has_reserve=journal.has_reserve,
         last_sync_seconds=journal.last_sync_seconds,
+        last_sync_age=node.loop.time() - journal.last_sync_at if rests else 0.0,
     )
 
 

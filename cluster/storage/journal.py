@@ -38,8 +38,8 @@ class Journal(BufferedLog):
     """One member's journal; made by `open`. All methods belong to one event loop, which none of them blocks.
 
     `recovered_bytes_cut`: bytes of an incomplete write that were cut off at the start. `last_sync_seconds` is how long
-    the latest sync took; `sync_started_at` (the loop's time) is set while one runs. `failed` is the error after which
-    the journal can't be used until `reopen`.
+    the latest sync took, and `last_sync_at` (the loop's time) when it ended; `sync_started_at` is set while one runs.
+    `failed` is the error after which the journal can't be used until `reopen`.
     """
 
     recovered_bytes_cut: int
@@ -58,7 +58,7 @@ class Journal(BufferedLog):
         self._waiting: list[tuple[int, Synced]] = []
         self._cleaning: asyncio.Task[None] | None = None
         self._closed = False
-        self.last_sync_seconds = 0.0
+        self.last_sync_seconds = self.last_sync_at = 0.0
         self.sync_started_at: float | None = None
         self.failed: OSError | None = None
 
@@ -222,7 +222,8 @@ class Journal(BufferedLog):
         self._running = True
 
         def written(error: BaseException | None) -> None:
-            self.last_sync_seconds = time() - started
+            self.last_sync_at = time()
+            self.last_sync_seconds = self.last_sync_at - started
             self._written(error, changes, retired)
 
         self._disk.begin(lambda: self._writer.write(batches), written)

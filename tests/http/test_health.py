@@ -118,6 +118,11 @@ def test_each_trouble_has_its_words(nodes: list[NodeView | str], text: str) -> N
     assert any(problem.startswith(text) for problem in found.problems), found.problems
 
 
+def test_one_slow_sync_does_not_keep_an_idle_cluster_unhealthy() -> None:
+    assert not judged(*changed("s2", last_sync_seconds=0.25, last_sync_age=14.0)).healthy
+    assert judged(*changed("s2", last_sync_seconds=0.25, last_sync_age=16.0)).healthy
+
+
 def test_states_at_different_indexes_say_nothing_of_each_other() -> None:
     assert judged(*changed("s3", digest="bb", fsm_index=6)).healthy
 

@@ -206,6 +206,7 @@ async def test_members_ask_each_other_over_https_and_a_new_one_joins_so(tmp_path
                     answers = [await get(session, f"{node.url}/v1/operator/health") for node in (*nodes, new)]
                 except aiohttp.ClientError:
                     return False
+                print(*(found["Problems"] for status, found in answers if status == 200))  # shown if the test fails
                 return all(status == 200 and len(found["Nodes"]) == 4 and found["Healthy"] for status, found in answers)
 
             await until(healthy, what="four members that hear each other")

@@ -133,6 +133,7 @@ class LogAdmin:
             digest=digest.hex(),
             last_contact=status.last_contact,
             last_sync_seconds=status.last_sync_seconds,
+            last_sync_age=status.last_sync_age,
             disk_free_bytes=room.free_bytes,
             fault=status.fault or fault,
             peers=tuple(_peer(member, status.leader) for member in status.members),

@@ -56,7 +56,7 @@ class NodeView:
     (since 1970), None if it didn't since it started. `schedule`: None if backup_to is not set. `advertised`: the raft
     address with which it was started; the log may have another one. `started`: when its process began (since 1970).
     `listens`: its raft_addr. `snapshot_fault`: why its disk didn't take the last snapshot. `join_waits`: why the
-    members haven't added it yet.
+    members haven't added it yet. `last_sync_age`: for how long its log has had nothing to sync.
     """
 
     name: str
@@ -95,6 +95,7 @@ class NodeView:
     listens: str = ""
     snapshot_fault: str = ""
     join_waits: str = ""
+    last_sync_age: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

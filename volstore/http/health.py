@@ -14,6 +14,8 @@ LAG = 1000
 """Log entries that a member may lack before it is a problem."""
 SLOW_SYNC = 0.1
 """Seconds of a sync from which a disk counts as slow."""
+SLOW_SYNC_COUNTS = 15.0
+"""Seconds for which a slow sync is a problem. In an idle cluster no later sync would take its place."""
 CERTIFICATE_DAYS = 30
 """A certificate that expires within fewer days is a problem."""
 LEAST_FREE = 1 << 30
@@ -113,7 +115,7 @@ def _of_node(node: NodeView) -> list[str]:
         found.append(f"{node.name} has {unapplied} committed entries still to apply")
     if node.log_fault:
         found.append(f"the log of {node.name} can't be written to stderr as it comes: {node.log_fault}")
-    if node.last_sync_seconds > SLOW_SYNC:
+    if node.last_sync_seconds > SLOW_SYNC and node.last_sync_age < SLOW_SYNC_COUNTS:
         found.append(f"the disk of {node.name} is slow: its last sync took {format_duration(node.last_sync_seconds)}")
     if node.certificate_days is not None and node.certificate_days < CERTIFICATE_DAYS:
         found.append(

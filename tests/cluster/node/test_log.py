@@ -531,3 +531,11 @@ async def test_members_that_have_all_moved_find_each_other_by_their_settings() -
         await members.agree()
 
     await running(Members(["s1", "s2", "s3"]), test)
+
+
+async def test_the_last_sync_ages_until_the_next_write(three: Members) -> None:
+    leader = await three.led()
+    await until(lambda: leader.status().last_sync_age > 0.1)
+    began = later(0)
+    await three.fill(leader.options.name, 1)
+    assert leader.status().last_sync_age <= later(0) - began
