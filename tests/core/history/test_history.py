@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from hashlib import sha256
+from unittest import mock
 
 import pytest
 from hypothesis import given, settings
@@ -219,6 +220,35 @@ def test_a_volume_whose_changes_were_all_dropped_is_not_denied() -> None:
     assert changes_of(fsm.state, "default", "v") == []
     with pytest.raises(Forgotten):
         index_at(fsm.state, "default", "v", 1_700_000_001 * SECOND)
+
+
+def test_a_dropped_life_of_a_volume_that_came_back_is_not_denied() -> None:
+    fsm = machine_with_plugin().fsm
+    commands: tuple[Command, ...] = (
+        BoundHistory(HistoryBounds(changes=1, total=1)),
+        MergeVolumes((volume("v"), volume("w"))),
+        DeregisterVolume("default", "v"),
+        DeregisterVolume("default", "w"),
+        MergeVolumes((volume("v"),)),
+    )
+    for second, command in enumerate(commands, 1_700_000_000):
+        perform(fsm, Stamped(second * SECOND, command))
+    with pytest.raises(Forgotten):
+        as_of(fsm.state, "default", "v", index_at(fsm.state, "default", "v", 1_700_000_001 * SECOND))
+
+
+def test_a_long_history_is_hashed_once_for_a_change_and_its_sum_stays_right() -> None:
+    machine = machine_with_plugin()
+    machine.done(BoundHistory(HistoryBounds(changes=3, total=4)))
+    histories = machine.state.recorder.table
+    for id, size in ("v", 900), ("v", 1), ("v", 900), ("w", 900):
+        for number in range(5):
+            merged(machine, id, context={"a": str(number) * size})
+            assert histories.sum == sum(map(histories._weight, histories.frames.values())) % 2**128
+    assert len(histories._weights) == 1
+    with mock.patch.object(histories, "_weight", side_effect=histories._weight) as hashed:
+        merged(machine, "w", context={"a": "short"})
+    assert hashed.call_count == 1
 
 
 def test_bounds_hold_and_the_oldest_goes_first() -> None:

@@ -14,6 +14,8 @@ from volstore.core.model import DatedVolume, Key, Volume, dates
 from volstore.core.state import State
 
 _by_index = attrgetter("index")
+_SHORTEST_LIFE = 3
+"""The first index at which a volume can be gone: it takes a plugin, a register and a deregister."""
 
 
 def changes_of(state: State, namespace: str, id: str) -> list[Change]:
@@ -128,10 +130,10 @@ def index_at(state: State, namespace: str, id: str, date: int) -> int:
     if BEGINNING not in table:
         raise Forgotten(state.index)
     first = _earliest(state)
-    if not own and (first is None or date < first.date):  # All its changes may have been dropped.
+    # Changes of it may have been dropped, also those before it was removed and registered again.
+    is_whole = bool(own) and table.forgotten(BEGINNING) < _SHORTEST_LIFE
+    if not is_whole and (first is None or date < first.date):
         raise Forgotten(state.index if first is None else first.index)
-    if first is not None and date < first.date and table.forgotten(BEGINNING) < first.index - 1:
-        raise Forgotten(first.index)
     return own[0].index - 1 if own else state.index
 
 

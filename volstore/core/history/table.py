@@ -36,6 +36,8 @@ _HEAD = Struct(">IBQQH")
 length of the key."""
 _SIZE = Struct(">H")
 _MASK = (1 << 128) - 1
+_LONG = 2048
+"""Bytes of a frame from which its weight is kept, so that its next change needn't hash it again."""
 
 
 class Histories:
@@ -51,6 +53,7 @@ class Histories:
         self.bytes = 0
         self.bounds = HistoryBounds()
         self._hash = blake2b(digest_size=16, person=self.name.encode())
+        self._weights: dict[str, int] = {}
         self._expires = 0
         """Nothing expires before this log time, in seconds."""
 
@@ -122,14 +125,14 @@ class Histories:
         else:
             _, count, forgotten, _, named = _HEAD.unpack_from(frame)
             start = _HEAD.size + named
-            rest = frame[start:]
+            rest = memoryview(frame)[start:]
             while count >= self.bounds.changes:
                 (size,) = _SIZE.unpack_from(rest)
-                forgotten = decode(rest[_SIZE.size : _SIZE.size + size]).index
+                forgotten = decode(bytes(rest[_SIZE.size : _SIZE.size + size])).index
                 rest = rest[_SIZE.size + size :]
                 count -= 1
                 self.count -= 1
-            self._put(name, _frame(count + 1, forgotten, at, frame[_HEAD.size : start], rest + sized))
+            self._put(name, _frame(count + 1, forgotten, at, frame[_HEAD.size : start], sized, rest))
             self.frames.move_to_end(name)
         self.count += 1
         if at >= self._expires or self.count > self.bounds.total or self.bytes > MOST_BYTES:
@@ -164,17 +167,19 @@ class Histories:
         self.count += len(known)
 
     def _put(self, name: str, frame: bytes) -> None:
-        change = self._weight(frame)
+        change = weight = self._weight(frame)
         self.bytes += len(frame)
         if (old := self.frames.get(name)) is not None:
-            change -= self._weight(old)
+            change -= self._weights.pop(name, 0) or self._weight(old)
             self.bytes -= len(old)
+        if len(frame) >= _LONG:
+            self._weights[name] = weight
         self.frames[name] = frame
         self.sum = (self.sum + change) & _MASK
 
     def _remove(self, name: str) -> None:
         frame = self.frames.pop(name)
-        self.sum = (self.sum - self._weight(frame)) & _MASK
+        self.sum = (self.sum - (self._weights.pop(name, 0) or self._weight(frame))) & _MASK
         self.bytes -= len(frame)
         self.count -= frame[4]
 
@@ -194,9 +199,9 @@ def _key(name: str) -> Key:
     return namespace, id
 
 
-def _frame(count: int, forgotten: int, at: int, name: bytes, changes: bytes) -> bytes:
-    rest = _HEAD.size - 4 + len(name) + len(changes)
-    return _HEAD.pack(rest, count, forgotten, at, len(name)) + name + changes
+def _frame(count: int, forgotten: int, at: int, name: bytes, last: bytes, earlier: bytes | memoryview = b"") -> bytes:
+    rest = _HEAD.size - 4 + len(name) + len(earlier) + len(last)
+    return b"".join((_HEAD.pack(rest, count, forgotten, at, len(name)), name, earlier, last))
 
 
 def _changes(frame: bytes) -> Iterator[bytes]:
