@@ -6,14 +6,18 @@ import asyncio
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from tests.http.conftest import Api, volume
 from tests.http.stream.listening import listen
+from tests.process.agents import until
 from volstore.agent import leading
 from volstore.core import queries
+from volstore.core.events import VolumeChanged
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.model import READ, Allocation, Claim, Topology, Volume
 from volstore.http.endpoints import paging, views
+from volstore.http.endpoints.volume_views import nobody, volume_view
 from volstore.http.server.prefixes import ByPrefixes
 from volstore.http.stream import lines
 
@@ -96,6 +100,22 @@ async def test_the_events_of_a_batch_get_one_slice_in_a_turn(api: Api, monkeypat
         assert [event["Key"] for event in (await stream.told())["Events"]] == list("abc")
         await api.do("PUT", "/v1/volumes", json={"Volumes": [volume(id) for id in "def"]})
         assert [event["Key"] for event in (await stream.told())["Events"]] == list("def")
+
+
+async def test_the_event_of_a_crowded_volume_takes_several_turns(api: Api) -> None:
+    await api.report_node()
+    await api.do("PUT", "/v1/volumes", json={"Volumes": [volume("v")]})
+    state, events = api.registry.state, api.registry.events
+    entry, empty = events.entry(events.end - 1), state.volume("default", "v")
+    assert empty is not None
+    claims = {id: Claim(allocation_id=id, node_id="n", mode=READ) for id in map(str, range(2000))}
+    crowded = replace(empty, read_claims=claims, past_claims={"7": claims["7"]})
+    entry.events = (VolumeChanged(None, crowded),)
+    assert lines.render(events, entry, state) is None
+    await until(lambda: lines.render(events, entry, state))
+    assert (
+        views.encode({"Volume": volume_view(state, crowded, state.plugin_row(empty.plugin_id), nobody)}) in entry.line
+    )
 
 
 def test_a_waiter_is_found_once_however_many_nodes_of_a_volume_match() -> None:

@@ -10,7 +10,7 @@ from msgspec.structs import asdict, replace
 
 from volstore.core.model import Claim, Plugin, Volume
 from volstore.core.state import State
-from volstore.http.endpoints.large_views import ROW_BYTES, Render, encoded, stubs, weight
+from volstore.http.endpoints.large_views import ROW_BYTES, Pieces, Render, encode_in_slices, encoded, stubs, weight
 from volstore.http.endpoints.paging import in_order, itself, picked
 from volstore.http.endpoints.volume_views import (
     AttachedVolumeView,
@@ -44,20 +44,31 @@ def crowded_view(state: State, volume: Volume, sees: Sees) -> Render:
 
     async def render() -> bytes:
         allocations = await in_order(await picked(found, sees), lambda one: (one.id not in volume.read_claims, one.id))
-        readers = await in_order(list(volume.read_claims), itself)
-        writers = await in_order(list(volume.write_claims), itself)
-        return await encoded(
-            view,
-            allocations=stubs(allocations),
-            past_claims=_claims(volume.past_claims, await in_order(list(volume.past_claims), itself)),
-            read_allocs=map(dict.fromkeys, _portions(readers)),
-            read_claims=_claims(volume.read_claims, readers),
-            write_allocs=map(dict.fromkeys, _portions(writers)),
-            write_claims=_claims(volume.write_claims, writers),
-            attachments=_portions(attachments),
-        )
+        parts = _claim_parts(volume, *[await in_order(list(claims), itself) for claims in _kinds(volume)])
+        return await encoded(view, allocations=stubs(allocations), attachments=_portions(attachments), **parts)
 
     return render
+
+
+def crowded_payload(state: State, volume: Volume, plugin: Plugin | None, buffer: bytearray) -> Iterator[None]:
+    """Write the volume as events show it into an empty buffer; yields after each slice."""
+    parts = _claim_parts(volume, *(sorted(claims) for claims in _kinds(volume)))
+    yield
+    yield from encode_in_slices(without_claims(state, volume, plugin), parts, buffer)
+
+
+def _kinds(volume: Volume) -> tuple[dict[str, Claim], ...]:
+    return volume.read_claims, volume.write_claims, volume.past_claims
+
+
+def _claim_parts(volume: Volume, readers: list[str], writers: list[str], past: list[str]) -> dict[str, Pieces]:
+    return {
+        "past_claims": _claims(volume.past_claims, past),
+        "read_allocs": map(dict.fromkeys, _portions(readers)),
+        "read_claims": _claims(volume.read_claims, readers),
+        "write_allocs": map(dict.fromkeys, _portions(writers)),
+        "write_claims": _claims(volume.write_claims, writers),
+    }
 
 
 def _portions(rows: list[Any]) -> Iterator[list[Any]]:

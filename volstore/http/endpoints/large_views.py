@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping
 from typing import Any, cast
 from weakref import WeakValueDictionary, ref
 
@@ -26,6 +26,8 @@ _KEPT, _KEPT_BYTES = 8, 4 * 1024 * 1024
 """The number of kept answers, and the most bytes of each."""
 _COMMA, _BRACE = b",}"
 
+Pieces = Iterable[list[Any] | dict[str, Any]]
+"""The value of a field as lists or maps that aren't empty, in order."""
 Moved = Callable[[State, int], bool]
 """Whether an answer changed after an index."""
 Render = Callable[[], Awaitable[bytes]]
@@ -46,15 +48,24 @@ def stubs(allocations: Iterable[Allocation]) -> Iterator[list[Any]]:
     return ([stub_of(one)] for one in allocations)
 
 
-async def encoded(view: View, **parts: Iterable[list[Any] | dict[str, Any]]) -> bytes:
-    """The JSON of `view`. `parts` replace fields of it by their pieces: lists or maps that aren't empty, in order.
-    A field without any piece keeps its value."""
-    buffer, last_byte = bytearray(b"{"), _SLICE_BYTES
+async def encoded(view: View, **parts: Pieces) -> bytes:
+    """The JSON of `view`, with `parts` as in `encode_in_slices`."""
+    buffer = bytearray()
+    for _ in encode_in_slices(view, parts, buffer):
+        await next_slice()
+    return cast(bytes, buffer)  # As a long list, it isn't copied.
+
+
+def encode_in_slices(view: View, parts: Mapping[str, Pieces], buffer: bytearray) -> Iterator[None]:
+    """Write the JSON of `view` into an empty buffer; yields after each slice. `parts` replace fields of it by their
+    pieces. A field without any piece keeps its value."""
+    buffer += b"{"
+    last_byte = _SLICE_BYTES
     for field, name in zip(view.__struct_fields__, view.__struct_encode_fields__, strict=True):
         key, has_begun = b'"%b":' % name.encode(), False
         for piece in parts.get(field, ()):
             if (place := len(buffer) - 1) >= last_byte:
-                await next_slice()
+                yield
                 last_byte = place + _SLICE_BYTES
             if has_begun:
                 encode_into(piece, buffer, place)
@@ -70,7 +81,6 @@ async def encoded(view: View, **parts: Iterable[list[Any] | dict[str, Any]]) -> 
             encode_into(value, buffer, -1)
         buffer.append(_COMMA)
     buffer[-1] = _BRACE
-    return cast(bytes, buffer)  # As a long list, it isn't copied.
 
 
 class _Shared:

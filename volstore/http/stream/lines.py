@@ -7,11 +7,12 @@ instances, and volumes without their allocations: those have events of their own
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
-from msgspec import UNSET, UnsetType, field
+from msgspec import UNSET, Raw, UnsetType, field
 
+from volstore.core import claim_counts
 from volstore.core.acl.rows import AclPolicy, AclRole, AclToken, AuthMethod, BindingRule
 from volstore.core.events import (
     AccessChanged,
@@ -26,12 +27,14 @@ from volstore.core.events import (
     Restored,
     VolumeChanged,
 )
+from volstore.core.model import Plugin, Volume
 from volstore.core.nodes.rows import reported
 from volstore.core.state import State
 from volstore.http.endpoints.acl_binding_rules import rule_view
 from volstore.http.endpoints.acl_methods import method_view
 from volstore.http.endpoints.acl_views import go_time, policy_view, role_view, token_view
 from volstore.http.endpoints.allocation_view import stub_of
+from volstore.http.endpoints.crowded_volumes import crowded_payload
 from volstore.http.endpoints.host_volume_views import host_volume_view
 from volstore.http.endpoints.namespace_views import namespace_view
 from volstore.http.endpoints.node_pools import pool_view
@@ -44,6 +47,8 @@ from volstore.http.stream.words import access_words, allocation_words, node_word
 
 SLICE_BYTES = 128 * 1024
 """Bytes of one entry that are rendered in one turn of the loop. One event may exceed them."""
+CLAIMS_AT_ONCE = 1000
+"""The event of a volume with more claims is rendered in slices."""
 HEARTBEAT = b"{}\n"
 
 
@@ -87,6 +92,8 @@ class _Draft(NamedTuple):
     namespace: str = ""
     filter_keys: tuple[str, ...] = ()
     for_all: bool = False
+    unfinished: Iterable[None] = ()
+    """Slices of work that complete the payload."""
 
 
 def render(buffer: EventBuffer, entry: Entry, state: State) -> tuple[Rendered, ...] | None:
@@ -109,6 +116,7 @@ def _slices(buffer: EventBuffer, entry: Entry, state: State) -> Iterator[None]:
         if len(line) >= last_byte:
             yield
             last_byte = len(line) + SLICE_BYTES
+        yield from draft.unfinished
         if rendered:
             line += b","
         start = len(line)
@@ -174,9 +182,18 @@ def _volume(entry: Entry, event: VolumeChanged, state: State) -> _Draft | None:
         kind = "CSIVolumeDeregistered"
     else:
         kind = "CSIVolumeClaim" if event.claimants else "CSIVolumeRegistered"
-    view = volume_view(state, volume, entry.plugins.get(volume.plugin_id), nobody)
-    keys = tuple(dict.fromkeys((volume.id, volume.name, volume.plugin_id)))
-    return _Draft("CSIVolume", kind, volume.id, volume_words(event), {"Volume": view}, volume.namespace, keys)
+    plugin, keys = entry.plugins.get(volume.plugin_id), tuple(dict.fromkeys((volume.id, volume.name, volume.plugin_id)))
+    draft = _Draft("CSIVolume", kind, volume.id, volume_words(event), {}, volume.namespace, keys)
+    if claim_counts.size(volume) > CLAIMS_AT_ONCE:
+        return draft._replace(unfinished=_fill(draft.payload, state, volume, plugin))
+    draft.payload["Volume"] = volume_view(state, volume, plugin, nobody)
+    return draft
+
+
+def _fill(payload: dict[str, Any], state: State, volume: Volume, plugin: Plugin | None) -> Iterator[None]:
+    json = bytearray()
+    yield from crowded_payload(state, volume, plugin, json)
+    payload["Volume"] = Raw(json)
 
 
 def _other(event: Event, state: State, cause: str) -> _Draft | None:
