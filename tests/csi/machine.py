@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import signal
 import subprocess
 import sys
@@ -13,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from tests.csi.fleet import Fleet, Host
-from tests.csi.world import PLUGIN
+from tests.csi.world import PLUGIN, loops_below
 from tests.forked import Program
 from volstore.node import mountinfo
 from volstore.node.mountinfo import MountTable
@@ -55,9 +54,10 @@ class Machine(Host):
 
     def cut_power(self) -> None:
         """All its processes and mounts vanish at once."""
-        loops = self.loops()
         with self._switch:
             for process in (self.agent, self.driver, self._kernel):
+                if process is self._kernel:
+                    loops = self.loops(leaving=False)
                 if process is not None and process.poll() is None:
                     process.kill()
                     process.wait()
@@ -94,14 +94,11 @@ class Machine(Host):
         assert self._kernel is not None
         return Path(f"/proc/{self._kernel.pid}/root{path}")
 
-    def loops(self) -> list[str]:
+    def loops(self, *, leaving: bool = True) -> list[str]:
         if self._kernel is None:
             return []
         # Only here have their files the path that they were attached by.
-        command = ["nsenter", f"--mount=/proc/{self._kernel.pid}/ns/mnt", "losetup", "--json"]
-        listed = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-        devices = json.loads(listed)["loopdevices"] if listed else []
-        return [one["name"] for one in devices if one["back-file"].startswith(str(self.root))]
+        return loops_below(self.root, "nsenter", f"--mount=/proc/{self._kernel.pid}/ns/mnt", leaving=leaving)
 
     def target_mounts(self) -> list[str]:
         return [point for point in super().target_mounts() if point != str(self._storage)]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import shutil
 import signal
@@ -236,13 +237,20 @@ class World:
         for point in reversed([*mountinfo.read().below(str(self.root))]):
             while mountinfo.read().at(point):
                 syscalls.unmount(point, detach=True)
-        for line in subprocess.run(
-            ["losetup", "-n", "-O", "NAME,BACK-FILE"], capture_output=True, text=True
-        ).stdout.splitlines():
-            device, _, file = line.partition(" ")
-            if file.strip().startswith(str(self.root)):
-                subprocess.run(["losetup", "-d", device], check=True)
+        for device in loops_below(self.root, leaving=False):
+            subprocess.run(["losetup", "--detach", device], check=True)
         shutil.rmtree(self.root)
+
+
+def loops_below(root: Path, *wrapper: str, leaving: bool = True) -> list[str]:
+    """The loop devices of files below `root`. `leaving`: also those that go by themselves with their last user. Another
+    test may have their names a moment later."""
+    listed = subprocess.check_output([*wrapper, "losetup", "--json"], text=True)
+    return [
+        one["name"]
+        for one in (json.loads(listed)["loopdevices"] if listed else [])
+        if (one["back-file"] or "").startswith(str(root)) and (leaving or not one["autoclear"])
+    ]
 
 
 def attachment(*claims: Claim, external_id: str = "db1", state: str = "attached", **members: Any) -> Attachment:
