@@ -1,7 +1,7 @@
 """Which process runs which test: some wait for most of their time, the others only compute.
 
-In the order of their folders, all processes would wait at the same time. So one process for each core prefers tests
-that compute, and the others prefer those that wait.
+All processes begin with the tests that wait. Then one process for each core computes, and the others end. Beside tests
+that wake often, a computation takes half as much time again: it loses the processor's caches with each switch.
 """
 
 from __future__ import annotations
@@ -15,8 +15,9 @@ from xdist.scheduler import LoadGroupScheduling  # type: ignore[import-untyped]
 
 CORES = os.cpu_count() or 1
 _WAITING = (
-    "process/", "drill/", "ui/", "deploy/", "test_guides", "node/test_", "cluster/node/", "cluster/net/", "places/",
-    "agent/", "client/", "cli/",
+    "ui/", "process/", "drill/", "deploy/", "test_guides", "cluster/node/", "cluster/net/", "node/test_", "places/",
+    "http/server/test_plain_requests", "http/json/test_large_bodies", "http/server/test_connections",
+    "http/server/test_server", "http/server/test_blocking", "http/test_recordings", "agent/", "client/", "cli/",
 )  # fmt: skip
 _COMPUTING = ("simulation/", "node/simulation/", "http/server/test_fuzz", "http/", "core/")
 """Both begin with the longest tests, which would otherwise run alone at the end. Tests without a place here compute."""
@@ -29,7 +30,7 @@ def place(test_id: str) -> int:
 
 
 class Lanes(LoadGroupScheduling):  # type: ignore[misc]  # xdist has no types
-    """`--dist loadgroup` with two queues. A process whose queue is empty takes from the other one."""
+    """`--dist loadgroup` with two queues."""
 
     @cached_property
     def _lanes(self) -> tuple[deque[str], deque[str]]:
@@ -39,10 +40,21 @@ class Lanes(LoadGroupScheduling):  # type: ignore[misc]  # xdist has no types
             lanes[place(next(iter(tests))) < len(_WAITING)].append(scope)
         return lanes
 
+    def _reschedule(self, node: Any) -> None:
+        if self.workqueue and not self._lanes[1] and sum(not one.shutting_down for one in self.nodes) > CORES:
+            # The processes with the least work left go on.
+            running = sorted((one for one in self.nodes if not one.shutting_down), key=self._left)
+            for one in running[CORES:]:
+                one.shutdown()
+        super()._reschedule(node)
+
+    def _left(self, node: Any) -> int:
+        return int(self._pending_of(self.assigned_work[node]))
+
     def _assign_work_unit(self, node: Any) -> None:
         computing, waiting = self._lanes
         # The tests of a crashed process come back to xdist's queue only.
-        if lane := (computing or waiting) if self.nodes.index(node) < CORES else (waiting or computing):
+        if lane := waiting or computing:
             self.workqueue.move_to_end(lane.popleft(), last=False)
         # After each test, xdist would search all that the process has finished.
         assigned = self.assigned_work[node]

@@ -21,7 +21,9 @@ _PADDING = "x" * 4000
 async def _fill(session: aiohttp.ClientSession, nodes: list[Agent]) -> None:
     async def write(start: int) -> None:
         for number in range(start, _ENTRIES, _WRITERS):
-            body = {"Volumes": [volume(f"v{number % 40}", Context={"padding": _PADDING, "n": str(number)})]}
+            body = {
+                "Volumes": [volume(f"v{number % 40}", Parameters={"padding": _PADDING}, Context={"n": str(number)})]
+            }
             url = f"{nodes[number % len(nodes)].url}/v1/volume/csi/v{number % 40}"
             async with session.put(url, json=body) as response:
                 assert response.status == 200, await response.text()
