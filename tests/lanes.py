@@ -1,7 +1,8 @@
 """Which process runs which test: some wait for most of their time, the others only compute.
 
-All processes begin with the tests that wait. Then one process for each core computes, and the others end. Beside tests
-that wake often, a computation takes half as much time again: it loses the processor's caches with each switch.
+Beside tests that wake often, a computation takes half as much time again. So all processes begin with the tests of
+clusters and browsers, which keep the cores busy. One process computes beside the other tests that wait. At last one
+process for each core computes, and the others end.
 """
 
 from __future__ import annotations
@@ -14,8 +15,9 @@ from typing import Any
 from xdist.scheduler import LoadGroupScheduling  # type: ignore[import-untyped]
 
 CORES = os.cpu_count() or 1
+_BUSY = ("ui/", "process/", "drill/")
 _WAITING = (
-    "ui/", "process/", "drill/", "deploy/", "test_guides", "cluster/node/", "cluster/net/", "node/test_", "places/",
+    *_BUSY, "deploy/", "test_guides", "cluster/node/", "cluster/net/", "node/test_", "places/",
     "http/server/test_plain_requests", "http/json/test_large_bodies", "http/server/test_connections",
     "http/server/test_server", "http/server/test_blocking", "http/test_recordings", "agent/", "client/", "cli/",
 )  # fmt: skip
@@ -48,13 +50,18 @@ class Lanes(LoadGroupScheduling):  # type: ignore[misc]  # xdist has no types
                 one.shutdown()
         super()._reschedule(node)
 
+    def _computes(self, node: Any) -> bool:
+        """The last process does, once the busy tests are given out: the first ones got the longest groups."""
+        waiting = self._lanes[1]
+        return bool(waiting) and node is self.nodes[-1] and place(next(iter(self.workqueue[waiting[0]]))) >= len(_BUSY)
+
     def _left(self, node: Any) -> int:
         return int(self._pending_of(self.assigned_work[node]))
 
     def _assign_work_unit(self, node: Any) -> None:
         computing, waiting = self._lanes
         # The tests of a crashed process come back to xdist's queue only.
-        if lane := waiting or computing:
+        if lane := (computing or waiting) if self._computes(node) else (waiting or computing):
             self.workqueue.move_to_end(lane.popleft(), last=False)
         # After each test, xdist would search all that the process has finished.
         assigned = self.assigned_work[node]

@@ -17,7 +17,7 @@ import pytest
 
 from cluster.storage.disk import RealDisk
 from tests.bench.failover import Load
-from tests.process.agents import Agent, add_plugin, agents, free_ports, get, leader, ready, until, volume
+from tests.process.agents import Agent, add_plugin, agents, digests_agree, free_ports, get, leader, ready, until, volume
 from volstore.agent import offline
 from volstore.backup.archive import unpack
 from volstore.core.attach.rows import Loss
@@ -211,8 +211,7 @@ async def test_a_backup_under_load_is_restored_elsewhere_byte_for_byte(tmp_path:
             restored.remove(msgspec.msgpack.encode(Loss(restored_at, recovered=False)))  # hosts are yet to be checked
             assert restored == rows(saved)
             assert b"restores" in note  # the history's own word of it
-        digests = {(await get(session, f"{node.url}/v1/operator/node"))[1]["digest"] for node in others}
-        assert len(digests) == 1
+        await digests_agree(session, others)  # The leader may note just now that it leads.
 
 
 async def _index(session: aiohttp.ClientSession, node: Agent) -> int:
