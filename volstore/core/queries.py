@@ -280,8 +280,8 @@ class VolumeIndex:
         keys = self._by_plugin.named(plugin_id)
         return keys is not None and (namespace is None or namespace in keys)
 
-    def claimed_by(self, allocation_id: str) -> list[Key]:
-        return sorted(self._by_allocation.get(allocation_id, ()))
+    def claimed_by(self, allocation_id: str) -> Collection[Key]:
+        return self._by_allocation.get(allocation_id, ())
 
     def claimed_on(self, node_id: str) -> list[Key]:
         return list(self._by_node.named(node_id) or ())

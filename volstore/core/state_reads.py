@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import AbstractContextManager
 
 from volstore.core import departures
@@ -221,6 +221,10 @@ class StateReads:
     def volumes_claimed_by(self, allocation_id: str) -> list[Volume]:
         """The volumes on which the allocation has any claim, by namespace and ID."""
         return self._volumes.claimed_by(allocation_id)
+
+    def keys_claimed_by(self, allocation_id: str) -> Collection[Key]:
+        """The keys of these volumes, in no order and without a copy."""
+        return self._volumes.keys_claimed_by(allocation_id)
 
     def volumes_claimed_on(self, node_id: str) -> list[Volume]:
         """The volumes with any claim from this node, by namespace and ID. The node may be unknown."""

@@ -138,7 +138,10 @@ class Volumes:
         return self._index.uses_plugin(plugin_id)
 
     def claimed_by(self, allocation_id: str) -> list[Volume]:
-        return [self.table.rows[key] for key in self._index.claimed_by(allocation_id)]
+        return [self.table.rows[key] for key in sorted(self._index.claimed_by(allocation_id))]
+
+    def keys_claimed_by(self, allocation_id: str) -> Collection[Key]:
+        return self._index.claimed_by(allocation_id)
 
     def claimed_on(self, node_id: str) -> list[Volume]:
         return [self.table.rows[key] for key in self._index.claimed_on(node_id)]

@@ -142,3 +142,27 @@ async def test_nobody_can_send_a_batch_that_holds_every_member(api: Api, keys: i
             (advice,) = re.findall(rf"{name}: a batch may store \d+ {what}: send (\d+) at once", text)
         fewer = json.dumps({name: rows[: int(advice)]}).encode()
         assert (await api.do("PUT", path, data=BytesIO(fewer), **with_token(MANAGEMENT)))[0] == 200
+
+
+async def test_long_histories_count_in_what_a_batch_rewrites(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(room, "REWRITTEN_BYTES", 2000)
+    batch = {"Volumes": [volume(id) for id in "ab"]}
+    for _ in range(2):
+        assert await put(api, MANAGEMENT, "volumes", batch) == 200
+    for context in (MUCH, {"a": "little"}) * 5:
+        assert await put(api, MANAGEMENT, "volumes", volume("a", Context=context)) == 200
+    assert await put(api, MANAGEMENT, "volumes", batch) == 413
+
+
+async def test_a_short_report_cannot_have_many_volumes_rewritten(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(room, "VOLUMES_OF_ONE", 2)
+    writer, claim, running = client(api, 1, WRITES), {"AllocationID": "a", "Mode": "write"}, stub("a", NodeID="n1")
+    assert await put(api, MANAGEMENT, "allocation/a", running) == 200
+    assert await put(api, MANAGEMENT, "volumes", {"Volumes": [volume(id) for id in "xyz"]}) == 200
+    assert [await put(api, writer, f"volume/csi/{id}/claim", claim) for id in "xyzy"] == [200, 200, 413, 200]
+    assert await put(api, NODE_SECRET, "allocation/a", running) == 200
+    monkeypatch.setattr(room, "REWRITTEN_BYTES", room.LEAST_REWRITTEN)
+    for path, body in ("allocation/a", running), ("allocations", {"Allocations": [running]}):
+        assert [await put(api, caller, path, body) for caller in (NODE_SECRET, MANAGEMENT)] == [413, 200]
+    assert await put(api, NODE_SECRET, "allocation/a", {**running, "ClientStatus": "complete"}) == 200
+    assert not api.registry.state.volumes_claimed_by("a")

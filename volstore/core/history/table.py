@@ -73,6 +73,9 @@ class Histories:
         """A volume's changes, oldest first."""
         return list(map(decode, _changes(self.frames.get(_name(key), b""))))
 
+    def bytes_of(self, key: Key) -> int:
+        return len(self.frames.get(_name(key), b""))
+
     @property
     def newest(self) -> int:
         """The index of the latest change of any volume; 0 if there is none."""
