@@ -136,7 +136,7 @@ def breaking_off(monkeypatch: pytest.MonkeyPatch, answer: bytes, *, whole: bool 
 def test_storage_that_vanishes_in_the_middle_is_a_failure_in_words(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with breaking_off(monkeypatch, b""), pytest.raises(PlaceError, match=f"^{s3}/{OLD}: "):
         place(s3).write(OLD, bytes(8 << 20))
-    half = b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf of it"
+    half = b"HTTP/1.1 200 OK\r\nETag: x\r\nContent-Length: 100\r\n\r\nhalf of it"
     with breaking_off(monkeypatch, half), pytest.raises(PlaceError, match=f"^{s3}/{OLD}: "):
         place(s3).read(OLD)
 

@@ -10,7 +10,7 @@ import os
 import re
 from base64 import b64encode
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import cached_property
 from hashlib import md5
 from importlib.util import find_spec
@@ -83,8 +83,9 @@ class Bucket:
     def read(self, name: str) -> bytes:
         with self._asking(name):
             answer = self._client.get_object(**self._at(name))
-            _check(answer, "ETag")
-            content: bytes = answer["Body"].read()
+            with closing(answer["Body"]) as body:
+                _check(answer, "ETag")
+                content: bytes = body.read()
         return content
 
     def kept(self) -> list[Kept]:
