@@ -16,6 +16,8 @@ from cluster.storage.snapshots import SnapshotMeta, SnapshotStore
 
 _RETRY_MIN, _RETRY_MAX = 0.1, 5.0
 """Backoff in seconds between tries to send a snapshot."""
+_WRITE_AGAIN = 60.0
+"""Seconds after which a snapshot that the disk didn't take is tried again, also without new entries."""
 
 
 class Snapshotting:
@@ -34,6 +36,7 @@ class Snapshotting:
         self._store = store
         self._random = random
         self._bytes_then = 0
+        self._tried_at = 0.0
         self._size = self._newest_size()
         self._writing: asyncio.Task[int] | None = None
         self._sending: dict[str, tuple[Sending, asyncio.Task[None]]] = {}
@@ -49,7 +52,7 @@ class Snapshotting:
         host = self._host
         # After a disk failure the log may lack applied entries until the leader has sent them again.
         if self._writing is None and self._due() and self._applier.index <= self._journal.last_index:
-            self._start_writing()
+            self._start_writing(again=bool(self.fault))
         engine = host.engine
         if self._kept_for_others and self._needed_from() >= self._trail(self.snapshot_index):
             self._drop_log()
@@ -68,6 +71,8 @@ class Snapshotting:
     def _due(self) -> bool:
         options, applier = self._host.options, self._applier
         if applier.index - self._counted_from >= options.snapshot_entries:
+            return True
+        if self.fault and self._host.loop.time() - self._tried_at >= _WRITE_AGAIN:
             return True
         return applier.bytes - self._bytes_then >= max(options.snapshot_bytes, self._size)
 
@@ -100,12 +105,12 @@ class Snapshotting:
 
     def _written(self, task: asyncio.Task[int]) -> None:
         self._writing = None
+        self._tried_at = now = self._host.loop.time()
         if not task.cancelled() and (error := task.exception()) is not None:
             if isinstance(error, OSError | LogError):
-                # For example a full disk. Keep the log and try again with the next entry.
+                # For example a full disk. Keep the log and try again later.
                 if isinstance(error, OSError):
                     self.fault = str(error)
-                now = self._host.loop.time()
                 self._host.limited.warning(now, "snapshot written", "snapshot_failed", reason=str(error))
                 self._counted_from = self._applier.index - self._host.options.snapshot_entries // 2
                 self._bytes_then = self._applier.bytes
