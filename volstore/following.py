@@ -13,11 +13,12 @@ from itertools import count
 from typing import Any
 
 from volstore.client import ClientError, HttpError, SyncClient, members_of
-from volstore.client.members import pause_after
+from volstore.client.members import LEARN_AGAIN, pause_after
 
 STREAM = "/v1/event/stream"
 SILENCE = 30.0
 """Seconds without a line after which a member counts as lost. It sends a heartbeat every 10."""
+_MOST_MEMBERS = 16
 _NEVER = 2**64 - 1
 """An unreachable index: only the headers are needed."""
 
@@ -39,20 +40,28 @@ class Follower:
         self._start = start
         self._next = 0
         self._lost = lost
+        self._learned_at = 0.0
+        self._may_learn = True
 
     def lines(self) -> Iterator[dict[str, Any]]:
         """Yields lines without an end. Raises ClientError if the first member can't be reached, or if any refuses."""
         newest, first = self._look(self._clients[0])
         self._next = newest + 1 if self._start is None else self._start or first
-        self._learn_members()
+        client = self._clients[0]
+        self._learn_members(client)
         while True:
-            yield from self._read(self._choose())
+            before, client = client, self._choose()
+            if client.connection != before.connection:
+                self._learn_members(client)
+            yield from self._read(client)
 
     def _read(self, client: SyncClient) -> Iterator[dict[str, Any]]:
         """Read from one member until it is lost, or lacks events that another one has."""
         try:
             with client.endless(STREAM, [*self._topics, ("index", str(self._next))]) as answer:
                 while read := answer.readline():
+                    if time.monotonic() - self._learned_at >= LEARN_AGAIN:
+                        self._learn_members(client)
                     line = json.loads(read)
                     if line.get("Index", 0) < self._next:
                         continue
@@ -92,22 +101,30 @@ class Follower:
         with client.endless(STREAM, [*self._topics, ("index", str(_NEVER))]) as answer:
             return int(answer.headers["X-Nomad-Index"]), int(answer.headers["X-Volstore-First-Index"])
 
-    def _learn_members(self) -> None:
-        """Add the cluster's other members, as far as the caller may know them."""
-        first = self._clients[0]
-        try:
-            members = members_of(first)
-        except ClientError as error:
-            self._lost(f"only {first.connection.address} is followed, as the other members can't be asked for: {error}")
+    def _learn_members(self, asked: SyncClient) -> None:
+        """Add the cluster's other members, as far as the caller may know them. Earlier ones stay, at the end: a member
+        that has just started doesn't know all addresses."""
+        self._learned_at = time.monotonic()
+        if not self._may_learn:
             return
-        self._clients += [
-            SyncClient(client.connection, SILENCE)
-            for client in members.values()
-            if client.connection.address != first.connection.address
-        ]
+        first, *earlier = self._clients
+        try:
+            members = members_of(asked)
+        except ClientError as error:
+            self._may_learn = not _is_final(error)
+            if not earlier:
+                address = first.connection.address
+                self._lost(f"only {address} is followed, as the other members can't be asked for: {error}")
+            return
+        known = {one.connection.address: one.connection for one in (first, *members.values(), *earlier)}
+        self._clients = [SyncClient(connection, SILENCE) for connection in known.values()][:_MOST_MEMBERS]
+
+
+def _is_final(error: Exception) -> bool:
+    """Whether it is a refusal that the next member would repeat."""
+    return isinstance(error, HttpError) and error.status < 500 and error.status != 429
 
 
 def _raise_if_final(error: Exception) -> None:
-    """Raise a refusal that the next member would repeat."""
-    if isinstance(error, HttpError) and error.status < 500 and error.status != 429:
+    if _is_final(error):
         raise error

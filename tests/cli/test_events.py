@@ -63,3 +63,16 @@ async def test_a_refusal_ends_it(api: Api, cli: Cli) -> None:
 async def test_its_help_names_all_topics(cli: Cli) -> None:
     shown = " ".join((await cli("events", "--help")).stdout.split())
     assert f"Topics: {', '.join(TOPICS)}." in shown
+
+
+async def test_members_that_join_are_learned_while_the_stream_runs(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    members: dict[str, SyncClient] = {}
+    monkeypatch.setattr("volstore.following.members_of", lambda asked: members)
+    monkeypatch.setattr("volstore.following.LEARN_AGAIN", 0.0)
+    follower = Follower(SyncClient(Connection(api.url)), ("CSIVolume",), 0)
+    stream = follower.lines()
+    for name in "ab":
+        members = {name: SyncClient(Connection(name))}
+        await api.register(name)
+        await lines(stream)
+    assert [one.connection.address for one in follower._clients] == [api.url, "b", "a"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
@@ -226,3 +227,22 @@ async def test_a_write_was_not_sent_if_no_member_told_the_others() -> None:
     with pytest.raises(Unreachable) as caught:
         await Client(Connection("a"), 2.0, 0.001, transport=Broken([])).deregister("v")
     assert not caught.value.sent
+
+
+async def test_a_member_that_joined_later_is_known_before_the_first_is_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+    alive = ["a"]
+
+    class Growing(Scripted):
+        async def send(self, server: str, request: Request) -> Answer:
+            if server == A and "a" not in alive:
+                raise broken(server, request)
+            found = [{"Name": one, "Tags": {"region": "r", "http_addr": one, "http_port": "4646"}} for one in alive]
+            return Answer(server, 200, {"Server": "volstore"}, json.dumps({"Members": found}).encode())
+
+    client = Client(Connection("a"), patience=0.01, transport=Growing([]))
+    await client.ask("GET", "/v1/nodes")
+    alive.append("b")
+    monkeypatch.setattr("volstore.client.members.LEARN_AGAIN", 0.0)
+    await client.ask("GET", "/v1/nodes")
+    alive.remove("a")
+    assert (await client.ask("GET", "/v1/nodes")).server == B

@@ -21,6 +21,8 @@ from volstore.text import join_address
 MEMBERS = "/v1/agent/members"
 ANSWERING = 15.0
 """The time limit for asking a member for the other ones, in seconds."""
+LEARN_AGAIN = 60.0
+"""Seconds after which the members are read again: once its own member is lost, a client can't ask for newer ones."""
 FIRST_PAUSE, LONGEST_PAUSE = 0.1, 2.0
 """Seconds between two rounds over all members; each pause is twice as long as the one before."""
 AT_A_LIMIT = 10.0
@@ -44,6 +46,7 @@ class Members:
         self._patience = patience
         self._learns = self._stale = patience > 0
         """Whether to ask the cluster for its members: at all, and before the next request."""
+        self._learned_at: float | None = None
         self._may_send_keys = True
         """With access control, volstore takes no key from a caller without a token."""
 
@@ -58,7 +61,10 @@ class Members:
 
         `key`: a write's Idempotency-Key; by default a new one.
         """
-        if self._stale and _is_busy(answer := await self._learn(request.seconds)):
+        is_due = self._learned_at is not None and time.monotonic() - self._learned_at >= LEARN_AGAIN
+        if is_due:
+            self._learned_at = time.monotonic()  # other tasks needn't ask, too
+        if (self._stale or is_due) and _is_busy(answer := await self._learn(request.seconds)):
             return answer  # the patience is used up
         if request.method != "GET" and self.does_once:
             keyed = request._replace(headers={**request.headers, "Idempotency-Key": key or new_key()})
@@ -122,6 +128,7 @@ class Members:
             raise
         self._stale = _is_busy(answer)
         if answer.status == 200 and self.of_volstore:
+            self._learned_at = time.monotonic()
             self._known = tuple(dict.fromkeys((*self._given, *addresses(answer.json, self._at).values())))
         return answer
 
