@@ -109,6 +109,18 @@ def test_a_rule_that_a_policy_says_is_read_beside_its_name(visitor: Page, guarde
     expect(visitor.get_by_label("Rules of readers")).to_have_text(READERS)
 
 
+def test_a_verdict_never_stands_beside_another_question(visitor: Page, guarded: Guarded) -> None:
+    visitor.goto("")
+    sign_in(visitor, guarded.token)
+    visitor.goto("#/access")
+    expect(visitor.locator(".verdict")).to_contain_text("Yes")
+    visitor.route("**/v1/acl/why*", lambda route: None)
+    visitor.get_by_label("Namespace").fill("other")
+    expect(visitor.locator(".verdict")).to_have_text("Asking…")
+    visitor.unroute("**/v1/acl/why*")  # This lets the held request go.
+    expect(visitor.locator(".verdict")).to_contain_text("Yes")
+
+
 @pytest.mark.parametrize(("link", "page"), [("#once=", ""), ("../?ott=", ""), ("clients/n?ott=", "nodes/n")])
 def test_a_one_time_token_signs_in_and_leaves_the_address(
     visitor: Page, guarded: Guarded, link: str, page: str

@@ -16,7 +16,8 @@ import { short } from '../words.js'
 /** @typedef {{Name: string, Description: string, ID?: string, Policies?: {Name: string}[]}} Named */
 /** @template T @typedef {{value?: T, error?: Error}} Part */
 /** @typedef {{policies: Part<Named[]>, roles: Part<Named[]>, tokens: Part<{value: Token[], next: string}>, why: Part<Why>,
- *   opened: Part<{Name: string, Rules: string}>}} Data `opened`: the policy whose rules are shown. */
+ *   opened: Part<{Name: string, Rules: string}>, asked: Address['query']}} Data
+ *   `opened`: the policy whose rules are shown. */
 
 const ASKED = [
   ['csi-list-volume', 'list volumes'],
@@ -38,7 +39,7 @@ export const accessPage = { title: 'Access', load, draw }
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load({ query }, signal) {
-  if (access.open) return { policies: {}, roles: {}, tokens: {}, why: {}, opened: {} }
+  if (access.open) return { policies: {}, roles: {}, tokens: {}, why: {}, opened: {}, asked: query }
   const { capability = 'csi-read-volume', namespace = 'default', accessor = '', policy } = query
   const [policies, roles, tokens, why, opened] = await Promise.all([
     attempt(get('acl/policies', {}, signal)),
@@ -48,11 +49,11 @@ async function load({ query }, signal) {
     policy ? attempt(get(`acl/policy/${segment(policy)}`, {}, signal)) : {},
   ])
   if (why.error instanceof Refused && why.error.status === 403 && policies.error) throw why.error
-  return { policies, roles, tokens, why, opened }
+  return { policies, roles, tokens, why, opened, asked: query }
 }
 
 /** @param {Data} data @param {Address} at */
-function draw({ policies, roles, tokens, why, opened }, at) {
+function draw({ policies, roles, tokens, why, opened, asked }, at) {
   if (access.open) {
     return [
       head('Access', 'Access control is off: everybody who reaches this address may do everything.'),
@@ -66,6 +67,10 @@ function draw({ policies, roles, tokens, why, opened }, at) {
       ),
     ]
   }
+  // The last data stay while the next ones load, but an answer must not stand beside another question.
+  const same = (/** @type {string} */ name) => asked[name] === at.query[name]
+  const answered = ['accessor', 'capability', 'namespace'].every(same)
+  const answer = why.value ? verdict(why.value) : why.error && failure(why.error)
   return [
     head(
       'Access',
@@ -76,12 +81,12 @@ function draw({ policies, roles, tokens, why, opened }, at) {
     section(
       'May this token do that?',
       tester(tokens.value?.value ?? [], at),
-      why.value ? verdict(why.value) : why.error && failure(why.error),
+      answered ? answer : h('div', { class: 'verdict', role: 'status' }, 'Asking…'),
     ),
     h(
       'div',
       { class: 'halves' },
-      policies.value && named('Policies', policies.value, (one) => policy(one, at, opened)),
+      policies.value && named('Policies', policies.value, (one) => policy(one, at, same('policy') ? opened : {})),
       roles.value && named('Roles', roles.value, role),
     ),
     tokens.value &&
@@ -163,7 +168,7 @@ function policy({ Name: name, Description: about }, { query }, { value, error })
     { key: name },
     h('a', { href: to(['access'], { ...query, policy: open ? '' : name }), 'aria-expanded': String(open) }, name),
     h('small', {}, about),
-    open && value?.Name === name && h('pre', { tabindex: '0', 'aria-label': `Rules of ${name}` }, value.Rules.trim()),
+    open && value && h('pre', { tabindex: '0', 'aria-label': `Rules of ${name}` }, value.Rules.trim()),
     open && error && failure(error),
   )
 }
