@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import random
+import re
 import signal
 import socket
 import subprocess
@@ -174,6 +175,28 @@ async def leader(session: aiohttp.ClientSession, nodes: list[Agent], seconds: fl
         return None
 
     result = await until(found, seconds, what="a leader")
+    assert isinstance(result, Agent)
+    return result
+
+
+async def formed(session: aiohttp.ClientSession, nodes: list[Agent]) -> Agent:
+    """The leader, once all nodes are ready, name it, and are connected with each other.
+
+    `leader` returns earlier: a node may not listen yet, or not know another follower's level and address.
+    """
+
+    async def found() -> Agent | None:
+        named = set()
+        for node in nodes:
+            if not await ready(session, node):
+                return None
+            _, metrics = await get(session, f"{node.url}/v1/metrics?format=prometheus")
+            if len(re.findall(r"volstore_raft_peer_connected\{.*\} 1", metrics)) < len(nodes):
+                return None
+            named.add(await get(session, f"{node.url}/v1/status/leader"))
+        return next((node for node in nodes if named == {(200, node.raft)}), None)
+
+    result = await until(found, what="a whole cluster with one leader")
     assert isinstance(result, Agent)
     return result
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import aiohttp
 
-from tests.process.agents import add_plugin, agents, leader, until, volume
+from tests.process.agents import add_plugin, agents, formed, until, volume
 from volstore.client import Client, Connection, Volume, members_of
 from volstore.client.blocking import SyncClient
 
@@ -19,7 +19,7 @@ async def test_a_killed_member_costs_no_write_does_none_twice_and_ends_no_watch(
         with agents(tmp_path, 3) as nodes:
             for node in nodes:
                 node.start()
-            await add_plugin(session, (await leader(session, nodes)).url)
+            await add_plugin(session, (await formed(session, nodes)).url)
             lost = nodes[0]  # the only address that is given
             known = SyncClient(Connection(lost.url))
             await until(lambda: len(members_of(known)) == 3, what="the addresses of all members")

@@ -13,8 +13,9 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.process.agents import PLUGIN, Agent, agents, leader, ready, until, volume
+from tests.process.agents import PLUGIN, Agent, agents, formed, leader, ready, until, volume
 from tests.process.builds import build_before
+from tests.process.test_operations import measured
 from tests.process.test_removed_token import Client, bootstrapped
 from volstore.drill import faults_clock
 
@@ -35,7 +36,7 @@ async def cluster(folder: Path, tree: Path | None = None) -> AsyncIterator[tuple
                 node.environment = faults_clock.environment(clock_file(node))
                 node.tree = tree
                 node.start()
-            await leader(session, nodes)
+            await formed(session, nodes)
             management = await bootstrapped(session, nodes[0].url)
             plugins = {PLUGIN: {"PluginID": PLUGIN, "Healthy": True, "Provider": "ebs"}}
             report = {"Name": "n1", "Status": "ready", "CSINodePlugins": plugins}
@@ -48,7 +49,9 @@ def clock_file(node: Agent) -> Path:
 
 
 def set_clock(node: Agent, ahead: int) -> None:
-    clock_file(node).write_text(f"{ahead:+d}\n")
+    new = clock_file(node).with_suffix(".new")  # The node must never read an empty file.
+    new.write_text(f"{ahead:+d}\n")
+    new.replace(clock_file(node))
 
 
 async def jumped(node: Agent, client: Client, ahead: int) -> None:
@@ -62,10 +65,6 @@ async def jumped(node: Agent, client: Client, ahead: int) -> None:
 
     set_clock(node, ahead)
     await until(shows, what=f"a clock {ahead} s ahead on {node.name}")
-
-
-async def measured(nodes: list[Agent]) -> None:
-    await until(lambda: any("measured_time_began" in node.output() for node in nodes), what="measured time")
 
 
 async def write(client: Client, node: Agent, name: str, key: str) -> str:
@@ -95,7 +94,7 @@ async def test_a_clock_that_is_ten_years_wrong_ends_nothing_and_prolongs_nothing
     tmp_path: Path, whose: str, ahead: int
 ) -> None:
     async with cluster(tmp_path) as (nodes, management):
-        await measured(nodes)
+        await measured(management._session, nodes[0], management.headers)
         leading = await leader(management._session, nodes)
         others = [node for node in nodes if node is not leading]
         wrong = {"follower": others[:1], "leader": [leading], "all": nodes}[whose]
@@ -136,7 +135,7 @@ async def test_an_upgrade_heals_a_cluster_whose_time_is_in_the_future(tmp_path: 
             node.tree = None
             node.start()
             await until(partial(ready, management._session, node), what=f"{node.name} upgraded")
-        await measured(nodes)
+        await measured(management._session, nodes[0], management.headers)
         assert await write(management, nodes[0], "B", "key") == first
 
         async def ended() -> bool:

@@ -17,7 +17,17 @@ import aiohttp
 import pytest
 
 from tests.bench.failover import Load
-from tests.process.agents import Agent, add_plugin, agents, digests_agree, get, leader, ready, until, volume
+from tests.process.agents import (
+    Agent,
+    add_plugin,
+    agents,
+    digests_agree,
+    formed,
+    get,
+    ready,
+    until,
+    volume,
+)
 from tests.process.test_operations import cluster, loaded, more, registered
 
 LEADER_KILLS = 4
@@ -28,7 +38,7 @@ async def test_leaders_that_are_killed_take_nothing_with_them(tmp_path: Path) ->
     async with cluster(tmp_path) as (nodes, session):
         async with loaded(session, nodes) as load:
             for _ in range(LEADER_KILLS):
-                victim = await leader(session, nodes)
+                victim = await formed(session, nodes)
                 load.dead.add(victim.name)
                 victim.kill()
                 await more(load, 20)
@@ -67,7 +77,7 @@ async def test_all_nodes_killed_at_once_lose_nothing(tmp_path: Path) -> None:
 async def test_a_leader_that_was_paused_answers_no_default_read_from_the_past(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (nodes, session):
         for _ in range(3):
-            paused = await leader(session, nodes)
+            paused = await formed(session, nodes)
             other = next(node for node in nodes if node is not paused)
             paused.send(signal.SIGSTOP)
             try:
@@ -90,7 +100,7 @@ async def test_a_node_that_was_paused_takes_no_old_message_for_a_new_one(tmp_pat
     """A stale read without an acknowledged write reports an age of at least the time since that write."""
     async with cluster(tmp_path) as (nodes, session):
         for _ in range(3):
-            first = await leader(session, nodes)
+            first = await formed(session, nodes)
             other = next(node for node in nodes if node is not first)
             paused, writes = (first, other) if leads else (other, first)
             paused.send(signal.SIGSTOP)
@@ -185,7 +195,7 @@ async def test_a_full_disk_is_a_lost_node_and_no_more(tmp_path: Path) -> None:
             for node in nodes:
                 node.start()
             full = nodes[0]
-            await until(partial(ready, session, full), what="the node with the small disk")
+            await formed(session, nodes)
             await add_plugin(session, full.url)
             async with session.put(f"{nodes[1].url}/v1/operator/raft/transfer-leadership?id=s1") as response:
                 assert response.status == 200, await response.text()

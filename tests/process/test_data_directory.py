@@ -65,7 +65,7 @@ async def test_a_disk_that_went_back_is_refused_by_name_and_an_empty_one_repairs
                 assert not [one for one in health["Problems"] if "does not answer" in one or "no node leads" in one]
             _status, metrics = await get(session, f"{back.url}/v1/metrics?format=prometheus")
             assert "\nvolstore_raft_fault 1" in metrics
-            assert "disk_went_back" in back.output()
+            await until(lambda: "disk_went_back" in back.output())
 
             back.kill()
             shutil.rmtree(data)

@@ -11,7 +11,7 @@ from typing import Any
 
 import aiohttp
 
-from tests.process.agents import Agent, add_plugin, agents, get, leader, until, volume
+from tests.process.agents import Agent, add_plugin, agents, formed, get, leader, until, volume
 from volstore.agent.keys import create_keys, names, rotate_keys
 from volstore.backup.archive import unpack
 from volstore.cli import main
@@ -164,7 +164,7 @@ async def test_members_with_their_own_keys_alone_read_each_others_token_secrets(
                 async with session.request(method, url, json=body) as response:
                     return await response.json() if response.status == 200 else None
 
-            await leader(session, nodes)
+            await formed(session, nodes)
             session.headers["X-Nomad-Token"] = (await answer("PUT", f"{nodes[0].url}/v1/acl/bootstrap"))["SecretID"]
             made = await until(partial(answer, "PUT", f"{nodes[0].url}/v1/acl/token", {"Type": "management"}))
             path = f"/v1/acl/token/{made['AccessorID']}"

@@ -20,7 +20,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from tests.process.agents import Agent, add_plugin, agents, get, leader, until, volume
+from tests.process.agents import Agent, add_plugin, agents, formed, get, leader, until, volume
 
 KILLS = 20
 VOLUMES = 7
@@ -103,7 +103,7 @@ async def test_three_readers_hear_every_event_once_through_twenty_kills(tmp_path
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=10)) as session:
             for node in nodes:
                 node.start()
-            await until(partial(_led, session, nodes), PATIENCE, "a leader")
+            await formed(session, nodes)
             await add_plugin(session, nodes[0].url)
             readers = [Reader(tmp_path, f"r{number}", node.url) for number, node in enumerate(nodes)]
             for reader in readers:

@@ -10,7 +10,8 @@ from typing import Any
 
 import aiohttp
 
-from tests.process.agents import Agent, agents, get, leader, until
+from tests.process.agents import Agent, agents, formed, get, leader, until
+from tests.process.test_operations import measured
 
 QUICK = ("--min-heartbeat-ttl", "300ms", "--heartbeat-grace", "3s")
 REPORT = {"Name": "n", "Status": "ready", "CSINodePlugins": {"p": {"Healthy": True, "Provider": "ebs"}}}
@@ -74,7 +75,8 @@ async def test_heartbeats_through_any_member_keep_a_node_and_silence_takes_it_do
         for agent in nodes:
             agent.start()
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=100)) as session:
-            led = await leader(session, nodes)
+            led = await formed(session, nodes)
+            await measured(session, nodes[0])
             one, other = [agent for agent in nodes if agent is not led]
             for id in ("heard", "silent"):
                 await until(partial(reported, session, one, id))
@@ -117,7 +119,7 @@ async def test_a_new_leader_is_patient_and_hears_who_comes(tmp_path: Path) -> No
         for agent in nodes:
             agent.start()
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=100)) as session:
-            led = await leader(session, nodes)
+            led = await formed(session, nodes)
             for id in ("heard", "silent", "comes"):
                 await until(partial(reported, session, led, id))
             led.kill()

@@ -17,11 +17,23 @@ import pytest
 
 from cluster.storage.disk import RealDisk
 from tests.bench.failover import Load
-from tests.process.agents import Agent, add_plugin, agents, digests_agree, free_ports, get, leader, ready, until, volume
+from tests.process.agents import (
+    Agent,
+    add_plugin,
+    agents,
+    digests_agree,
+    formed,
+    free_ports,
+    get,
+    ready,
+    until,
+    volume,
+)
 from volstore.agent import offline
 from volstore.backup.archive import unpack
 from volstore.core.attach.rows import Loss
 from volstore.core.snapshot import Reader
+from volstore.core.state import State
 
 
 @asynccontextmanager
@@ -33,9 +45,20 @@ async def cluster(folder: Path, *flags: str) -> AsyncIterator[tuple[list[Agent],
         async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:
             for node in nodes:
                 node.start()
-            await leader(session, nodes)
+            await formed(session, nodes)
+            await measured(session, nodes[0])
             await add_plugin(session, nodes[0].url)
             yield nodes, session
+
+
+async def measured(session: aiohttp.ClientSession, node: Agent, headers: dict[str, str] | None = None) -> None:
+    """Return once a leader has begun measured time. Its log doesn't say so if it was deposed just then."""
+
+    async def has_begun() -> bool:
+        async with session.get(f"{node.url}/v1/operator/snapshot", headers=headers) as response:
+            return response.status == 200 and State.restored([unpack(await response.read())[1]]).timers.measured
+
+    await until(has_begun, what="measured time")
 
 
 @asynccontextmanager
@@ -89,7 +112,7 @@ async def test_a_rolling_restart_fails_no_request(tmp_path: Path) -> None:
                 assert await asyncio.to_thread(node.stop) == 0
                 await more(load, 10)
                 node.start()
-                await until(partial(ready, session, node), what=f"{node.name}'s return")
+                await formed(session, nodes)
                 load.dead.discard(node.name)
                 await more(load, 10)
         assert load.failed == []
@@ -136,18 +159,22 @@ async def test_a_wiped_node_comes_back_under_its_name_while_writes_go_on(tmp_pat
 
 async def test_a_new_node_takes_the_place_of_another_through_any_node(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (nodes, session):
-        led = await leader(session, nodes)
+        led = await formed(session, nodes)
         others = [node for node in nodes if node is not led]
         fresh = joining(tmp_path, "s4", others[0].http, others[1].http)
         try:
             fresh.start()
             async with loaded(session, others) as load:
-                await until(partial(ready, session, fresh), what="the new node's vote")
+                await formed(session, [*nodes, fresh])
                 # The one that leads, asked for on one that doesn't: it hands over first.
                 url = f"{others[1].url}/v1/operator/raft/peer?address={led.raft}"
                 async with session.delete(url) as response:
                     assert response.status == 200, await response.text()
-                assert set(await members(session, fresh)) == {fresh.name, *(node.name for node in others)}
+
+                async def is_replaced() -> bool:  # The other two are a majority without the new node.
+                    return set(await members(session, fresh)) == {fresh.name, *(node.name for node in others)}
+
+                await until(is_replaced, what="the removal on the new node")
                 assert led.process is not None
                 assert await asyncio.to_thread(led.process.wait, 30) == 1
                 assert "was removed from the cluster" in led.output()

@@ -12,7 +12,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.process.agents import Agent, add_plugin, agents, leader, volume
+from tests.process.agents import Agent, add_plugin, agents, formed, leader, volume
 from volstore.backup.archive import unpack
 from volstore.core.state import State
 
@@ -101,7 +101,7 @@ async def test_a_volume_that_a_mistake_removed_comes_back(tmp_path: Path) -> Non
         for node in nodes:
             node.start()
         async with aiohttp.ClientSession() as session:
-            lead = await leader(session, nodes)
+            lead = await formed(session, nodes)
             await add_plugin(session, lead.url)
             body = {"Volumes": [volume(f"v{n:03}") for n in range(200)]}
             async with session.put(f"{lead.url}/v1/volumes", json=body) as answer:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import aiohttp
 
-from tests.process.agents import agents, leader, ready, until
+from tests.process.agents import agents, formed, ready, until
 from tests.replay import Replay, Step
 
 
@@ -42,9 +42,7 @@ async def test_the_cluster_story_goes_as_recorded(tmp_path: Path) -> None:
         async with aiohttp.ClientSession() as session:
             for node in nodes:
                 node.start()
-            await leader(session, nodes)
-            for node in nodes:
-                await until(partial(ready, session, node), what=f"{node.name}")
+            await formed(session, nodes)
         replay = Replay([node.url for node in nodes], others={"kill": kill, "leader": lead})
         assert await replay.file("cluster.jsonl") == []
         assert replay.comparison.compared > 40

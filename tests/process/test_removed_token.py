@@ -9,7 +9,7 @@ from typing import Any
 
 import aiohttp
 
-from tests.process.agents import PLUGIN, Agent, agents, leader, until, volume
+from tests.process.agents import PLUGIN, Agent, agents, formed, until, volume
 
 REQUESTS = 15
 RULES = 'namespace "default" { policy = "write" } plugin { policy = "read" }'
@@ -62,7 +62,7 @@ async def test_a_removed_token_is_worth_nothing_on_a_node_that_has_not_heard_of_
         async with aiohttp.ClientSession(timeout=timeout, connector=connector) as session:
             for node in nodes:
                 node.start()
-            leading = await leader(session, nodes)
+            leading = await formed(session, nodes)
             management = await bootstrapped(session, leading.url)
             report = {
                 "Name": "n1",

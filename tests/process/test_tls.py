@@ -22,7 +22,7 @@ from cluster.net.tcp import TcpNetwork
 from cluster.net.transport import Identity, Transport
 from cluster.storage.disk import RealDisk
 from cluster.storage.identity import held
-from tests.process.agents import Agent, add_plugin, agents, free_ports, get, leader, until, volume
+from tests.process.agents import Agent, add_plugin, agents, formed, free_ports, get, leader, until, volume
 from volstore.agent.tls import TlsFiles, load_tls
 from volstore.certificates import Role, create_authority, create_certificate
 from volstore.revocation import revoke
@@ -125,7 +125,7 @@ async def test_all_certificates_and_their_authority_are_replaced_while_writes_go
             node.start()
         trust = context(old)
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=trust)) as session:
-            await leader(session, nodes)
+            await formed(session, nodes)
             await add_plugin(session, nodes[0].url)
         writers = [Writer(node, trust) for node in nodes]
         tasks = [asyncio.create_task(writer.run()) for writer in writers]
@@ -165,7 +165,7 @@ async def test_all_certificates_and_their_authority_are_replaced_while_writes_go
             for node in nodes:  # one by one, each joins the others under the new authority alone
                 assert node.stop() == 0
                 node.start()
-                await leader(session, nodes)
+                await formed(session, nodes)
                 await until_served(session, node)
             for node in nodes:
                 status, volumes = await get(session, f"{node.url}/v1/volumes?type=csi")
@@ -195,7 +195,7 @@ async def test_members_ask_each_other_over_https_and_a_new_one_joins_so(tmp_path
         mine = tmp_path / "mine"
         issue(ca, Role.CLI, "me", mine)
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context(ca, mine))) as session:
-            leads = await leader(session, nodes)
+            leads = await formed(session, nodes)
             follower = next(node for node in nodes if node is not leads)
             new.servers = []
             new.flags += ["--join", follower.url]
@@ -212,7 +212,7 @@ async def test_members_ask_each_other_over_https_and_a_new_one_joins_so(tmp_path
             url = f"{follower.url}/v1/operator/raft/transfer-leadership?address={follower.raft}"
             async with session.put(url) as response:  # which is sent on to the leader
                 assert response.status == 200, await response.text()
-            assert await leader(session, nodes) is follower
+            assert await formed(session, nodes) is follower
 
 
 async def test_a_peer_that_is_no_server_gets_no_further_than_the_handshake(tmp_path: Path) -> None:
@@ -230,7 +230,7 @@ async def test_a_peer_that_is_no_server_gets_no_further_than_the_handshake(tmp_p
             for name in ("client", "cli", "foreign"):
                 assert await asyncio.to_thread(knock, node.raft, context(ca, tmp_path / name)) == b""
             assert await asyncio.to_thread(knock, node.raft, context(ca)) == b""
-            assert "it lacks the name server.global.volstore" in node.output()
+            await until(lambda: "it lacks the name server.global.volstore" in node.output())
             # A member is at least invited to say who it is.
             assert b"replicated-log" in await asyncio.to_thread(knock, node.raft, context(ca, tmp_path / "member"))
             assert (await get(session, f"{node.url}/v1/regions")) == (200, ["global"])
@@ -283,10 +283,10 @@ async def test_a_setting_that_puts_a_node_at_risk_is_told_at_each_start(tmp_path
             node.start()
             async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=context(ca))) as session:
                 await leader(session, [node])
+            assert node.stop() == 0  # first: a thread writes its log
             assert node.output().count("certificate_expires_soon") == starts
             # Over TLS, but open to everybody: access control is off.
             assert node.output().count("listening_unprotected") == starts
-            assert node.stop() == 0
 
 
 async def test_files_that_cannot_be_used_stop_a_start_and_leave_a_running_node_as_it_was(tmp_path: Path) -> None:
@@ -355,7 +355,7 @@ async def test_a_server_certificate_of_no_member_is_heard_neither_beside_a_leade
             node.start()
         trust = context(ca)
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=trust)) as session:
-            await leader(session, nodes)
+            await formed(session, nodes)
             known = held(RealDisk(tmp_path / nodes[0].name))
             assert known is not None
             stranger = Stranger("s9", own, known.cluster_id)
@@ -368,7 +368,7 @@ async def test_a_server_certificate_of_no_member_is_heard_neither_beside_a_leade
                 await stranger.refused_by(nodes[:1])
                 for node in nodes[1:]:
                     node.start()
-                await leader(session, nodes)
+                await formed(session, nodes)
                 await stranger.refused_by(nodes)
             finally:
                 await stranger.transport.stop()

@@ -11,7 +11,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.process.agents import Agent, add_plugin, agents, get, leader, ready, until, volume
+from tests.process.agents import Agent, add_plugin, agents, formed, get, ready, until, volume
 from tests.process.builds import build_before, next_build, this_build
 from tests.process.test_operations import joining, loaded, members, more, quiet, registered
 from volstore.backup.archive import unpack
@@ -31,17 +31,17 @@ async def cluster(folder: Path, tree: Path, count: int) -> AsyncIterator[tuple[l
             for node in nodes:
                 node.tree = tree
                 node.start()
-            await leader(session, nodes)
+            await formed(session, nodes)
             await add_plugin(session, nodes[0].url)
             yield nodes, session
 
 
-async def turned(session: aiohttp.ClientSession, node: Agent, tree: Path) -> None:
-    """Stop `node`, and start it again as another build."""
+async def turned(session: aiohttp.ClientSession, nodes: list[Agent], node: Agent, tree: Path) -> None:
+    """Stop `node`, start it again as another build, and wait until all `nodes` know its level."""
     assert await asyncio.to_thread(node.stop) == 0
     node.tree = tree
     node.start()
-    await until(partial(ready, session, node), what=f"{node.name}'s return")
+    await formed(session, nodes)
 
 
 async def joined(session: aiohttp.ClientSession, nodes: list[Agent], tree: Path, name: str) -> Agent:
@@ -80,7 +80,7 @@ async def test_a_rolling_upgrade_fails_no_request_and_its_last_step_brings_what_
         async with loaded(session, nodes) as load:
             for node in (nodes[0], nodes[0], *nodes):  # the first one goes back once: nothing new was used yet
                 await quiet(load, node)
-                await turned(session, node, new if node.tree == old else old)
+                await turned(session, nodes, node, new if node.tree == old else old)
                 load.dead.discard(node.name)
                 await more(load, 40)
                 if node.tree == new and (behind := [one for one in nodes if one.tree == old]):
@@ -124,9 +124,9 @@ async def test_either_build_joins_a_cluster_of_the_other_until_that_used_what_is
         status, text, _ = await describe(session, newer, "not yet")
         assert (status, "'s1'" in text) == (503, True), text
 
-        await turned(session, first, new)
+        await turned(session, nodes, first, new)
         older = await joined(session, nodes, old, "s3")
-        await until(partial(ready, session, older), what="the older one's vote")
+        await formed(session, nodes)
         assert len(await registered(session, older)) == 100
         for node in (first, newer):
             status, text, _ = await describe(session, node, "not yet")
@@ -151,7 +151,7 @@ async def test_claims_go_on_beside_a_member_of_the_level_before_and_stay_in_thei
     old, new = build_before(tmp_path), this_build(tmp_path)
     async with cluster(tmp_path, old, 3) as (nodes, session):
         for node in nodes[1:]:
-            await turned(session, node, new)
+            await turned(session, nodes, node, new)
 
         async def put(node: Agent, path: str, body: object) -> tuple[int, str]:
             async with session.put(f"{node.url}{path}", json=body) as response:
@@ -177,7 +177,7 @@ async def test_claims_go_on_beside_a_member_of_the_level_before_and_stay_in_thei
                     assert level_of_backup(await saved.read()) in levels
 
         await claims({1})
-        await turned(session, nodes[0], new)
+        await turned(session, nodes, nodes[0], new)
         await claims(range(3, LEVEL + 1))  # claims are said as they came with level 3
 
 

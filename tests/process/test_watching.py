@@ -15,7 +15,7 @@ from threading import Thread
 import aiohttp
 import pytest
 
-from tests.process.agents import Agent, add_plugin, agents, leader, until, volume
+from tests.process.agents import Agent, add_plugin, agents, formed, until, volume
 from volstore.cli.watching import State, _Watch
 from volstore.client import Connection, SyncClient, members_of
 
@@ -102,7 +102,7 @@ async def test_a_pipe_gets_each_state_once_also_from_another_member(tmp_path: Pa
         with agents(tmp_path, 3) as nodes:
             for node in nodes:
                 node.start()
-            await add_plugin(session, (await leader(session, nodes)).url)
+            await add_plugin(session, (await formed(session, nodes)).url)
             await register(session, nodes[1], "first")
             client = SyncClient(Connection(nodes[0].url))
             await until(lambda: len(members_of(client)) == 3, what="the addresses of all members")
@@ -111,7 +111,7 @@ async def test_a_pipe_gets_each_state_once_also_from_another_member(tmp_path: Pa
                 await until(lambda: out.read_text() == "1\n", what="the first state")
                 nodes[0].kill()
                 await until(lambda: "# found" in complaints.read_text(), what="another member")
-                await leader(session, nodes)
+                await formed(session, nodes[1:])
                 await register(session, nodes[1], "second")
                 await until(lambda: out.read_text() == "1\n2\n", what="a change, from the other member")
                 watching.send_signal(signal.SIGINT)
@@ -141,7 +141,7 @@ async def test_the_other_members_are_known_once_the_first_state_shows(tmp_path: 
             node.start()
         client = SyncClient(Connection(nodes[0].url))
         async with aiohttp.ClientSession() as session:
-            await leader(session, nodes)
+            await formed(session, nodes)
         await until(lambda: len(members_of(client)) == 3, what="the addresses of all members")
         watching = _Watch(lambda asked: asked.get("/v1/nodes"), Killing())
         with pytest.raises(Found):

@@ -17,7 +17,7 @@ import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 
 from tests.drill.browser import LEAN, chromium
-from tests.process.agents import Agent, agents, leader
+from tests.process.agents import Agent, agents, formed
 from tests.ui.fleet import fill
 
 T = TypeVar("T")
@@ -86,7 +86,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Iterato
             node.start()
 
         async def ready(session: aiohttp.ClientSession) -> None:
-            await leader(session, made, 120)
+            await formed(session, made)
             await fill(session, made[0].url)
 
         run(ready)

@@ -9,7 +9,7 @@ import aiohttp
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
-from tests.process.agents import Agent, leader, until
+from tests.process.agents import Agent, formed, until
 from tests.ui.conftest import run
 
 pytestmark = pytest.mark.timeout(400)
@@ -55,7 +55,7 @@ def at(browser: Browser, node: Agent) -> Page:
 
 
 def test_the_death_of_a_leader_is_seen(browser: Browser, nodes: list[Agent]) -> None:
-    leading = run(lambda session: leader(session, nodes, 120))
+    leading = run(lambda session: formed(session, nodes))
     page = at(browser, next(node for node in nodes if node is not leading))
     gone = page.locator(".strip li.bad")
     expect(gone).to_have_count(0)
