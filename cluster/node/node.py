@@ -104,6 +104,9 @@ class Node:
         """Create the parts of this node, and listen."""
         self.incarnation = booted.identity.incarnation
         self.journal = booted.journal
+        if self.journal.recovered_bytes_cut:
+            reason = "the last write was incomplete, as after a loss of power"
+            self.log.warning("journal_tail_cut", bytes=self.journal.recovered_bytes_cut, reason=reason)
         self.store = booted.store
         self.intake = Intake(self, self.state, lambda: self.applier.index, self.random.randbytes(16))
         self.applier = Applier(self.state, booted.applied, self.intake.answered)

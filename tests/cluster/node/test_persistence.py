@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 import pytest
+from structlog.testing import capture_logs
 
 from cluster.api import Role
 from cluster.node import persistence
@@ -139,3 +140,16 @@ async def test_a_member_that_starts_on_a_full_disk_says_so_and_goes_on_once_ther
         await members.agree()
 
     await running(Members(names, reserve_bytes=1000), test)
+
+
+async def test_a_member_says_that_it_cut_off_an_incomplete_write() -> None:
+    members = Members(["a"])
+    await members.start()
+    await members.stop()
+    disk = members.disks["a"]
+    disk.files[f"journal/{max(disk.list('journal'))}"].cached.extend(b"\xa7\x5e torn")
+    with capture_logs() as logged:
+        for _ in range(2):
+            await members.start()
+            await members.stop()
+    assert [line["bytes"] > 0 for line in logged if line["event"] == "journal_tail_cut"] == [True]
