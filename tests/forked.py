@@ -17,6 +17,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -97,6 +98,20 @@ def start(
     finally:
         _adopt_orphans(False)
     return Forked(pid)
+
+
+def run(program: Program, arguments: Sequence[str], timeout: float) -> tuple[int, str, str]:
+    """Exit code, output and error output of the program. Raises TimeoutExpired after `timeout` seconds."""
+    with tempfile.TemporaryFile("w+") as out, tempfile.TemporaryFile("w+") as err:
+        process = start(program, arguments, out.fileno(), err.fileno())
+        try:
+            code = process.wait(timeout)
+        finally:
+            process.kill()
+            process.wait()
+        out.seek(0)
+        err.seek(0)
+        return code, out.read(), err.read()
 
 
 @cache

@@ -28,6 +28,7 @@ from volstore.node.paths import Paths, VolumeKey
 
 Process = Forked | subprocess.Popen[bytes]
 _AGENT = Program("volstore.node", ("volstore.node.daemon",))
+_COMMAND = Program("volstore", ("volstore.cli.mount",))
 SERVER_FLAGS = ("--min-heartbeat-ttl", "1s", "--heartbeat-grace", "1s")
 
 
@@ -114,9 +115,8 @@ class Host:
         return process
 
     def run(self, *arguments: str) -> tuple[int, str, str]:
-        process = self.popen(*arguments)
-        out, err = process.communicate(timeout=100)
-        return process.returncode, out.strip(), err.strip()
+        code, out, err = forked.run(_COMMAND, [*arguments, "--socket", str(self.socket)], 100)
+        return code, out.strip(), err.strip()
 
     def mount(self, *arguments: str, volume: str = "db1") -> Path:
         path = self.user / volume

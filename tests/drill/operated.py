@@ -8,11 +8,12 @@ import signal
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.process.agents import free_ports
-from volstore.drill.commands import run
+from tests import forked
+from tests.forked import Forked
+from tests.process.agents import free_ports, server
 
 _START = """#!/bin/sh
 # A command that starts the node and returns, as systemctl does.
@@ -28,6 +29,11 @@ class Operated:
     name: str
     folder: Path
     http: str
+    arguments: list[str]
+
+    @property
+    def log(self) -> Path:
+        return self.folder / f"{self.name}.log"
 
     @property
     def url(self) -> str:
@@ -63,10 +69,14 @@ class Operated:
 class Cluster:
     folder: Path
     nodes: list[Operated]
+    _first: list[Forked] = field(default_factory=list)
 
-    async def start(self) -> None:
+    def start(self) -> None:
+        """The first start is by fork. Only drills need the commands."""
         for node in self.nodes:
-            await run([node.start], 10)
+            with node.log.open("ab") as log:
+                self._first.append(forked.start(server(node.name), node.arguments, log.fileno(), log.fileno()))
+            node.pid_file.write_text(str(self._first[-1].pid))
 
     def write(self, *, more: str = "", pause: str = 'do = "kill -STOP {pid}"\nheal = "kill -CONT {pid}"') -> Path:
         """Its file for `volstore drill --cluster`; the nodes run already."""
@@ -84,21 +94,27 @@ class Cluster:
         for node in self.nodes:
             if node.pid_file.exists() and (node.runs() or node.paused()):
                 os.kill(node.pid, signal.SIGKILL)
+        for process in self._first:
+            process.kill()
+            process.wait()
 
 
 @contextmanager
 def operated(folder: Path, count: int = 3) -> Iterator[Cluster]:
     """`count` nodes that are not started yet; killed at the end in any case."""
     ports = free_ports(2 * count)
-    nodes = [Operated(f"s{n + 1}", folder, f"127.0.0.1:{ports[n]}") for n in range(count)]
+    nodes = []
     raft = [f"127.0.0.1:{port}" for port in ports[count:]]
     servers = [word for n, address in enumerate(raft) for word in ("--server", f"s{n + 1}={address}")]
-    for node, address in zip(nodes, raft, strict=True):
-        agent = [sys.executable, "-m", "volstore", "agent", "--name", node.name, "--http-addr", node.http]
-        agent += ["--data-dir", str(folder / node.name), "--raft-addr", address, *servers]
-        script = Path(node.start)
-        log, pid = shlex.quote(str(folder / f"{node.name}.log")), shlex.quote(str(node.pid_file))
-        script.write_text(_START.format(agent=shlex.join(agent), log=log, pid=pid))
+    for number, address in enumerate(raft):
+        name, http = f"s{number + 1}", f"127.0.0.1:{ports[number]}"
+        places = ["--data-dir", str(folder / name), "--http-addr", http, "--raft-addr", address]
+        node = Operated(name, folder, http, ["agent", "--name", name, *places, *servers])
+        nodes.append(node)
+        agent, script = shlex.join([sys.executable, "-m", "volstore", *node.arguments]), Path(node.start)
+        script.write_text(
+            _START.format(agent=agent, log=shlex.quote(str(node.log)), pid=shlex.quote(str(node.pid_file)))
+        )
         script.chmod(0o700)
     cluster = Cluster(folder, nodes)
     try:

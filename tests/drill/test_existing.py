@@ -37,7 +37,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 @asynccontextmanager
 async def running(cluster: Cluster) -> AsyncIterator[Cluster]:
     """All nodes run, and one leads."""
-    await cluster.start()
+    cluster.start()
     exchange = Exchange(Access())
     try:
         assert await wait_until_healthy(exchange, [TargetNode(n.name, n.url) for n in cluster.nodes], 30.0) == ""

@@ -29,6 +29,11 @@ PLUGIN = "plugin-id1"
 _ports = random.SystemRandom()
 
 
+def server(name: str) -> forked.Program:
+    """One for each name, so that the members of a cluster order their sets differently."""
+    return forked.Program("volstore", _LIBRARIES, name)
+
+
 def free_ports(count: int) -> list[int]:
     """Ports that nobody listens on now, all different, and below those that the kernel gives to outgoing connections:
     one of these could take a port before it is used."""
@@ -94,8 +99,8 @@ class Agent:
         assert self.process is None or self.process.poll() is not None
         command = ["agent", "--name", self.name]
         command += ["--data-dir", str(self.folder / self.name), "--http-addr", self.http, "--raft-addr", self.raft]
-        for server in self.servers:
-            command += ["--server", server]
+        for member in self.servers:
+            command += ["--server", member]
         environment = {k: v for k, v in os.environ.items() if not k.startswith(("VOLSTORE_", "NOMAD_"))}
         environment |= self.environment
         command += self.flags
@@ -111,9 +116,7 @@ class Agent:
                     cwd=self.tree,
                 )
             else:
-                # A name each, so that the members of a cluster order their sets differently.
-                program = forked.Program("volstore", _LIBRARIES, self.name)
-                self.process = forked.start(program, command, log.fileno(), stderr, environment)
+                self.process = forked.start(server(self.name), command, log.fileno(), stderr, environment)
 
     def send(self, number: signal.Signals) -> None:
         assert self.process is not None

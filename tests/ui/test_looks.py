@@ -47,8 +47,9 @@ def shown(page: Page) -> None:
 def violations(page: Page) -> list[tuple[str, str]]:
     if not page.evaluate("'axe' in window"):
         page.evaluate(AXE.read_text())
-    answer = page.evaluate("rules => axe.run(document, {runOnly: rules})", RULES)
-    return [(one["id"], one["nodes"][0]["html"]) for one in answer["violations"]]
+    # Describing the elements that pass would take longer than checking them.
+    check = "rules => axe.run(document, {runOnly: rules, resultTypes: ['violations']}).then(found => found.violations)"
+    return [(one["id"], one["nodes"][0]["html"]) for one in page.evaluate(check, RULES)]
 
 
 def for_everybody(page: Page) -> None:
