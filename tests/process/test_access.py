@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import json
 import signal
+from functools import partial
 from pathlib import Path
 
 import aiohttp
 
 from tests.process.agents import Agent, agents, leader, until
 from tests.process.test_removed_token import Client, bootstrapped
+from volstore.agent.keys import create_keys
+from volstore.cli import main
 
 
 async def test_tokens_survive_and_the_reset_file_of_the_data_directory_allows_one_more_bootstrap(
@@ -76,3 +79,26 @@ async def test_an_agent_says_when_its_audit_file_cannot_be_opened_and_does_not_s
     assert code == 1
     assert "agent_cannot_start" in node.output()
     assert "No such file or directory" in node.output()
+
+
+async def test_a_node_with_a_key_believes_only_a_reset_file_that_its_key_signed(tmp_path: Path) -> None:
+    keys, others, file = tmp_path / "keys", tmp_path / "others", tmp_path / "s1" / "acl-bootstrap-reset"
+    create_keys(keys)
+    create_keys(others)
+    with agents(tmp_path, 1, "--acl-enabled", "--encryption-key-file", str(keys)) as (node,):
+        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=20)) as session:
+            node.start()
+            await leader(session, [node])
+            bootstrap = partial((await bootstrapped(session, node.url)).do, "PUT", f"{node.url}/v1/acl/bootstrap")
+            index = int((await bootstrap())[1].rpartition(" ")[2].rstrip(")"))
+            file.write_text(str(index))
+            assert (await bootstrap())[0] == 400
+            reset = ["operator", "reset-bootstrap", str(file.parent)]
+            assert main([*reset, str(index)]) == main([*reset, str(index), "--encryption-key-file", str(others)]) == 1
+            reset += ["--encryption-key-file", str(keys)]
+            assert main([*reset, str(index + 1)]) == 0
+            file.write_text(f"{index} {file.read_text().split()[1]}")
+            assert (await bootstrap())[0] == 400
+            await until(lambda: "volstore operator reset-bootstrap" in node.output(), what="advice in the log")
+            assert main([*reset, str(index)]) == 0
+            assert [(await bootstrap())[0] for _ in range(2)] == [200, 400]

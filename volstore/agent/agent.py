@@ -142,7 +142,7 @@ class Agent:
             compact_route(self.admin.compact),
             monitor_route(logs.tails.open, lambda: (logs.least, config.log_format)),
         )
-        self.http = HttpServer(self, http_settings(config, self._members, self._secrets), more)
+        self.http = HttpServer(self, http_settings(config, self._members, self._secrets, self._keys), more)
         self._figures = Figures(
             self.http.requests,
             syncs,
@@ -330,7 +330,7 @@ class Agent:
             if config.tls_http:
                 self.http.use_tls(tls.https)
                 self._members.use(tls.client, tls.members_host)
-        self.http.use(http_settings(config, self._members, self._secrets))
+        self.http.use(http_settings(config, self._members, self._secrets, self._keys))
         if self.http.audit is not None:
             self.http.audit.reopen()
 

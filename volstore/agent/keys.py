@@ -19,6 +19,10 @@ _HEADER = (
     "# Without its key nothing can be decrypted: the other members still have a node's data, nobody has a backup's.\n"
 )
 
+BOOTSTRAP_RESET_FILE = "acl-bootstrap-reset"
+"""A file in the data directory. It holds the index that a refused bootstrap names, and allows one more bootstrap, as
+Nomad's file of this name does."""
+
 _SEALED_ONLY = "sealed-only"
 """Earlier versions needed this line among the keys to refuse a clear directory. Now that always holds."""
 
@@ -45,6 +49,14 @@ def node_keys(file: Path | None, environ: Mapping[str, str]) -> list[bytes]:
 def node_keyring(file: Path | None, environ: Mapping[str, str]) -> Keyring:
     """The keyring of `node_keys`. Raises KeysError."""
     return Keyring(node_keys(file, environ))
+
+
+def reset_text(keys: Keyring, index: int) -> str:
+    """The content of BOOTSTRAP_RESET_FILE. A key signs it: otherwise write access to the directory would still give
+    a management token."""
+    if not keys.current:
+        return str(index)
+    return f"{index} {keys.derived(keys.current, b'bootstrap reset %d' % index).hex()}"
 
 
 def backup_keys(file: Path | None) -> list[bytes]:

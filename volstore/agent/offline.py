@@ -1,4 +1,4 @@
-"""Commands on the data directory of a stopped agent: verify, dump, encrypt, recover; and that of a --dev agent."""
+"""Commands on an agent's data directory: verify, dump, encrypt, recover, reset; and that of a --dev agent."""
 
 from __future__ import annotations
 
@@ -20,12 +20,14 @@ from cluster.storage import identity, kept
 from cluster.storage.disk import RealDisk
 from cluster.storage.first_sealing import seal_directory
 from cluster.storage.records import JournalError
+from cluster.storage.replay import list_segments, read_header
 from cluster.storage.sealing import Keyring
 from cluster.tools import inspect
 from cluster.tools import recover as disaster
-from volstore.agent.keys import KeysError, node_keyring
+from volstore.agent.keys import BOOTSTRAP_RESET_FILE, KeysError, node_keyring, reset_text
 from volstore.core import log_format
 from volstore.core.attach.commands import NoteRecovery
+from volstore.private_files import replace_private
 
 DEV_MARKER = "volstore-dev"
 _LOCK = "lock"
@@ -93,6 +95,25 @@ def encrypt(directory: Path, key_file: Path | None) -> str:
         except OSError as error:
             raise _explained(directory, error) from None
     return f"{directory} is encrypted under key {keys.name(keys.current)}. Start {who.name} with that key."
+
+
+def reset_bootstrap(directory: Path, key_file: Path | None, index: int) -> str:
+    """Allow one more bootstrap at the node of this directory, which may run. Raises OfflineError."""
+    keys = _keyring(key_file)
+    with contextlib.closing(_open_to_write(directory)) as disk:
+        try:
+            numbers, _ = list_segments(disk)
+            if not numbers:
+                raise _no_journal(directory)
+            if (needed := read_header(disk, numbers[-1])[1].key_id) != keys.current:
+                has = f"key {keys.name(needed)}: name its file with --encryption-key-file" if needed else "no key"
+                raise OfflineError(f"the node of {directory} has {has}")
+            replace_private(directory / BOOTSTRAP_RESET_FILE, f"{reset_text(keys, index)}\n".encode())
+        except JournalError as error:
+            raise OfflineError(f"{directory}: {error}") from None
+        except OSError as error:
+            raise _explained(directory, error) from None
+    return "Now run `volstore acl bootstrap` against this node at once: its next caller gets a management token."
 
 
 def _keyring(key_file: Path | None) -> Keyring:

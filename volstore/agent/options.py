@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from importlib.metadata import version
 
 from cluster.api import Member as LogMember
@@ -9,6 +10,7 @@ from cluster.options import Options
 from cluster.raft.engine import Timing
 from cluster.storage.sealing import Keyring
 from volstore.agent.config import AgentConfig, Server
+from volstore.agent.keys import BOOTSTRAP_RESET_FILE, reset_text
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.core.levels import LEVEL, META
 from volstore.http.server.members import MembersClient
@@ -16,10 +18,6 @@ from volstore.http.server.settings import HttpSettings
 from volstore.text import host_and_port
 
 VERSION = version("volstore")
-
-BOOTSTRAP_RESET_FILE = "acl-bootstrap-reset"
-"""A file in the data directory. It holds the index that a refused bootstrap names, and allows one more bootstrap, as
-Nomad's file of this name does."""
 
 
 def log_options(config: AgentConfig, cluster_id: str, keys: Keyring) -> Options:
@@ -39,7 +37,7 @@ def log_options(config: AgentConfig, cluster_id: str, keys: Keyring) -> Options:
     )
 
 
-def http_settings(config: AgentConfig, members: MembersClient, secrets: TokenSecrets) -> HttpSettings:
+def http_settings(config: AgentConfig, members: MembersClient, secrets: TokenSecrets, keys: Keyring) -> HttpSettings:
     return HttpSettings(
         region=config.region,
         datacenter=config.datacenter,
@@ -61,6 +59,7 @@ def http_settings(config: AgentConfig, members: MembersClient, secrets: TokenSec
         token_secrets=secrets if config.acl_readable_secrets else None,
         metrics_require_token=config.metrics_require_token,
         bootstrap_reset=config.data_dir / BOOTSTRAP_RESET_FILE,
+        reset_text=partial(reset_text, keys),
         data_dir=config.data_dir.absolute(),
         requests_per_second=config.limits_requests_per_second,
         namespace_bytes=config.limits_namespace_bytes,

@@ -36,8 +36,7 @@ def bootstrap(client: SyncClient, file: str, form: Form) -> None:
 
     Its secret is drawn, or the UUID in FILE (- is stdin).
 
-    To allow it again, write the index that the refusal names into the file acl-bootstrap-reset in the data directory of
-    that server.
+    To allow it again, run `volstore operator reset-bootstrap` on that server, with the index that the refusal names.
     """
     # No token is needed, and an old one (of another cluster, or from before a reset) would be refused.
     anonymous = SyncClient(replace(client.connection, token=""))

@@ -124,6 +124,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "operator raft transfer-leadership": ("volstore operator raft transfer-leadership -peer-id s2",),
     "operator encrypt": ("volstore operator encrypt --encryption-key-file data.keys /var/lib/volstore/data",),
     "operator recover": ("volstore operator recover /var/lib/volstore/data",),
+    "operator reset-bootstrap": ("volstore operator reset-bootstrap /var/lib/volstore/data 7",),
     "operator replace": ("volstore operator replace s3 s4",),
     "operator backup list": ("volstore operator backup list s3://backups/volstore",),
     "operator backup prune": ("volstore operator backup prune -keep=336h s3://backups/volstore",),

@@ -215,6 +215,24 @@ def encrypt(directory: Path, key_file: Path | None) -> None:
         raise Failed(str(error)) from None
 
 
+@operator.command("reset-bootstrap")
+@_DATA_DIR
+@click.argument("index", metavar="INDEX", type=click.IntRange(1, 10**18 - 1))
+@_KEY_FILE
+def reset_bootstrap(directory: Path, index: int, key_file: Path | None) -> None:
+    """Allow one more `acl bootstrap` at the node in DATA_DIR, which may run.
+
+    INDEX is the reset index in the refusal of `acl bootstrap`. This writes the file acl-bootstrap-reset. A node with a
+    key believes that file only if its key signed it.
+    """
+    from volstore.agent import offline
+
+    try:
+        echo(offline.reset_bootstrap(directory, key_file, index))
+    except offline.OfflineError as error:
+        raise Failed(str(error)) from None
+
+
 @operator.command()
 @_DATA_DIR
 @_KEY_FILE

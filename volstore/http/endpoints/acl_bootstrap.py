@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
+import hmac
 import re
 import uuid
-from pathlib import Path
-
-import structlog
 
 from volstore.core.acl.apply import bootstrap_refusal
 from volstore.core.acl.commands import BootstrapAcl
@@ -25,9 +23,6 @@ from volstore.http.server.caller import hash_secret
 from volstore.http.server.declaration import Write
 from volstore.http.server.rights import must_be_on, nothing
 
-_log = structlog.get_logger("volstore.http")
-
-
 _BOOTSTRAP = secret_as("BootstrapSecret")
 
 
@@ -42,7 +37,7 @@ def _bootstrap(call: Call) -> Command:
             raise ApiError(400, "invalid acl token: BootstrapSecret must be a UUID") from None
         call.drawn.append(secret)
     secret_hash = hash_secret(secret) if secret else draw(call)
-    return BootstrapAcl(str(uuid.uuid4()), secret_hash, _reset_index(call.service.settings.bootstrap_reset))
+    return BootstrapAcl(str(uuid.uuid4()), secret_hash, _reset_index(call))
 
 
 def _foreseen(state: State, command: Command) -> Refusal | None:
@@ -51,19 +46,23 @@ def _foreseen(state: State, command: Command) -> Refusal | None:
     return refusal or (SECRET_IN_USE if state.access.knows_secret(command.secret_hash) else None)
 
 
-def _reset_index(file: Path | None) -> int:
-    """The index in the operator's reset file, which allows another bootstrap; 0 if there is no file."""
+def _reset_index(call: Call) -> int:
+    """The index in the operator's reset file, which allows another bootstrap; 0 if there is no valid file."""
+    file = call.service.settings.bootstrap_reset
     if file is None:
         return 0
     try:
         text = file.read_text(encoding="ascii").strip()
-        if not re.fullmatch(r"[0-9]{1,18}", text):
+        found = re.fullmatch(r"([0-9]{1,18})( [0-9a-f]+)?", text)
+        if found is None:
             raise ValueError("it must hold an index and nothing else")
-        return int(text)
+        if not hmac.compare_digest(text, call.service.settings.reset_text(int(found[1]))):
+            raise ValueError("this node's present key didn't sign it: write it with volstore operator reset-bootstrap")
+        return int(found[1])
     except FileNotFoundError:
         return 0
     except (OSError, ValueError) as error:
-        _log.warning("acl_bootstrap_reset_unreadable", file=str(file), reason=str(error))
+        call.warn("acl_bootstrap_reset_unreadable", file=str(file), reason=str(error))
         return 0
 
 

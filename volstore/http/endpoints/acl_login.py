@@ -159,14 +159,8 @@ async def _method(call: Call, name: str, kind: str) -> AuthMethod:
 
 
 def _unverified(call: Call, method: AuthMethod, error: Exception) -> ApiError:
-    _warn(call, "login_refused", method=method.name, reason=str(error))
+    call.warn("login_refused", method=method.name, reason=str(error))
     return ApiError(401, f"unable to validate provided token: {error}")
-
-
-def _warn(call: Call, event: str, **fields: str) -> None:
-    """Anybody can cause these lines, so each caller has a share of them."""
-    if not call.service.warnings.wait_for(call.caller.name(call.service.registry.state)):
-        _log.warning(event, **fields)
 
 
 def _deadline(call: Call) -> float:
@@ -186,7 +180,7 @@ async def _token_for(call: Call, method: AuthMethod, claims: Mapping[str, Any], 
     if method.config.verbose:
         _log.info("login_claims", method=method.name, subject=subject, value=known.value, list=known.list)
     if not bound.rules:
-        _warn(call, "login_unbound", method=method.name, subject=subject)
+        call.warn("login_unbound", method=method.name, subject=subject)
         raise ApiError(400, "no role or policy bindings matched")
     command = LogIn(
         method=method.name,

@@ -6,7 +6,6 @@ import asyncio
 from functools import partial
 from operator import attrgetter
 
-import structlog
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -52,8 +51,6 @@ NO_NODES = frozenset(
     )
 )
 """Ends of paths below a node. Without the node's ID they would name a new one."""
-
-_log = structlog.get_logger("volstore.http")
 
 
 class ListNodes(Struct, frozen=True):
@@ -129,7 +126,7 @@ async def _vouched(call: Call, command: Command) -> Command:
         if one.controller_info is not None and one.controller_info.supports_attach_detach
     }
     if denied:
-        _log.warning("controllers_not_allowed", node=command.node.id, plugins=sorted(denied), reason=why)
+        call.warn("controllers_not_allowed", node=command.node.id, plugins=sorted(denied), reason=why)
     node = replace(command.node, controller_plugins=command.node.controller_plugins | denied)
     return replace(command, node=node, trusted=False)
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
+import structlog
 
 from volstore.core.errors import ApiError
 from volstore.core.state import State
@@ -25,6 +26,8 @@ from volstore.http.server.caller import ANYBODY, HttpCaller
 from volstore.http.server.limits import WARNINGS_A_SECOND, RequestRate
 from volstore.http.server.pace import Pace
 from volstore.http.server.settings import HttpSettings
+
+_log = structlog.get_logger("volstore.http")
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +88,11 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     def in_slices(self) -> AbstractContextManager[None]:
         """Count each `next_slice` of the block for the caller."""
         return self.service.pace.slices.of(self.caller.name(self.service.registry.state))
+
+    def warn(self, event: str, **fields: object) -> None:
+        """Log a warning that a caller can cause at will. Each caller has a share of such lines."""
+        if not self.service.warnings.wait_for(self.caller.name(self.service.registry.state)):
+            _log.warning(event, **fields)
 
     async def large_reply(
         self, state: State, what: Hashable, begin: Callable[[], Render], moved: Moved | None = None

@@ -16,7 +16,7 @@ MOST_BUCKETS = 20_000
 BURST_SECONDS = 2.0
 """The size of a bucket, in seconds of the rate: the requests that may come at once after a pause."""
 WARNINGS_A_SECOND = 2.0
-"""Lines that the failed logins of one caller add to this node's log."""
+"""Warnings that one caller's requests add to this node's log, such as failed logins."""
 WRITTEN_A_SECOND = 8 * 1024 * 1024
 """Bytes of request bodies that one token may write to the log in a second."""
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -46,6 +47,8 @@ class HttpSettings:
     acl_enabled: bool = False
     metrics_require_token: bool = False
     bootstrap_reset: Path | None = None
+    reset_text: Callable[[int], str] = str
+    """What that file must hold to allow the bootstrap after the one of this index."""
     data_dir: Path = Path("/")
     requests_per_second: float = 0.0
     waiters_per_token: int = 0
