@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from msgspec.msgpack import encode
 
-from volstore.core import claim_counts
+from volstore.core import effort
 from volstore.core.claim_rules import is_held
 from volstore.core.commands import Command, MergeVolumes, StoreAllocations, UpdateVolumes, UseVolume
 from volstore.core.host_volumes.commands import PutHostVolume
 from volstore.core.host_volumes.tables import volume_ids
-from volstore.core.model import Allocation, Key, Volume
+from volstore.core.model import Allocation, Volume
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 
@@ -25,10 +25,6 @@ SMALL_STUB_BYTES = 1024
 REWRITTEN_BYTES = 2 * 1024 * 1024
 """The most bytes of stored volumes that one batch may name. `apply` encodes and hashes all of each in one turn of the
 loop, however little the request says about it."""
-HISTORY_SHARE = 8
-"""So many bytes of a volume's history count as one of its row: they are only hashed."""
-LEAST_REWRITTEN = 2048
-"""A report rewrites the volumes that its allocations claim. Each counts as at least so many bytes."""
 VOLUMES_OF_ONE = 512
 """The most volumes that one allocation may claim. Its end frees them all in one turn of the loop."""
 
@@ -44,7 +40,7 @@ def room_refusal(most_bytes: int, state: State, command: Command) -> Refusal | N
             return _claim_refusal(WITH_CLAIMS * most_bytes, state, command)
         case StoreAllocations():
             refusals = (allocation_room_refusal(most_bytes, state, one) for one in command.allocations)
-            return next(filter(None, refusals), None) or report_refusal(state, command)
+            return next(filter(None, refusals), None) or next(iter(too_much_claimed(state, command).values()), None)
         case PutHostVolume() if state.host_volumes.sizes.of(command.volume.namespace) >= most_bytes:
             old = state.host_volumes.get(command.volume.id)
             if old is None or _any_grows(old, command.volume, "capabilities", "parameters"):
@@ -80,7 +76,7 @@ def rewriting_refusal(state: State, command: Command) -> Refusal | None:
     """The refusal of a batch that names more than REWRITTEN_BYTES, whoever sends it."""
     if not isinstance(command, (MergeVolumes, UpdateVolumes)) or len(command.volumes) == 1:
         return None
-    stored = sum([_rewritten(state, volume.namespace, volume.id) for volume in command.volumes])
+    stored = sum([effort.of_volume(state, volume.namespace, volume.id) for volume in command.volumes])
     if stored <= REWRITTEN_BYTES:
         return None
     return Refusal(
@@ -90,35 +86,26 @@ def rewriting_refusal(state: State, command: Command) -> Refusal | None:
     )
 
 
-def _rewritten(state: State, namespace: str, id: str) -> int:
-    size = state.volume_bytes(namespace, id)
-    return size and size + state.recorder.table.bytes_of((namespace, id)) // HISTORY_SHARE
-
-
-def report_refusal(state: State, command: StoreAllocations) -> Refusal | None:
-    """The refusal of a report whose allocations claim more than REWRITTEN_BYTES. One allocation alone can always
-    end."""
-    if len(command.allocations) == 1 and (given := command.allocations[0]).ended:
-        old = state.allocation(given.id)
-        if old is None or not old.ended:
-            return None
-    seen, total = set[Key](), 0
-    for one in command.allocations:
-        for key in state.keys_claimed_by(one.id):
-            if key in seen:
-                total += LEAST_REWRITTEN // 4  # One more claim of a volume costs less than the volume.
-            else:
-                seen.add(key)
-                row = state.volume(*key)
-                is_crowded = row is not None and claim_counts.size(row) > claim_counts.MANY  # and so encoded later
-                total += LEAST_REWRITTEN if is_crowded else max(_rewritten(state, *key), LEAST_REWRITTEN)
-            if total > REWRITTEN_BYTES:
-                return Refusal(
-                    413,
-                    f"validation: the volumes of these allocations hold more than the {REWRITTEN_BYTES} bytes that one "
-                    "request may change: report fewer at once, or release some volumes",
-                )
-    return None
+def too_much_claimed(state: State, command: StoreAllocations) -> dict[str, Refusal]:
+    """The refusals by ID that leave a report with REWRITTEN_BYTES of claimed volumes. Allocations with few volumes
+    come first, so that one tenant's can't keep others' from ending. One allocation alone can always end."""
+    ordered = sorted(command.allocations, key=lambda one: len(state.keys_claimed_by(one.id)))
+    ids = [one.id for one in ordered]
+    first = next((id for id, total in effort.of_claims(state, ids) if total > REWRITTEN_BYTES), None)
+    if first is None:
+        return {}
+    place = ids.index(first)
+    is_alone = not place or not state.keys_claimed_by(ids[place - 1])
+    if is_alone and ordered[place].ended and not ((old := state.allocation(first)) is not None and old.ended):
+        place += 1
+    return dict.fromkeys(
+        ids[place:],
+        Refusal(
+            413,
+            f"validation: with this allocation's volumes, the request would change more than {REWRITTEN_BYTES} bytes: "
+            "report fewer at once, or release some volumes",
+        ),
+    )
 
 
 def allocation_room_refusal(most_bytes: int, state: State, given: Allocation) -> Refusal | None:

@@ -142,6 +142,10 @@ class StateReads:
     def volume_bytes(self, namespace: str, id: str) -> int:
         return self._volumes.table.bytes_of((namespace, id))
 
+    def volume_waits_for_encoding(self, namespace: str, id: str) -> bool:
+        """It differs between members, so no applier may ask."""
+        return self._volumes.table.waits((namespace, id))
+
     def volume_count(self) -> int:
         return len(self._volumes.table)
 
@@ -188,6 +192,9 @@ class StateReads:
 
     def node(self, id: str) -> Node | None:
         return self._nodes.table.get(id)
+
+    def node_bytes(self, id: str) -> int:
+        return self._nodes.table.bytes_of(id)
 
     def nodes(self, prefix: str = "") -> Iterator[Node]:
         """By ID."""

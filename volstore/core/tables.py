@@ -136,6 +136,10 @@ class Table(Generic[K, V]):
         """The size of the row when it was last encoded; 0 if there is none."""
         return len(self._frames.get(key, b""))
 
+    def waits(self, key: K) -> bool:
+        """Whether the row is to be encoded later."""
+        return key in self._later
+
     def _settle_all(self) -> None:
         while self._later:
             self._settle(next(iter(self._later)))

@@ -12,9 +12,11 @@ import pytest
 
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
-from volstore.core import room
+from volstore.core import claim_counts, room
 from volstore.core.commands import StoreAllocations
+from volstore.core.effort import LEAST_REWRITTEN
 from volstore.core.state import State
+from volstore.core.tables import AT_MOST_LATER
 
 WRITES = 'namespace "*" { policy = "write"\ncapabilities = ["host-volume-register"] }\nplugin { policy = "read" }'
 MUCH = {"a": "x" * 2000}
@@ -161,8 +163,45 @@ async def test_a_short_report_cannot_have_many_volumes_rewritten(api: Api, monke
     assert await put(api, MANAGEMENT, "volumes", {"Volumes": [volume(id) for id in "xyz"]}) == 200
     assert [await put(api, writer, f"volume/csi/{id}/claim", claim) for id in "xyzy"] == [200, 200, 413, 200]
     assert await put(api, NODE_SECRET, "allocation/a", running) == 200
-    monkeypatch.setattr(room, "REWRITTEN_BYTES", room.LEAST_REWRITTEN)
+    monkeypatch.setattr(room, "REWRITTEN_BYTES", LEAST_REWRITTEN)
     for path, body in ("allocation/a", running), ("allocations", {"Allocations": [running]}):
         assert [await put(api, caller, path, body) for caller in (NODE_SECRET, MANAGEMENT)] == [413, 200]
     assert await put(api, NODE_SECRET, "allocation/a", {**running, "ClientStatus": "complete"}) == 200
     assert not api.registry.state.volumes_claimed_by("a")
+
+
+async def test_an_allocation_with_too_many_volumes_keeps_no_other_from_ending(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(room, "REWRITTEN_BYTES", 2 * LEAST_REWRITTEN)
+    assert await put(api, MANAGEMENT, "volumes", {"Volumes": [volume(id) for id in "xyz"]}) == 200
+    for id, namespace in (*zip("xyz", ["default"] * 3, strict=True), ("of-prod", "prod")):
+        claim = {"AllocationID": f"alloc-{namespace}", "Mode": "write"}
+        assert await put(api, MANAGEMENT, f"volume/csi/{id}/claim?namespace={namespace}", claim) == 200
+    greedy = stub("alloc-default", NodeID="n1")
+    ended = stub("alloc-prod", NodeID="n1", Namespace="prod", ClientStatus="complete")
+    _, _, answer = await api.do(
+        "PUT", "/v1/allocations", json={"Allocations": [greedy, ended]}, **with_token(NODE_SECRET)
+    )
+    assert (answer["Stored"], [one["ID"] for one in answer["Refused"]]) == (["alloc-prod"], ["alloc-default"])
+    assert not api.registry.state.volumes_claimed_by("alloc-prod")
+
+
+async def test_only_few_crowded_volumes_are_cheap_to_rewrite(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The table puts off the encoding of so many rows, and of no more."""
+    monkeypatch.setattr(claim_counts, "MANY", 0)
+    monkeypatch.setattr(room, "REWRITTEN_BYTES", 20 * LEAST_REWRITTEN)
+    claim, running = {"AllocationID": "alloc-default", "Mode": "write"}, stub("alloc-default", NodeID="n1")
+    for number in range(AT_MOST_LATER + 1):
+        assert await put(api, NODE_SECRET, "allocation/alloc-default", running) == 200
+        large = volume(f"v{number}", Context={f"{key}": "x" * 1000 for key in range(10)})
+        assert await put(api, MANAGEMENT, "volumes", large) == 200
+        assert await put(api, MANAGEMENT, f"volume/csi/v{number}/claim", claim) == 200
+    assert await put(api, NODE_SECRET, "allocation/alloc-default", running) == 413
+
+
+@pytest.mark.parametrize("field", ["CSINodePlugins", "CSIControllerPlugins"])
+async def test_a_node_has_few_plugins_as_each_report_rewrites_them(api: Api, field: str) -> None:
+    for count, status in ((101, 400), (100, 200)):
+        body = {"Name": "n1", "SecretID": NODE_SECRET, field: {f"p{number}": {} for number in range(count)}}
+        assert await put(api, NODE_SECRET, "node/n1", body) == status

@@ -1,4 +1,4 @@
-"""Leaves out the allocations of a batch that their namespaces have no room for. The others are stored."""
+"""Leaves out the allocations of a batch that lack room in their namespaces or in one command. The others are stored."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 
 from volstore.core.commands import Command, StoreAllocations
 from volstore.core.errors import ApiError
-from volstore.core.room import allocation_room_refusal, report_refusal
+from volstore.core.room import allocation_room_refusal, too_much_claimed
 from volstore.core.rules import Refusal
 from volstore.http.server.call import Call
 from volstore.http.server.slices import next_slice
@@ -16,16 +16,14 @@ _AT_ONCE = 16
 
 
 async def fitting(call: Call, command: Command) -> Command:
-    """Raises ApiError 413 if none is left, or if they claim too much for one command."""
+    """Raises ApiError 413 if none is left."""
     assert isinstance(command, StoreAllocations)
     with call.in_slices():
-        if not report_refusal(call.service.registry.state, command) and not await _refused(call, command):
+        if not await _refused(call, command):
             return command
         # This node's state may be old.
         deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
         await call.service.registry.barrier(stale=False, deadline=deadline)
-        if refusal := report_refusal(call.service.registry.state, command):
-            raise ApiError(*refusal)
         refused = await _refused(call, command)
     if len(refused) == len(command.allocations):
         raise ApiError(*next(iter(refused.values())))
@@ -43,4 +41,5 @@ async def _refused(call: Call, command: StoreAllocations) -> dict[str, Refusal]:
         if compared == _AT_ONCE:
             compared = 0
             await next_slice()
-    return refused
+    others = StoreAllocations(tuple(one for one in command.allocations if one.id not in refused))
+    return refused | too_much_claimed(call.service.registry.state, others)

@@ -31,6 +31,8 @@ MOSTTEXTS = 1000
 """The most attributes of a node, and entries of its meta and links. Nomad's clients have some 60."""
 LONGEST_TEXT = 4096
 """The most bytes of each."""
+MOST_PLUGINS = 100
+"""The most node plugins of one node, and the most controllers. A report or a new status rewrites the row of each."""
 MOST_HOST_VOLUMES = 1000
 """The most host volumes of one node. The report's size is also limited, as it is read in one turn of the loop."""
 
@@ -84,7 +86,7 @@ FINGERPRINT: Object[FullFingerprint] = Object(
         "NodeInfo": ("node_info", Nullable(NODE_FLAGS)),
     },
 )
-_FINGERPRINTS = MapOf(FINGERPRINT, key=IDENTIFIER)
+_FINGERPRINTS = MapOf(FINGERPRINT, key=IDENTIFIER, most=MOST_PLUGINS)
 
 HOST_VOLUME: Object[SeenVolume] = Object(
     SeenVolume,

@@ -18,18 +18,21 @@ BURST_SECONDS = 2.0
 WARNINGS_A_SECOND = 2.0
 """Warnings that one caller's requests add to this node's log, such as failed logins."""
 WRITTEN_A_SECOND = 8 * 1024 * 1024
-"""Bytes of request bodies that one token may write to the log in a second."""
+"""Bytes of request bodies that one token may write to the log in a second. For ordinary callers, the rows that they
+have rewritten count, too (lanes.py)."""
 
 
 class RequestRate:
-    """A token bucket for each caller. It refills by `rate` a second and holds BURST_SECONDS of that. Rate 0: no limit.
-    `clock` returns monotonic seconds. `what` names what is counted.
+    """A token bucket for each caller. It refills by `rate` a second and holds `burst` seconds of that. Rate 0: no
+    limit. `clock` returns monotonic seconds. `what` names what is counted.
     """
 
-    def __init__(self, rate: float, clock: Callable[[], float], what: str = "requests") -> None:
+    def __init__(
+        self, rate: float, clock: Callable[[], float], what: str = "requests", *, burst: float = BURST_SECONDS
+    ) -> None:
         self._rate = rate
         self._what = what
-        self._size = max(1.0, rate * BURST_SECONDS)
+        self._size = max(1.0, rate * burst)
         self._clock = clock
         self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()
 
@@ -37,9 +40,9 @@ class RequestRate:
         """Count `amount` for `caller`. Raises ApiError 429 with the seconds until it is allowed."""
         if seconds := self.wait_for(caller, amount):
             text = f"too many {self._what}: this node takes {self._rate:.10g} a second of each token"
-            raise ApiError(429, text, retry_after=seconds)
+            raise ApiError(429, text, retry_after=math.ceil(seconds))
 
-    def wait_for(self, caller: str, amount: float = 1.0) -> int:
+    def wait_for(self, caller: str, amount: float = 1.0) -> float:
         """The seconds until `amount` is allowed; 0 if it is now, and then it is counted. If the bucket holds less than
         `amount`, a full one is enough, and a debt stays."""
         if not self._rate:
@@ -50,7 +53,7 @@ class RequestRate:
         needed = min(amount, self._size)
         if left < needed:
             self._buckets[caller] = left, now
-            return math.ceil((needed - left) / self._rate)
+            return (needed - left) / self._rate
         self._buckets[caller] = left - amount, now
         if len(self._buckets) > MOST_BUCKETS:
             self._buckets.popitem(last=False)

@@ -11,11 +11,12 @@ from msgspec.structs import replace
 
 from volstore.core.acl.check import may
 from volstore.core.commands import Command
+from volstore.core.effort import effort_of
 from volstore.core.errors import ApiError, NoLeader
 from volstore.core.idempotency import TOO_MANY_OF_ONE
 from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.named import named_in
-from volstore.core.room import room_refusal
+from volstore.core.room import REWRITTEN_BYTES, room_refusal
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.http.json.parameters import WAIT_JITTER
@@ -28,6 +29,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import Denied, permission_denied
 from volstore.http.server.declaration import Absent, Endpoint, Local, Operation, Question, Read, Streaming, Write
 from volstore.http.server.forward import on_leader
+from volstore.http.server.lanes import Lanes
 from volstore.http.server.limits import WRITTEN_A_SECOND, RequestRate, WaitersOfCallers
 from volstore.http.server.pace import LIGHT
 
@@ -43,7 +45,8 @@ class Pipeline:
     def __init__(self, random: Callable[[], float], waiters: WaitersOfCallers) -> None:
         self._random = random
         self._waiters = waiters
-        self._written = RequestRate(WRITTEN_A_SECOND, lambda: asyncio.get_running_loop().time(), "bytes for the log")
+        self._written = RequestRate(WRITTEN_A_SECOND, _now, "bytes for the log")
+        self._lanes = Lanes(_now)
 
     async def admit(self, endpoint: Endpoint, call: Call) -> None:
         """Check the caller before its body is read, which may be large. The rights for a write are fully known only
@@ -163,31 +166,36 @@ class Pipeline:
             await self._authorize_here(call, endpoint, command)
         if idempotency is not None and caller.restricted:
             idempotency = _key_of(call, idempotency)
-        if caller.restricted and settings.namespace_bytes:
-            command = await self._within_quota(endpoint, call, command, idempotency)
-        if endpoint.foresee is not None and endpoint.foresee(registry.state, command):
-            await self._refuse_here(call, endpoint.foresee, command, idempotency)
-        deadline = asyncio.get_running_loop().time() + settings.deadline
-        if endpoint.unchanged is not None and endpoint.unchanged(registry.state, command):
-            # This node's state may be old: another report may have been applied meanwhile.
-            contact = await registry.barrier(stale=False, deadline=deadline)
-            if endpoint.unchanged(registry.state, command):
-                index = registry.state.index
-                return Reply(json=endpoint.render(call, command, Outcome(index)), headers=freshness(index, contact))
-        if endpoint.complete is not None and not (endpoint.is_complete and endpoint.is_complete(command)):
-            await registry.barrier(stale=False, deadline=deadline)
-            if not _is_repeated(registry.state, idempotency):
-                with call.in_slices():
-                    command = await endpoint.complete(call, command)
-        if caller.restricted:
-            self._written.take(caller.name(registry.state), len(call.body))
-        await call.audited.attempted()
-        light = 1 if len(call.body) <= LIGHT else 0
-        call.service.pace.writes += light
+        leave = await self._enter(call, command) if caller.restricted and _has_quota(call) else None
         try:
-            outcome = await registry.submit(command, deadline, idempotency, caller.identity(registry.state))
+            if leave is not None and settings.namespace_bytes:
+                command = await self._within_quota(endpoint, call, command, idempotency)
+            if endpoint.foresee is not None and endpoint.foresee(registry.state, command):
+                await self._refuse_here(call, endpoint.foresee, command, idempotency)
+            deadline = asyncio.get_running_loop().time() + settings.deadline
+            if endpoint.unchanged is not None and endpoint.unchanged(registry.state, command):
+                # This node's state may be old: another report may have been applied meanwhile.
+                contact = await registry.barrier(stale=False, deadline=deadline)
+                if endpoint.unchanged(registry.state, command):
+                    index = registry.state.index
+                    return Reply(json=endpoint.render(call, command, Outcome(index)), headers=freshness(index, contact))
+            if endpoint.complete is not None and not (endpoint.is_complete and endpoint.is_complete(command)):
+                await registry.barrier(stale=False, deadline=deadline)
+                if not _is_repeated(registry.state, idempotency):
+                    with call.in_slices():
+                        command = await endpoint.complete(call, command)
+            if caller.restricted:
+                self._written.take(caller.name(registry.state), len(call.body))
+            await call.audited.attempted()
+            light = 1 if len(call.body) <= LIGHT else 0
+            call.service.pace.writes += light
+            try:
+                outcome = await registry.submit(command, deadline, idempotency, caller.identity(registry.state))
+            finally:
+                call.service.pace.writes -= light
         finally:
-            call.service.pace.writes -= light
+            if leave is not None:
+                leave()
         if outcome.status != 200:
             raise ApiError(outcome.status, outcome.text, retry_after=1 if outcome.status in (429, 503) else None)
         if endpoint.then is not None and (more := endpoint.then(registry.state, command)) is not None:
@@ -200,13 +208,22 @@ class Pipeline:
             headers = {"X-Nomad-Index": headers["X-Nomad-Index"]}
         return Reply(json=endpoint.render(call, command, outcome), headers=headers)
 
+    def _enter(self, call: Call, command: Command) -> Awaitable[Callable[[], None]]:
+        """Wait for room in the caller's lane. The checks of a command come afterwards, as they are costly, too."""
+        registry = call.service.registry
+        return self._lanes.enter(
+            call.caller.name(registry.state),
+            lambda: len(call.body) + effort_of(registry.state, command, REWRITTEN_BYTES),
+            call.service.settings.deadline,
+        )
+
     async def _within_quota(self, endpoint: Write, call: Call, command: Command, key: Idempotency | None) -> Command:
         """The part of the command that has room. Raises ApiError 413."""
         state, refusal = call.service.registry.state, partial(room_refusal, call.service.settings.namespace_bytes)
         if endpoint.fitting is not None:
-            if _has_quota(call) and not _is_repeated(state, key):
+            if not _is_repeated(state, key):
                 return await endpoint.fitting(call, command)
-        elif refusal(state, command) and _has_quota(call):
+        elif refusal(state, command):
             await self._refuse_here(call, refusal, command, key)
         return command
 
@@ -260,6 +277,10 @@ class Pipeline:
         return await registry.barrier(stale=call.query.stale and max_stale is None, deadline=deadline)
 
 
+def _now() -> float:
+    return asyncio.get_running_loop().time()
+
+
 def _key_of(call: Call, idempotency: Idempotency) -> Idempotency:
     """The idempotency key with its caller. Tokens that count as one caller have separate keys. Raises ApiError if the
     caller is unknown or has too many keys."""
@@ -275,7 +296,7 @@ def _key_of(call: Call, idempotency: Idempotency) -> Idempotency:
 
 
 def _has_quota(call: Call) -> bool:
-    """Schedulers and management have none: they can make any number of nodes anyway."""
+    """Schedulers and management have none, and no lane: they can make any number of nodes anyway."""
     return not call.caller.rights(call.service.registry.state).acl.allows_area("node", "write")
 
 
