@@ -10,7 +10,15 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from volstore.certificates import CertificateError, Made, Role, create_authority, create_certificate, read_certificates
+from volstore.certificates import (
+    CertificateError,
+    Made,
+    Role,
+    create_authority,
+    create_certificate,
+    read_authority,
+    read_certificates,
+)
 from volstore.revocation import id_of, read_revoked, revoke
 
 NOW = datetime.datetime.now(datetime.UTC)
@@ -77,3 +85,16 @@ def test_a_forged_list_is_not_signed_with_the_next_revocation(tmp_path: Path) ->
     path.write_bytes(forged.public_bytes(serialization.Encoding.PEM))
     with pytest.raises(CertificateError, match="didn't sign"):
         take_back(path, ca, "1")
+
+
+def test_an_intermediate_authority_is_not_listed_as_nobody_would_refuse_its_certificates(tmp_path: Path) -> None:
+    ca, path, file = authority(tmp_path / "ca"), tmp_path / "crl.pem", tmp_path / "intermediate.pem"
+    root, key = read_authority(ca.certificate, ca.key, NOW)
+    own = ec.generate_private_key(ec.SECP256R1()).public_key()
+    builder = x509.CertificateBuilder(
+        root.subject, x509.Name([]), own, 7, NOW.replace(tzinfo=None), NOW.replace(tzinfo=None)
+    )
+    signed = builder.add_extension(x509.BasicConstraints(True, None), critical=True).sign(key, hashes.SHA256())
+    file.write_bytes(signed.public_bytes(serialization.Encoding.PEM))
+    with pytest.raises(CertificateError, match="is an authority"):
+        take_back(path, ca, file)

@@ -123,4 +123,9 @@ def _serial(given: str, authority: x509.Certificate) -> int:
     certificate = read_certificates(path)[0]
     if not issued_by([certificate], [authority]) or certificate == authority:
         raise CertificateError(f"{path} isn't signed by this authority, which can't revoke it")
+    if any(isinstance(one.value, x509.BasicConstraints) and one.value.ca for one in certificate.extensions):
+        raise CertificateError(
+            f"{path} is an authority, and servers look up only their peers' own certificates: replace the authority "
+            "that signed it"
+        )
     return certificate.serial_number
