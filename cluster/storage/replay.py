@@ -24,7 +24,7 @@ from cluster.storage.records import (
     decode_vote,
     scan,
 )
-from cluster.storage.sealing import NotSealed, SealBroken, Seals
+from cluster.storage.sealing import NotSealed, SealBroken, Seals, described
 
 FOLDER = "journal"
 _PAGE = 4096
@@ -165,7 +165,7 @@ def read_segments(disk: Disk, numbers: list[int]) -> Iterator[tuple[int, Segment
 def recover(disk: Disk, seals: Seals | None) -> Recovered:
     """Read the journal as it is on the disk. Raises JournalDamaged, JournalError, or OSError from the disk.
 
-    Without `seals` nothing is opened: entries are as they are on the disk, and everything is believed.
+    Without `seals` nothing is opened: entries are as they are on the disk, and every seal is believed.
     """
     numbers, leftovers = list_segments(disk)
     # A crash while old segments were removed may leave any of them. Only the run that ends with the last one counts,
@@ -180,8 +180,7 @@ def recover(disk: Disk, seals: Seals | None) -> Recovered:
     restart = restart_from(replay.view, 1, 0)
     cut = 0
     keys = set[int]()
-    if seals is not None:
-        _refuse_clear(disk, numbers, run, seals)
+    _refuse_clear(disk, numbers, run, seals)
     for number, header, found, rest in read_segments(disk, run):
         keys.update(record.key_id for record in found.records)
         replay.begin(number, header, found.records[0])
@@ -210,14 +209,14 @@ def begins_at_base(disk: Disk, number: int) -> bool:
     return record.index == header.base_index + 1
 
 
-def _refuse_clear(disk: Disk, numbers: list[int], run: list[int], seals: Seals) -> None:
+def _refuse_clear(disk: Disk, numbers: list[int], run: list[int], seals: Seals | None) -> None:
     """A journal is sealed as a whole, once, and stays so. Clear segments may be left from before that, but none of
     them counts: one that does was written by somebody else."""
     sealed = {number for number in numbers if read_header(disk, number)[1].key_id}
     clear = [number for number in run if number not in sealed]
     if sealed and clear:
         raise JournalDamaged(segment_file(clear[0]), 0, f"it isn't sealed, though segment {min(sealed)} is")
-    if clear and not seals.takes_old:
+    if clear and seals is not None and not seals.takes_old:
         raise NotSealed
 
 
@@ -262,7 +261,7 @@ class Replay:
     def begin(self, number: int, header: Segment, record: Record) -> None:
         """Begin the next segment. It must continue where the previous one ended."""
         self._file, self._number = segment_file(number), number
-        self._sealed = self._seals is not None and (record.key_id != 0 or not self._seals.takes_old)
+        self._sealed = record.key_id != 0 or (self._seals is not None and not self._seals.takes_old)
         self.opened(record)
         view, entries = self.view, self.view.entries
         if not self.segments:
@@ -338,7 +337,9 @@ class Replay:
 
     def opened(self, record: Record) -> Record:
         """The record as it was before it was sealed for its place here. Raises JournalDamaged, KeyMissing."""
-        if self._seals is None or not (self._sealed or record.key_id):
+        if self._sealed and not record.key_id:
+            raise JournalDamaged(self._file, record.offset, f"the {described(record)} isn't sealed, unlike the others")
+        if self._seals is None or not record.key_id:
             return record
         where = f"{self._file}, byte {record.offset}:"
         try:

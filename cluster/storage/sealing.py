@@ -69,6 +69,11 @@ def key_name(key_id: int) -> str:
     return f"{key_id:08x}"
 
 
+def described(record: Record) -> str:
+    kind = record.kind
+    return f"{Kind(kind).name} record" if kind in Kind.__members__.values() else f"record of kind {kind}"
+
+
 class Keyring:
     """Keys by id. The first one encrypts, all decrypt. Without keys nothing is encrypted. Thread-safe: used by the loop
     and the disks' threads.
@@ -155,11 +160,10 @@ class Seals:
         """The data of a record. `old`: of a segment of format 1, in which older builds sealed the entries alone. Raises
         KeyMissing, SealBroken with the reason."""
         kind, index, term, data = record.kind, record.index, record.term, record.data
-        what = f"{Kind(kind).name} record" if kind in Kind.__members__.values() else f"record of kind {kind}"
         if not record.key_id:
             if old:
                 return data
-            raise SealBroken(f"the {what} isn't sealed, unlike the others")
+            raise SealBroken(f"the {described(record)} isn't sealed, unlike the others")
         scope, place = self._scope(segment), _place.pack(kind, index, term, record.offset, record.synced)
         if old:
             scope = b"entries" + (index >> _STRETCH_BITS).to_bytes(8, "little")
@@ -172,7 +176,7 @@ class Seals:
         except KeyError:
             raise KeyMissing(where, record.key_id, self.keys.ids) from None
         except SealBroken:
-            raise SealBroken(f"the {what} isn't what was sealed there") from None
+            raise SealBroken(f"the {described(record)} isn't what was sealed there") from None
         return data
 
     def _scope(self, segment: int) -> bytes:

@@ -14,7 +14,7 @@ from cluster.storage.records import JournalDamaged, JournalError, Kind, Record, 
 from cluster.storage.replay import FOLDER as JOURNAL
 from cluster.storage.replay import list_segments, read_header, read_segment, recover, segment_file
 from cluster.storage.sealed_disk import MAGIC
-from cluster.storage.sealing import key_name
+from cluster.storage.sealing import Keyring, Seals, key_name
 from cluster.storage.snapshots import FOLDER as SNAPSHOTS
 
 _DIGEST_CHARACTERS = 16
@@ -56,13 +56,13 @@ class Report:
         return not any(problem.fatal for problem in self.problems)
 
 
-def verify(disk: Disk) -> Report:
-    """Read the whole journal. Raises BlockingIOError if a running node has the directory. Pass a `RealDisk(path,
-    create=False)`, which changes nothing.
+def verify(disk: Disk, keys: Keyring | None = None, owner: bytes = b"") -> Report:
+    """Read the whole journal. With the `keys` of the directory `owner`, check its seals, too. Raises BlockingIOError if
+    a running node has the directory. Pass a `RealDisk(path, create=False)`, which changes nothing.
     """
     disk.lock()
     try:
-        return _verify(disk)
+        return _verify(disk, Seals(keys, owner) if keys is not None and keys.current else None)
     finally:
         disk.unlock()
 
@@ -86,7 +86,7 @@ def dump(disk: Disk) -> Iterator[dict[str, Any]]:
         disk.unlock()
 
 
-def _verify(disk: Disk) -> Report:
+def _verify(disk: Disk, seals: Seals | None) -> Report:
     numbers, _ = list_segments(disk)
     problems: list[Problem] = []
     count = 0
@@ -100,7 +100,7 @@ def _verify(disk: Disk) -> Report:
     named = tuple(key_name(key_id) for key_id in sorted(keys))
     in_clear = tuple(_in_clear(disk))
     try:
-        recovered = recover(disk, None)
+        recovered = recover(disk, seals)
     except (JournalError, OSError) as error:
         if not any(problem.fatal for problem in problems):
             problems.append(_fatal(error, numbers[-1] if numbers else 1))

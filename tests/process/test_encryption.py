@@ -93,7 +93,8 @@ async def test_clear_data_is_refused_until_the_operator_encrypts_it_as_the_guide
             assert await asyncio.to_thread(node.process.wait, 30) == 1
             assert line in node.output()
             assert SECRET.encode() in on_disk(node)
-            assert main(command) == main(command) == 0
+            check = ["journal", "verify", *command[2:]]
+            assert [main(check), main(command), main(command), main(check)] == [1, 0, 0, 0]
             assert SECRET.encode() not in on_disk(node)
             node.start()
             await leader(session, [node])

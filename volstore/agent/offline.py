@@ -38,11 +38,13 @@ class OfflineError(Exception):
     """The directory can't be used for this; the text says why."""
 
 
-def verify_journal(directory: Path) -> dict[str, Any]:
+def verify_journal(directory: Path, key_file: Path | None = None) -> dict[str, Any]:
     """The report of `cluster.tools.inspect.verify`, ready for JSON, with `ok`. Raises OfflineError."""
-    disk = _open(directory)
+    keys, disk = _keyring(key_file), _open(directory)
     try:
-        report = inspect.verify(disk)
+        report = inspect.verify(disk, keys, identity.owner(disk) if keys.current else b"")
+    except LogError as error:
+        raise OfflineError(f"{directory}: {error}") from None
     except OSError as error:
         raise _explained(directory, error) from None
     finally:

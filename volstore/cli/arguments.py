@@ -325,3 +325,13 @@ def read_file(file: str, most: int = MAX_FILE_BYTES) -> tuple[str, str]:
         raise Failed(f"Failed to read {name}: {error.strerror}") from None
     except UnicodeDecodeError as error:
         raise Failed(f"Failed to read {name}: byte {error.start} is not UTF-8") from None
+
+
+key_file_option = click.option(
+    "--encryption-key-file",
+    "key_file",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="The keys that encrypt its data. [none, or VOLSTORE_ENCRYPTION_KEYS]",
+)
+"""For commands on a node's data directory."""

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.arguments import Group
+from volstore.cli.arguments import Group, key_file_option
 from volstore.cli.output import Failed, echo, fields, print_json, table
 
 
@@ -21,17 +21,18 @@ _DIRECTORY = click.argument("directory", metavar="DIR", type=click.Path(path_typ
 
 @journal.command()
 @_DIRECTORY
+@key_file_option
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-def verify(directory: Path, as_json: bool) -> None:
+def verify(directory: Path, key_file: Path | None, as_json: bool) -> None:
     """Read the whole log in DIR (a node's data directory) and check every record.
 
     "In clear" counts the files that hold something unencrypted; --json names them. The exit code is 1 if a node would
-    refuse to start from it.
+    refuse to start from this log. Only with the node's key does a changed or moved record show.
     """
     from volstore.agent import offline
 
     try:
-        report = offline.verify_journal(directory)
+        report = offline.verify_journal(directory, key_file)
     except offline.OfflineError as error:
         raise Failed(str(error)) from None
     if as_json:

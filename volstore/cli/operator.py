@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from volstore.cli.api import api
-from volstore.cli.arguments import Group, connected, output_options, reading
+from volstore.cli.arguments import Group, connected, key_file_option, output_options, reading
 from volstore.cli.backup import backup
 from volstore.cli.debug import debug
 from volstore.cli.diff import diff
@@ -189,18 +189,11 @@ def _configuration(client: SyncClient) -> dict[str, Any]:
 
 
 _DATA_DIR = click.argument("directory", metavar="DATA_DIR", type=click.Path(path_type=Path))
-_KEY_FILE = click.option(
-    "--encryption-key-file",
-    "key_file",
-    metavar="FILE",
-    type=click.Path(path_type=Path),
-    help="The keys that encrypt its data. [none, or VOLSTORE_ENCRYPTION_KEYS]",
-)
 
 
 @operator.command()
 @_DATA_DIR
-@_KEY_FILE
+@key_file_option
 def encrypt(directory: Path, key_file: Path | None) -> None:
     """Encrypt the data of the stopped node in DATA_DIR, which had no key yet.
 
@@ -218,7 +211,7 @@ def encrypt(directory: Path, key_file: Path | None) -> None:
 @operator.command("reset-bootstrap")
 @_DATA_DIR
 @click.argument("index", metavar="INDEX", type=click.IntRange(1, 10**18 - 1))
-@_KEY_FILE
+@key_file_option
 def reset_bootstrap(directory: Path, index: int, key_file: Path | None) -> None:
     """Allow one more `acl bootstrap` at the node in DATA_DIR, which may run.
 
@@ -235,7 +228,7 @@ def reset_bootstrap(directory: Path, index: int, key_file: Path | None) -> None:
 
 @operator.command()
 @_DATA_DIR
-@_KEY_FILE
+@key_file_option
 @click.option("--raft-advertise", metavar="HOST:PORT", help="Where new members reach this node. [as before]")
 @click.option("-y", "--yes", is_flag=True, help="Don't ask.")
 def recover(directory: Path, key_file: Path | None, raft_advertise: str | None, yes: bool) -> None:

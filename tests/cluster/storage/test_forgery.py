@@ -16,6 +16,7 @@ from cluster.storage.replay import list_segments, read_header, segment_file
 from cluster.storage.sealed_disk import SealedDisk
 from cluster.storage.sealing import Keyring, NotSealed
 from cluster.storage.snapshots import SnapshotMeta, SnapshotStore
+from cluster.tools.inspect import verify
 from tests.cluster.storage.memory_disk import MemoryDisk, PowerCut
 
 KEY = bytes(range(32))
@@ -98,6 +99,9 @@ async def test_a_changed_record_is_refused_by_name(change: Callable[[list[Record
     rewritten(disk, change)
     with pytest.raises(JournalDamaged, match=rf"0001\.segment, byte [0-9]+: {problem}"):
         opened(disk)
+    assert [one.text for one in verify(disk, Keyring([KEY]), b"mine").problems] == [problem]
+    if "isn't sealed" in problem:  # That shows without the key.
+        assert [one.text for one in verify(disk).problems] == [problem]
 
 
 async def test_a_segment_of_another_directory_with_the_same_key_is_refused() -> None:
@@ -117,6 +121,7 @@ async def test_a_segment_that_is_not_sealed_is_refused_after_one_that_is() -> No
     assert not seal_directory(disk, Keyring([KEY]), b"mine")
     with pytest.raises(JournalDamaged, match=r"0002\.segment, byte 0: it isn't sealed, though segment 1 is"):
         opened(disk)
+    assert not verify(disk).ok
 
 
 async def test_a_segment_that_is_not_sealed_is_refused_before_one_that_is() -> None:
