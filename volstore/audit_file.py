@@ -12,6 +12,7 @@ import contextlib
 import gzip
 import os
 import re
+import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
@@ -146,8 +147,11 @@ def _open(path: Path) -> int:
 def _reading(path: Path) -> Iterator[IO[bytes]]:
     with path.open("rb") as file:
         if path.suffix == ".gz":
-            with gzip.open(file) as unpacked:
-                yield unpacked  # type: ignore[misc]  # it reads as any other file does
+            try:
+                with gzip.open(file) as unpacked:
+                    yield unpacked  # type: ignore[misc]  # it reads as any other file does
+            except (EOFError, zlib.error, gzip.BadGzipFile) as error:
+                raise OSError(None, f"it can't be unpacked: {error}", str(path)) from None
         else:
             yield file
 

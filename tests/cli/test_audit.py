@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 from pathlib import Path
 
@@ -31,3 +32,11 @@ async def test_a_file_whose_hashes_were_all_removed_does_not_pass(tmp_path: Path
     stripped = await cli("audit", "verify", str(path))
     assert (stripped.code, "2 lines have no hash" in stripped.stderr) == (1, True)
     assert (await cli("audit", "verify", "--allow-unchained", str(path))).code == 0
+
+
+async def test_a_damaged_archive_is_named(tmp_path: Path, cli: Cli) -> None:
+    path, packed = tmp_path / "audit.jsonl.1.gz", gzip.compress(b'{"n":1}\n' * 100)
+    for content in (packed[:-12], packed[:10] + b"\xff" * 20, b"no archive"):
+        path.write_bytes(content)
+        damaged = await cli("audit", "verify", str(path))
+        assert (damaged.code, f"{path}:" in damaged.stderr, "can't be unpacked" in damaged.stderr) == (1, True, True)

@@ -9,12 +9,13 @@ import pytest
 from tests.core.machine import volume
 from volstore.core import named
 from volstore.core.acl.commands import PutClusterKeys
-from volstore.core.attach.commands import ConfirmHosts, NoteRecovery
+from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, ReportHost, VolumeState
 from volstore.core.commands import (
     AdvanceTime,
     BoundHistory,
     ClaimVolume,
     Command,
+    DetachVolume,
     MergeVolumes,
     NoteLeader,
     RegisterVolumes,
@@ -38,3 +39,8 @@ def test_rows_are_named_with_their_namespaces_and_claims_with_their_allocation()
     assert list(named_in(ClaimVolume("prod", "a", "alloc", 1))) == ["prod/a", "prod/alloc"]
     assert list(named_in(NoteLeader("s1", 3, ("s1", "s2")))) == ["s1"]
     assert list(named_in(AdvanceTime(0, 1))) == []
+
+
+def test_a_detach_names_its_node_and_a_hosts_report_its_disks() -> None:
+    assert list(named_in(DetachVolume("prod", "a", "n1"))) == ["prod/a", "n1"]
+    assert list(named_in(ReportHost("n1", "boot", 1, (VolumeState("p", "disk", True),)))) == ["disk", "n1"]

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from volstore.core.commands import Command
+from volstore.core.commands import Command, DetachVolume
 from volstore.core.frozen import Frozen
 
 _ROWS = ("volumes", "allocations", "claims")
 _ROW = ("volume", "node", "pool")
-_NAMES = ("id", "accessor_id", "node_id", "name", "volume_id")
+_NAMES = ("id", "accessor_id", "node_id", "name", "volume_id", "external_id")
 """The fields that may name a row; the first non-empty one counts."""
 
 
 def named_in(command: Command) -> Iterator[str]:
     """The names of all objects in `command`: `NAMESPACE/ID` if the namespace is known, otherwise the ID or name. A
-    claim gives its volume, then its allocation. Commands about the cluster as a whole give none.
+    claim gives its volume, then its allocation, and a detach its node. Commands about the whole cluster give none.
     """
     namespace = getattr(command, "namespace", "")
     for field in _ROWS:
@@ -28,6 +28,8 @@ def named_in(command: Command) -> Iterator[str]:
         yield own
     if allocation := getattr(command, "allocation_id", ""):
         yield f"{namespace}/{allocation}"
+    if isinstance(command, DetachVolume):
+        yield command.node_id
 
 
 def _name(row: Frozen, namespace: str = "") -> str:

@@ -112,6 +112,21 @@ async def test_a_node_is_named_and_whose_secrets_it_reads(api: Api) -> None:
     ]
 
 
+async def test_a_node_is_named_by_the_secret_in_its_report_and_for_mount_flags_that_it_reads(api: Api) -> None:
+    report = {"Name": "n1", "SecretID": NODE_SECRET, "ManagesVolumes": True}
+    report["CSINodePlugins"] = {"plugin-id1": {"Healthy": True, "NodeInfo": {"ID": "ext-n1"}}}
+    assert (await api.do("PUT", "/v1/node/n1", json=report))[0] == 200
+    flagged = volume("v", MountOptions={"MountFlags": ["password=hush"]})
+    claim = {"AllocationID": "alloc-default", "Mode": "write"}
+    for path, body in (("/v1/volumes", flagged), ("/v1/volume/csi/v/claim", claim)):
+        assert (await api.do("PUT", path, json=body, **with_token(MANAGEMENT)))[0] == 200
+    assert "hush" in str(await api.get("/v1/node/n1/work", **with_token(NODE_SECRET)))
+    assert [(one["action"], one["objects"]) for one in await noted(api) if one.get("node_id") == "n1"] == [
+        ("reportNode", ["n1"]),
+        ("readNodeWork", ["default/v"]),
+    ]
+
+
 async def test_of_a_flood_of_denied_requests_ten_a_second_are_noted_and_the_others_counted(api: Api) -> None:
     for _ in range(200):
         await api.get("/v1/nodes", **with_token("no token"))

@@ -13,6 +13,7 @@ from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_tok
 from tests.process.agents import until
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
+from volstore.http.server.caller import hash_secret
 from volstore.http.server.lanes import AT_ONCE, Lanes
 from volstore.http.server.limits import WRITTEN_A_SECOND
 
@@ -81,6 +82,12 @@ async def test_a_caller_has_little_work_in_the_log_and_others_pass(
         go_on.set()
         await asyncio.wait(sent)
     assert not api.server._pipeline._lanes._lanes
+
+
+async def test_a_report_without_a_token_counts_for_the_node_whose_secret_it_has(api: Api) -> None:
+    """Otherwise each further address would give that node another lane."""
+    api.server._pipeline._lanes._rate.take(f"node {hash_secret(NODE_SECRET).hex()}", 600 * WRITTEN_A_SECOND)
+    assert (await api.do("PUT", "/v1/node/n1", json=NODE))[0] == 429
 
 
 async def test_a_write_is_weighed_after_those_before_it() -> None:

@@ -72,7 +72,9 @@ class ReadWork(Struct, frozen=True):
         rows = [*attached, *(state.attachments.get(call.attachment_key) for call in calls)]
         secrets = [one.secrets for one in view.attachments] + [one.secrets for one in view.operations]
         shown = {
-            f"{row.namespace}/{row.volume_id}" for row, secret in zip(rows, secrets, strict=True) if row and secret
+            f"{row.namespace}/{row.volume_id}"
+            for row, secret in zip(rows, secrets, strict=True)
+            if row and (secret or row.mount_flags or row.publish_context)
         }
         if shown:
             self.audited.concerns(sorted(shown))

@@ -106,6 +106,7 @@ def _put(call: Call) -> Command:
         raise path_disagrees("node", path_id, node.id)
     if not report.says:
         raise ApiError(400, f"validation: the body says nothing of node {printable(path_id)}: give it a Name, at least")
+    call.caller.shows(call.service.registry.state, node.secret_hash)
     return DescribeNode(replace(node, id=path_id), report.manages)
 
 

@@ -50,7 +50,7 @@ class HttpCaller:
     state's log time, whichever is later. The repr hides the fields, as one is the hash of a secret.
     """
 
-    __slots__ = ("_accessor_id", "_clock", "_secret_hash", "address", "node_id", "restricted")
+    __slots__ = ("_accessor_id", "_clock", "_secret_hash", "_shown", "address", "node_id", "restricted")
 
     def __init__(self, secret: str = "", address: str = "", *, restricted: bool, clock: Clock = lambda: 0) -> None:
         self.restricted = restricted
@@ -58,6 +58,7 @@ class HttpCaller:
         self._secret_hash = hash_secret(secret) if secret and restricted else b""
         self._clock = clock
         self._accessor_id = ""
+        self._shown = b""
         self.node_id = ""
         """The node with the caller's secret, set by `identity`; "" for tokens and anonymous callers."""
 
@@ -101,6 +102,12 @@ class HttpCaller:
             return Caller(node_secret_hash=self._secret_hash)
         raise Denied(*TOKEN_NOT_FOUND)
 
+    def shows(self, state: State, secret_hash: bytes) -> None:
+        """The body has a node's secret. An anonymous caller then counts as that node in limits and in the audit log.
+        Its rights stay the same."""
+        if self.restricted and self.anonymous and (node_id := state.access.node_of(secret_hash)):
+            self.node_id, self._shown = node_id, secret_hash
+
     def drop_if_unknown(self, state: State) -> None:
         """Become anonymous if the token is unknown. A caller that asks for a token may send an expired one, or the one
         that its bootstrap is about to make."""
@@ -132,8 +139,8 @@ class HttpCaller:
             identity = None
         if identity is not None and identity.accessor_id:
             return state.access.origin(state.access.tokens.rows[identity.accessor_id]).holder
-        if identity is not None and identity.node_secret_hash:
-            return f"node {identity.node_secret_hash.hex()}"
+        if identity is not None and (of_node := identity.node_secret_hash or self._shown):
+            return f"node {of_node.hex()}"
         return f"address {client_of(self.address)}"
 
 
