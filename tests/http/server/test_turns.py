@@ -6,19 +6,20 @@ import asyncio
 import sys
 from collections.abc import AsyncIterator
 from dataclasses import replace
+from functools import partial
 from itertools import pairwise
 
 import aiohttp
 import pytest
 
-from tests.http.conftest import Api
-from tests.http.guarded import MANAGEMENT, make_token, served, with_token
+from tests.http.conftest import Api, volume
+from tests.http.guarded import MANAGEMENT, NODE_SECRET, make_token, served, waiting, with_token
 from tests.process.agents import until
 from volstore.core.state import State
 from volstore.http.endpoints import lists
 from volstore.http.server import slices, turns
-from volstore.http.server.bodies import apart
-from volstore.http.server.pace import LIGHT, Pace
+from volstore.http.server.bodies import FEW, PIECE_SECONDS, apart
+from volstore.http.server.pace import FREE_SECONDS, LIGHT, Pace
 from volstore.http.server.slices import next_slice
 
 GREEDY = "44444444-4444-4444-4444-444444444444"
@@ -145,6 +146,74 @@ async def test_new_connections_and_costly_requests_wait_for_a_turn(
     monkeypatch.setattr(guarded.server._pace.work, "wait", noted)
     async with aiohttp.request(method, guarded.url + path, data=b" " * size, **with_token(MANAGEMENT)):
         assert callers == ["127.0.0.1", *["token"] * waits]
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "secret", "turns_of"),
+    [
+        ("GET", "volume/csi/of-default", GREEDY, ["token"]),
+        ("GET", "volume/csi/of-default", MANAGEMENT, []),
+        ("GET", "node/n1/work", NODE_SECRET, ["node"]),
+        ("GET", "status/peers", "", ["address"]),
+        ("PUT", "acl/bootstrap", "", ["address"]),
+        ("GET", "nothing" + "%1b" * 100, "", ["address"]),
+        ("GET", "agent/health", "", []),
+    ],
+)
+async def test_light_requests_take_turns_once_they_have_had_their_part_of_the_loop(
+    guarded: Api, monkeypatch: pytest.MonkeyPatch, method: str, path: str, secret: str, turns_of: list[str]
+) -> None:
+    callers = noted_turns(guarded, monkeypatch)
+    for is_used_up, expected in ((False, []), (True, turns_of)):
+        monkeypatch.setattr(guarded.server._pace, "is_used_up", partial(bool, is_used_up))
+        await guarded.do(method, f"/v1/{path}", **with_token(secret))
+        assert callers == expected
+
+
+async def test_a_long_head_is_parsed_in_a_turn(guarded: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    waited: list[float] = []
+
+    async def noted(caller: str, later_seconds: float = 0.0) -> None:
+        waited.append(later_seconds)
+
+    monkeypatch.setattr(guarded.server._pace.bulk, "wait", noted)
+    for length in (10, 2 * FEW):
+        await guarded.do("HEAD", "/v1/status/peers", headers={"X-Long": "x" * length})
+        assert (PIECE_SECONDS in waited) == (length > FEW)
+
+
+async def test_woken_readers_and_streams_take_turns_in_a_crowd(guarded: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    index, reader = guarded.registry.state.index, with_token(GREEDY)
+    read = asyncio.create_task(guarded.get(f"/v1/volume/csi/v?index={index}", **reader))
+    async with guarded.request("GET", f"/v1/event/stream?topic=CSIVolume&index={index + 1}", **reader) as stream:
+        await stream.content.readline()
+        await waiting(guarded)
+        callers = noted_turns(guarded, monkeypatch)
+        monkeypatch.setattr(guarded.server._pace, "is_used_up", lambda: True)
+        assert (await guarded.do("PUT", "/v1/volumes", json=volume("v"), **with_token(MANAGEMENT)))[0] == 200
+        assert ((await read)[0], b"CSIVolumeRegistered" in await stream.content.readline()) == (200, True)
+    assert callers.count("token") == 2
+
+
+async def test_each_turn_of_the_loop_has_its_own_part_for_light_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("volstore.http.server.pace.time", clock := Clock())
+    paced = Pace()
+    for _ in range(2):
+        assert (paced.is_used_up(), paced.is_used_up()) == (False, False)
+        clock.now += 2 * FREE_SECONDS
+        assert paced.is_used_up()
+        await asyncio.sleep(0)
+
+
+def noted_turns(api: Api, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The kinds of callers that wait for a turn from now on, without new connections."""
+    callers: list[str] = []
+
+    async def noted(caller: str, later_seconds: float = 0.0) -> None:
+        callers.extend(caller.split()[:-1])
+
+    monkeypatch.setattr(api.server._pace.work, "wait", noted)
+    return callers
 
 
 async def test_a_stream_counts_as_a_waiter_of_its_token(guarded: Api) -> None:

@@ -288,6 +288,7 @@ async def test_a_reader_that_falls_behind_the_buffer_is_let_go(api: Api) -> None
         Topics((), "default"),
         0,
         partial(Pace().work.wait, ""),
+        lambda: False,
         framed=False,
     )
     assert await stream.read() == b"{}\n"
@@ -313,6 +314,7 @@ async def test_others_have_their_turn_while_large_events_are_rendered_that_a_rea
         Topics(("CSIVolume:w",), "*"),
         0,
         partial(Pace().work.wait, ""),
+        lambda: False,
         framed=False,
     )
     assert await stream.read() == b"{}\n"

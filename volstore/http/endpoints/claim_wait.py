@@ -49,5 +49,7 @@ async def until_attached(call: Call, command: Command, outcome: Outcome) -> None
             )
         end = min(until, loop.time() + LOOK_SECONDS) if why else until
         await registry.watch.wait(WorkTopic(row.node_id), end, sources=caller.sources(registry.state))
+        if call.is_in_a_crowd():
+            await call.turn()
         if caller.restricted and not may(registry.state, caller.rights(registry.state), command):
             raise permission_denied()

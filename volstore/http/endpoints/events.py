@@ -39,7 +39,14 @@ def _open(call: Call) -> Reply:
     registry = call.service.registry
     framed = _SERVER_SENT in call.origin.headers.get("Accept", "")
     stream = EventStream(
-        registry.events, lambda: registry.state, call.caller, _topics(call), _start(call), call.turn, framed=framed
+        registry.events,
+        lambda: registry.state,
+        call.caller,
+        _topics(call),
+        _start(call),
+        call.turn,
+        call.is_in_a_crowd,
+        framed=framed,
     )
     registry.events.check_room()
     return Reply(

@@ -85,6 +85,16 @@ class Call(msgspec.Struct, frozen=True, gc=False):
         """Wait for the caller's turn, before costly work."""
         return self.service.pace.work.wait(self.caller.name(self.service.registry.state))
 
+    def is_in_a_crowd(self, *, queues: bool = True) -> bool:
+        """Whether light work must wait for a turn, too: this turn of the loop is used up, or (if it `queues`) the
+        caller's earlier work waits. Only with access control, and not for management: others can do worse anyway."""
+        if not self.caller.restricted:
+            return False
+        pace, state = self.service.pace, self.service.registry.state
+        waiting = pace.work.callers if queues else ()
+        is_crowded = pace.is_used_up() or (bool(waiting) and self.caller.name(state) in waiting)
+        return is_crowded and not self.caller.is_management(state)
+
     def in_slices(self) -> AbstractContextManager[None]:
         """Count each `next_slice` of the block for the caller."""
         return self.service.pace.slices.of(self.caller.name(self.service.registry.state))

@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from volstore.core.acl.callers import Rights, rights_of
 from volstore.core.acl.check import PERMISSION_DENIED, TOKEN_NOT_FOUND
 from volstore.core.acl.commands import Caller
+from volstore.core.acl.rows import MANAGEMENT_TYPE
 from volstore.core.acl.tables import ANONYMOUS, Source
 from volstore.core.errors import ApiError
 from volstore.core.state import State
@@ -85,6 +86,10 @@ class HttpCaller:
         if rights is None:
             raise Denied(*TOKEN_NOT_FOUND)
         return rights
+
+    def is_management(self, state: State) -> bool:
+        token = state.access.token_of(self._secret_hash, self.now(state))
+        return token is not None and token.type == MANAGEMENT_TYPE
 
     def identity(self, state: State) -> Caller | None:
         """The identity whose rights `apply` checks for a write; None while access control is off. Raises Denied as

@@ -101,13 +101,17 @@ class Connection(_Handler):
 
     def data_received(self, data: bytes) -> None:
         # Empty: aiohttp continues with its buffer.
-        if data and (self._untaken or len(data) >= MUCH or _has_many_lines(data)) and not self.is_closing:
+        if data and (self._untaken or self._is_costly(data)) and not self.is_closing:
             if not self._untaken:
                 self._taking = asyncio.create_task(self._take_turns())
             self._untaken.append(data)
             self._pause_transport_reading()
         else:
             self._take(data)
+
+    def _is_costly(self, data: bytes) -> bool:
+        is_long_head = len(data) > FEW and self.waits_for_head and data.find(b"\r\n\r\n", 0, FEW) < 0
+        return is_long_head or len(data) >= MUCH or _has_many_lines(data)
 
     async def _take_turns(self) -> None:
         while self._untaken:

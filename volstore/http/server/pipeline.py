@@ -7,13 +7,10 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from msgspec.structs import replace
-
 from volstore.core.acl.check import may
 from volstore.core.commands import Command
 from volstore.core.effort import effort_of
 from volstore.core.errors import ApiError, NoLeader
-from volstore.core.idempotency import TOO_MANY_OF_ONE
 from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.named import named_in
 from volstore.core.room import REWRITTEN_BYTES, room_refusal
@@ -32,6 +29,7 @@ from volstore.http.server.forward import on_leader
 from volstore.http.server.lanes import Lanes
 from volstore.http.server.limits import WRITTEN_A_SECOND, RequestRate, WaitersOfCallers
 from volstore.http.server.pace import LIGHT
+from volstore.http.server.shares import has_quota, is_repeated, key_of
 
 Foresee = Callable[[State, Command], Refusal | None]
 
@@ -92,7 +90,7 @@ class Pipeline:
             return question
         contact = await self._barrier(call)
         registry = call.service.registry
-        if endpoint.is_costly:
+        if endpoint.is_costly or (call.caller.restricted and call.is_in_a_crowd()):
             await call.turn()
         try:
             authorize(call, endpoint, registry.state)
@@ -144,7 +142,7 @@ class Pipeline:
             await registry.watch.wait(topic, until, plugin_id, caller.sources(registry.state))
             woken = True
             contact = await self._barrier(call)
-            if endpoint.is_costly:
+            if endpoint.is_costly or call.is_in_a_crowd():
                 await call.turn()
         return contact
 
@@ -165,8 +163,8 @@ class Pipeline:
         if caller.restricted:
             await self._authorize_here(call, endpoint, command)
         if idempotency is not None and caller.restricted:
-            idempotency = _key_of(call, idempotency)
-        leave = await self._enter(call, command) if caller.restricted and _has_quota(call) else None
+            idempotency = key_of(call, idempotency)
+        leave = await self._enter(call, command) if caller.restricted and has_quota(call) else None
         try:
             if leave is not None and settings.namespace_bytes:
                 command = await self._within_quota(endpoint, call, command, idempotency)
@@ -181,7 +179,7 @@ class Pipeline:
                     return Reply(json=endpoint.render(call, command, Outcome(index)), headers=freshness(index, contact))
             if endpoint.complete is not None and not (endpoint.is_complete and endpoint.is_complete(command)):
                 await registry.barrier(stale=False, deadline=deadline)
-                if not _is_repeated(registry.state, idempotency):
+                if not is_repeated(registry.state, idempotency):
                     with call.in_slices():
                         command = await endpoint.complete(call, command)
             if caller.restricted:
@@ -221,7 +219,7 @@ class Pipeline:
         """The part of the command that has room. Raises ApiError 413."""
         state, refusal = call.service.registry.state, partial(room_refusal, call.service.settings.namespace_bytes)
         if endpoint.fitting is not None:
-            if not _is_repeated(state, key):
+            if not is_repeated(state, key):
                 return await endpoint.fitting(call, command)
         elif refusal(state, command):
             await self._refuse_here(call, refusal, command, key)
@@ -281,31 +279,8 @@ def _now() -> float:
     return asyncio.get_running_loop().time()
 
 
-def _key_of(call: Call, idempotency: Idempotency) -> Idempotency:
-    """The idempotency key with its caller. Tokens that count as one caller have separate keys. Raises ApiError if the
-    caller is unknown or has too many keys."""
-    state = call.service.registry.state
-    if call.caller.anonymous:
-        raise ApiError(400, "validation: an Idempotency-Key is kept for the token that sends it: send one, or no key")
-    key = replace(idempotency, caller=call.caller.name(state))
-    if call.caller.accessor_id and key.caller != f"token {call.caller.accessor_id}":
-        key = replace(key, key=f"{call.caller.accessor_id} {key.key}")
-    if state.outcomes.has_its_share(key.caller) and state.outcomes.find(key, state.log_time) is None:
-        raise ApiError(429, TOO_MANY_OF_ONE, retry_after=1)
-    return key
-
-
-def _has_quota(call: Call) -> bool:
-    """Schedulers and management have none, and no lane: they can make any number of nodes anyway."""
-    return not call.caller.rights(call.service.registry.state).acl.allows_area("node", "write")
-
-
-def _is_repeated(state: State, key: Idempotency | None) -> bool:
-    return key is not None and state.outcomes.find(key, state.log_time) is not None
-
-
 def _foreseen(state: State, foresee: Foresee, command: Command, key: Idempotency | None) -> Refusal | None:
-    return None if _is_repeated(state, key) else foresee(state, command)
+    return None if is_repeated(state, key) else foresee(state, command)
 
 
 def _allow(call: Call, endpoint: Endpoint, command: Command | None, state: State) -> None:

@@ -26,6 +26,7 @@ from volstore.http.json.parameters import Query
 from volstore.http.json.reader import in_one_turn, read_batch
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.registry import Registry
+from volstore.http.server.addresses import client_of
 from volstore.http.server.admission import Admission, Ticket
 from volstore.http.server.answers import Answer, answer_to, indent
 from volstore.http.server.audit import AuditLog
@@ -35,6 +36,7 @@ from volstore.http.server.browsers import BOOTSTRAP, refuse_strangers
 from volstore.http.server.call import NO_ORIGIN, Call, Service
 from volstore.http.server.caller import HttpCaller, secret_of
 from volstore.http.server.connection import Connection
+from volstore.http.server.crowds import HEALTH, has_costly_head, waits_first
 from volstore.http.server.declaration import Operation, Read, Streaming, Write, is_noted
 from volstore.http.server.denials import text_of
 from volstore.http.server.incoming import (
@@ -70,8 +72,6 @@ _SANE_REQUEST_ID = re.compile(r"[A-Za-z0-9._:/+=@-]{1,128}")
 _RUN, _numbers = os.urandom(6).hex(), count(1)
 """The two parts of request IDs: random for this process, and a counter."""
 _SHUTDOWN_TIMEOUT = 2.0
-_HEALTH = "/v1/agent/health"
-"""This path is never limited: behind a proxy, strangers have the address of the proxy's own checks."""
 
 
 class HttpServer:
@@ -171,6 +171,8 @@ class HttpServer:
             audited = AuditedRequest(self.audit, request_id, request.method, request.remote or "")
         failure = None
         try:
+            if self._settings.acl_enabled and has_costly_head(request, path) and self._pace.is_used_up():
+                await self._pace.work.wait(f"address {client_of(request.remote or '')}")
             if not isinstance(request, PlainRequest):
                 check_head(request, self._settings)
             access = self._registry.state.access if self._settings.acl_enabled else None
@@ -258,7 +260,7 @@ class HttpServer:
         caller = HttpCaller(secret, request.remote or "", restricted=restricted, clock=self._registry.log_now)
         if secret and endpoint.need is nothing and isinstance(endpoint, Write):
             caller.drop_if_unknown(self._registry.state)
-        if caller.restricted and not path.startswith(_HEALTH):
+        if caller.restricted and not path.startswith(HEALTH):
             self._rate.take(caller.name(self._registry.state))
         audited.begins(endpoint.name, caller, ids, query, always=is_noted(endpoint, method))
         origin = origin_of(request, path, raw_query) if isinstance(endpoint, (Operation, Streaming)) else NO_ORIGIN
@@ -286,7 +288,7 @@ class HttpServer:
             idempotency = None
             if isinstance(endpoint, Write) and (keys := idempotency_keys(request, query)):
                 idempotency = await idempotency_of(keys, request, path, raw_query, body)
-            if len(body) > LIGHT or len(raw_query) > LIGHT_QUERY:
+            if len(body) > LIGHT or len(raw_query) > LIGHT_QUERY or (restricted and waits_first(call, endpoint, path)):
                 await call.turn()
             reply = await self._pipeline.run(endpoint, call, idempotency)
         finally:
@@ -294,6 +296,6 @@ class HttpServer:
                 share.give_back()
         if reply.json is not None and query.pretty:
             # The answer to a write is short, and must not be refused: the write is done.
-            with call.in_slices() if isinstance(endpoint, Read) else nullcontext():
+            with call.in_slices() if isinstance(endpoint, Read) or method in ("GET", "HEAD") else nullcontext():
                 await indent(reply)
         return reply

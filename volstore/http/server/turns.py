@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from heapq import heappop, heappush
 from itertools import count
 
@@ -41,6 +41,11 @@ class Turns:
         self._passed = 0
         self._slice = SLICE
         self._began = self._ended = self._took = 0.0
+
+    @property
+    def callers(self) -> Collection[str]:
+        """Those whose tasks wait."""
+        return self._callers
 
     async def wait(self, caller: str, later_seconds: float = 0.0) -> None:
         """Return when the task may work until it next waits; at once if there is room. `later_seconds`: an estimate of

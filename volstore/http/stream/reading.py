@@ -33,6 +33,7 @@ class EventStream:
         "_framed",
         "_greeted",
         "_installed",
+        "_is_in_a_crowd",
         "_news",
         "_next",
         "_opened",
@@ -51,6 +52,7 @@ class EventStream:
         topics: Topics,
         start: int,
         turn: Callable[[], Awaitable[None]],
+        is_in_a_crowd: Callable[[], bool],
         *,
         framed: bool,
     ) -> None:
@@ -61,6 +63,7 @@ class EventStream:
         self._framed = framed
         self._next = buffer.place_of(start)
         self._turn = turn
+        self._is_in_a_crowd = is_in_a_crowd
         self._news = buffer.end
         """Entries before this place are sent in the caller's turns: it can ask for all of them again and again."""
         self._installed = buffer.installed
@@ -85,7 +88,7 @@ class EventStream:
         loop = asyncio.get_running_loop()
         until = loop.time() + HEARTBEAT_EVERY
         while True:
-            if self._next < self._news:
+            if self._next < self._news or (self._next < buffer.end and self._is_in_a_crowd()):
                 await self._turn()
             if buffer.closed or not self._may_go_on():
                 return b""
