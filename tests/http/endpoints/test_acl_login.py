@@ -266,6 +266,25 @@ async def test_a_method_by_which_nobody_could_log_in_safely_is_refused(
     assert (status, error in text) == (400, True), text
 
 
+async def test_a_crowd_of_logins_takes_turns_after_its_barrier(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The barrier lets them all go on at once, and anybody can have signatures checked."""
+    await programs(api)
+    steps, barrier = list[str](), api.registry.barrier
+
+    async def noted_barrier(*, stale: bool, deadline: float) -> object:
+        steps.append("barrier")
+        return await barrier(stale=stale, deadline=deadline)
+
+    async def noted_turn(caller: str, later_seconds: float = 0.0) -> None:
+        steps.append("turn")
+
+    monkeypatch.setattr(api.registry, "barrier", noted_barrier)
+    monkeypatch.setattr(api.server._pace.work, "wait", noted_turn)
+    monkeypatch.setattr(api.server._pace, "is_used_up", lambda: True)
+    assert (await post(api, "login", {"AuthMethodName": "ci", "LoginToken": "x"}))[0] == 401
+    assert steps[-2:] == ["barrier", "turn"]
+
+
 async def test_failed_logins_do_not_fill_the_log(api: Api) -> None:
     await programs(api)
     api.server._service.warnings._clock = lambda: 0.0
