@@ -87,16 +87,27 @@ def rewriting_refusal(state: State, command: Command) -> Refusal | None:
 
 
 def too_much_claimed(state: State, command: StoreAllocations) -> dict[str, Refusal]:
-    """The refusals by ID that leave a report with REWRITTEN_BYTES of claimed volumes. Allocations with few volumes
-    come first, so that one tenant's can't keep others' from ending. One allocation alone can always end."""
-    ordered = sorted(command.allocations, key=lambda one: len(state.keys_claimed_by(one.id)))
+    """The allocations to leave out, so that the volumes of the others hold at most REWRITTEN_BYTES.
+
+    Those that end now come first, and the first of them passes with any volumes. So a repeated report ends them all,
+    whatever other tenants claim.
+    """
+
+    def ends(one: Allocation) -> bool:
+        return one.ended and not ((old := state.allocation(one.id)) is not None and old.ended)
+
+    def rank(one: Allocation) -> tuple[bool, int]:
+        volumes = len(state.keys_claimed_by(one.id))
+        return volumes > 0 and not ends(one), volumes
+
+    ordered = sorted(command.allocations, key=rank)
     ids = [one.id for one in ordered]
     first = next((id for id, total in effort.of_claims(state, ids) if total > REWRITTEN_BYTES), None)
     if first is None:
         return {}
     place = ids.index(first)
     is_alone = not place or not state.keys_claimed_by(ids[place - 1])
-    if is_alone and ordered[place].ended and not ((old := state.allocation(first)) is not None and old.ended):
+    if is_alone and ends(ordered[place]):
         place += 1
     return dict.fromkeys(
         ids[place:],

@@ -187,6 +187,23 @@ async def test_an_allocation_with_too_many_volumes_keeps_no_other_from_ending(
     assert not api.registry.state.volumes_claimed_by("alloc-prod")
 
 
+@pytest.mark.parametrize("size", [1, 3000], ids=["with room", "alone"])
+async def test_running_allocations_with_few_large_volumes_keep_no_other_from_ending(
+    api: Api, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
+    monkeypatch.setattr(room, "REWRITTEN_BYTES", 2 * LEAST_REWRITTEN)
+    running, idle, ending = (stub(id, NodeID="n1") for id in ("running", "idle", "ending"))
+    assert await put(api, MANAGEMENT, "allocations", {"Allocations": [running, idle, ending]}) == 200
+    for id, length, claimer in (("x", 3000, "running"), ("y", size, "ending"), ("z", size, "ending")):
+        assert await put(api, MANAGEMENT, "volumes", volume(id, Context={"a": "x" * length})) == 200
+        assert await put(api, MANAGEMENT, f"volume/csi/{id}/claim", {"AllocationID": claimer, "Mode": "write"}) == 200
+    report = {"Allocations": [running, idle, {**ending, "ClientStatus": "complete"}]}
+    for stored in (["idle", "ending"], ["running", "idle", "ending"]):
+        _, _, answer = await api.do("PUT", "/v1/allocations", json=report, **with_token(NODE_SECRET))
+        assert answer["Stored"] == stored
+        assert not api.registry.state.volumes_claimed_by("ending")
+
+
 async def test_only_few_crowded_volumes_are_cheap_to_rewrite(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """The table puts off the encoding of so many rows, and of no more."""
     monkeypatch.setattr(claim_counts, "MANY", 0)
