@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from functools import partial
 from typing import Any
 
 import pytest
@@ -11,7 +12,7 @@ import pytest
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
 from tests.process.agents import until
-from volstore.core.errors import ApiError
+from volstore.core.errors import ApiError, NoLeader
 from volstore.core.log_format import Outcome
 from volstore.http.server.caller import hash_secret
 from volstore.http.server.lanes import AT_ONCE, Lanes
@@ -115,3 +116,25 @@ async def test_a_caller_that_hangs_up_still_pays_for_its_effort() -> None:
     now = 1.0
     (await lanes.enter("a", lambda: 1, 0))()
     assert not lanes._lanes
+
+
+async def test_without_a_leader_a_waiting_write_does_not_blame_its_caller(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    secret, proposed, go_on = client(api, 1, WRITES), asyncio.Event(), asyncio.Event()
+
+    async def in_vain(*arguments: Any) -> Outcome:
+        proposed.set()
+        await go_on.wait()
+        raise NoLeader(may_happen=True)
+
+    monkeypatch.setattr(api.registry, "submit", in_vain)
+    write = partial(api.do, "PUT", "/v1/volumes", json={"Volumes": [volume(id) for id in IDS]}, **with_token(secret))
+    first = asyncio.create_task(write())
+    await proposed.wait()
+    api.registry.cut_off = True
+    status, _, text = await write()
+    go_on.set()
+    await first
+    assert (status, text) == (503, "No cluster leader: the write was not applied")
+    assert not api.server._pipeline._lanes._lanes

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from volstore.core.errors import ApiError
+from volstore.core.errors import Overloaded
 from volstore.http.server.limits import WRITTEN_A_SECOND, RequestRate
 
 AT_ONCE = 256 * 1024
@@ -38,7 +38,7 @@ class Lanes:
 
     async def enter(self, caller: str, weigh: Callable[[], int], patience: float) -> Callable[[], None]:
         """Wait until the write may be proposed. Call the result once it has an outcome. `weigh` returns its present
-        effort. Raises ApiError 429 after `patience` seconds."""
+        effort. Raises Overloaded after `patience` seconds."""
         lane = self._lanes.get(caller) or self._lanes.setdefault(caller, _Lane())
         lane.waiting += 1
         try:
@@ -46,10 +46,8 @@ class Lanes:
                 held = await self._room(caller, lane, weigh)
             lane.flying += held
         except TimeoutError:
-            text = (
-                f"your earlier writes kept this one waiting for {patience:g} s, and it wasn't done: send fewer at once"
-            )
-            raise ApiError(429, text, retry_after=1) from None
+            text = f"this write waited {patience:g} s for your earlier ones, and was not applied: send fewer at once"
+            raise Overloaded(text) from None
         finally:
             lane.waiting -= 1
             self._forget(caller, lane)

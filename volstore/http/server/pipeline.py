@@ -10,7 +10,7 @@ from functools import partial
 from volstore.core.acl.check import may
 from volstore.core.commands import Command
 from volstore.core.effort import effort_of
-from volstore.core.errors import ApiError, NoLeader
+from volstore.core.errors import ApiError, NoLeader, Overloaded
 from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.named import named_in
 from volstore.core.room import REWRITTEN_BYTES, room_refusal
@@ -206,14 +206,19 @@ class Pipeline:
             headers = {"X-Nomad-Index": headers["X-Nomad-Index"]}
         return Reply(json=endpoint.render(call, command, outcome), headers=headers)
 
-    def _enter(self, call: Call, command: Command) -> Awaitable[Callable[[], None]]:
+    async def _enter(self, call: Call, command: Command) -> Callable[[], None]:
         """Wait for room in the caller's lane. The checks of a command come afterwards, as they are costly, too."""
         registry = call.service.registry
-        return self._lanes.enter(
-            call.caller.name(registry.state),
-            lambda: len(call.body) + effort_of(registry.state, command, REWRITTEN_BYTES),
-            call.service.settings.deadline,
-        )
+        try:
+            return await self._lanes.enter(
+                call.caller.name(registry.state),
+                lambda: len(call.body) + effort_of(registry.state, command, REWRITTEN_BYTES),
+                call.service.settings.deadline,
+            )
+        except Overloaded:
+            if (await registry.barrier(stale=True, deadline=_now())).known_leader:
+                raise
+            raise NoLeader(may_happen=False) from None  # Fewer writes would have fared no better.
 
     async def _within_quota(self, endpoint: Write, call: Call, command: Command, key: Idempotency | None) -> Command:
         """The part of the command that has room. Raises ApiError 413."""
