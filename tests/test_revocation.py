@@ -96,5 +96,5 @@ def test_an_intermediate_authority_is_not_listed_as_nobody_would_refuse_its_cert
     )
     signed = builder.add_extension(x509.BasicConstraints(True, None), critical=True).sign(key, hashes.SHA256())
     file.write_bytes(signed.public_bytes(serialization.Encoding.PEM))
-    with pytest.raises(CertificateError, match="is an authority"):
+    with pytest.raises(CertificateError, match=r"is an authority.* serial number: 0?7$"):
         take_back(path, ca, file)

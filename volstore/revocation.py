@@ -125,7 +125,7 @@ def _serial(given: str, authority: x509.Certificate) -> int:
         raise CertificateError(f"{path} isn't signed by this authority, which can't revoke it")
     if any(isinstance(one.value, x509.BasicConstraints) and one.value.ca for one in certificate.extensions):
         raise CertificateError(
-            f"{path} is an authority, and servers look up only their peers' own certificates: replace the authority "
-            "that signed it"
+            f"{path} is an authority, and its certificates would stay valid: replace the authority that signed it. If "
+            f"a server or client shows this one as its own, revoke its serial number: {certificate.serial_number:x}"
         )
     return certificate.serial_number

@@ -8,10 +8,11 @@ from functools import partial
 from pathlib import Path
 
 import aiohttp
+import pytest
 
 from tests.process.agents import Agent, agents, leader, until
 from tests.process.test_removed_token import Client, bootstrapped
-from volstore.agent.keys import create_keys
+from volstore.agent.keys import create_keys, rotate_keys
 from volstore.cli import main
 
 
@@ -81,7 +82,9 @@ async def test_an_agent_says_when_its_audit_file_cannot_be_opened_and_does_not_s
     assert "No such file or directory" in node.output()
 
 
-async def test_a_node_with_a_key_believes_only_a_reset_file_that_its_key_signed(tmp_path: Path) -> None:
+async def test_a_node_with_a_key_believes_only_a_reset_file_that_its_key_signed(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     keys, others, file = tmp_path / "keys", tmp_path / "others", tmp_path / "s1" / "acl-bootstrap-reset"
     create_keys(keys)
     create_keys(others)
@@ -102,3 +105,6 @@ async def test_a_node_with_a_key_believes_only_a_reset_file_that_its_key_signed(
             await until(lambda: "volstore operator reset-bootstrap" in node.output(), what="advice in the log")
             assert main([*reset, str(index)]) == 0
             assert [(await bootstrap())[0] for _ in range(2)] == [200, 400]
+            rotate_keys(keys)
+            assert main([*reset, str(index)]) == 1
+            assert "send it SIGHUP" in capsys.readouterr().err

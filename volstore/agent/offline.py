@@ -108,14 +108,19 @@ def reset_bootstrap(directory: Path, key_file: Path | None, index: int) -> str:
             if not numbers:
                 raise _no_journal(directory)
             if (needed := read_header(disk, numbers[-1])[1].key_id) != keys.current:
-                has = f"key {keys.name(needed)}: name its file with --encryption-key-file" if needed else "no key"
-                raise OfflineError(f"the node of {directory} has {has}")
+                raise OfflineError(f"the node of {directory} has {_other_key(keys, needed)}")
             replace_private(directory / BOOTSTRAP_RESET_FILE, f"{reset_text(keys, index)}\n".encode())
         except JournalError as error:
             raise OfflineError(f"{directory}: {error}") from None
         except OSError as error:
             raise _explained(directory, error) from None
     return "Now run `volstore acl bootstrap` against this node at once: its next caller gets a management token."
+
+
+def _other_key(keys: Keyring, needed: int) -> str:
+    if needed in keys.ids:
+        return f"key {keys.name(needed)}, which you have rotated since: send it SIGHUP or restart it first"
+    return f"key {keys.name(needed)}: name its file with --encryption-key-file" if needed else "no key"
 
 
 def _keyring(key_file: Path | None) -> Keyring:
