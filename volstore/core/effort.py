@@ -1,6 +1,6 @@
 """Estimates the work of a command in `apply`, in bytes of rows that every member encodes and hashes.
 
-A short request can name much. The estimate has the stored rows that it names, not the bytes that it brings.
+A short request can name much. So the estimate counts the stored rows that it names, without its own bytes.
 """
 
 from __future__ import annotations
@@ -71,8 +71,8 @@ def of_volume(state: State, namespace: str, id: str) -> int:
 
 
 def of_claims(state: State, allocation_ids: Iterable[str]) -> Iterator[tuple[str, int]]:
-    """A report rewrites the volumes that its allocations claim. For each claim: its allocation, and the effort so
-    far."""
+    """A report rewrites the volumes that its allocations claim. Yields each claim's allocation, with the effort of all
+    claims so far."""
     seen, crowded, total = set[Key](), 0, 0
     for id in allocation_ids:
         for key in state.keys_claimed_by(id):

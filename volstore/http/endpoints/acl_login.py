@@ -83,11 +83,11 @@ class AddressView(View):
     auth_url: str = msgspec.field(name="AuthURL")
 
 
-async def _load_verifiers(call: Call) -> None:
+async def _ready_to_verify(call: Call) -> None:
     """Load the modules that logins need, in a thread. A server without logins never needs them, and loading them in the
-    loop would block it for 80 ms at the first login."""
+    loop would block it for 80 ms at the first login. In a crowd, also wait for a turn: signatures are costly."""
     await asyncio.to_thread(import_module, "volstore.http.login.oidc")
-    if call.is_in_a_crowd():  # Signatures are checked next.
+    if call.is_in_a_crowd():
         await call.turn()
 
 
@@ -95,7 +95,7 @@ async def _login(call: Call) -> Reply:
     must_be_on(call)
     body = read_json(call.body, _LOGIN)
     method = await _method(call, body.method, JWT)
-    await _load_verifiers(call)
+    await _ready_to_verify(call)
     from volstore.http.login.signed import Unverified, verified
 
     try:
@@ -111,7 +111,7 @@ async def _begin(call: Call) -> Reply:
     method = await _method(call, body.method, OIDC)
     if not body.nonce:
         raise ApiError(400, "missing client nonce")
-    await _load_verifiers(call)
+    await _ready_to_verify(call)
     from volstore.http.login.oidc import address
     from volstore.http.login.signed import Unverified
 
@@ -128,7 +128,7 @@ async def _complete(call: Call) -> Reply:
     must_be_on(call)
     body = read_json(call.body, _COMPLETE)
     method = await _method(call, body.method, OIDC)
-    await _load_verifiers(call)
+    await _ready_to_verify(call)
     from volstore.http.login.oidc import claims_for
     from volstore.http.login.signed import Unverified
 

@@ -86,8 +86,11 @@ class Call(msgspec.Struct, frozen=True, gc=False):
         return self.service.pace.work.wait(self.caller.name(self.service.registry.state))
 
     def is_in_a_crowd(self, *, queues: bool = True) -> bool:
-        """Whether light work must wait for a turn, too: this turn of the loop is used up, or (if it `queues`) the
-        caller's earlier work waits. Only with access control, and not for management: others can do worse anyway."""
+        """Whether light work must wait for a turn, too. It must once this turn of the loop is used up. With `queues`,
+        it also waits behind the caller's earlier work.
+
+        Management never waits here, and nobody does without access control: such callers can do worse anyway.
+        """
         if not self.caller.restricted:
             return False
         pace, state = self.service.pace, self.service.registry.state

@@ -16,7 +16,7 @@ from volstore.http.server.limits import WRITTEN_A_SECOND, RequestRate
 AT_ONCE = 256 * 1024
 """The effort (core/effort.py) of one caller's commands in the log at a time. A single command may have more."""
 LEAST = AT_ONCE // 32
-"""Each command counts as at least so much of that."""
+"""The least room that a command takes in its lane."""
 _SHORTEST_SLEEP = 0.001
 
 
@@ -37,8 +37,8 @@ class Lanes:
         self._lanes: dict[str, _Lane] = {}
 
     async def enter(self, caller: str, weigh: Callable[[], int], patience: float) -> Callable[[], None]:
-        """Wait until the write may be proposed. Call the result once it has an outcome. `weigh` returns its present
-        effort. Raises Overloaded after `patience` seconds."""
+        """Wait until the write may be proposed. Returns a function that frees its room. `weigh` returns the write's
+        present effort. Raises Overloaded after `patience` seconds."""
         lane = self._lanes.get(caller) or self._lanes.setdefault(caller, _Lane())
         lane.waiting += 1
         try:
