@@ -66,7 +66,7 @@ async def test_damage_is_told_with_its_place_and_left_as_it_is(data: Path, cli: 
     assert "Ok " in result.stdout
     assert "= false" in result.stdout
     assert result.stdout.splitlines()[-2].split()[:2] == ["File", "Offset"]
-    assert result.stderr == f"{data}: the journal is damaged\n"
+    assert result.stderr == f"{data}: a node would refuse to start from this journal\n"
     dumped = await cli("journal", "dump", str(data))
     assert dumped.code == 1
     assert "problem" in json.loads(dumped.stdout.splitlines()[-1])

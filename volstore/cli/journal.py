@@ -45,7 +45,7 @@ def verify(directory: Path, key_file: Path | None, as_json: bool) -> None:
             rows = [[one["file"], one["offset"], one["fatal"], one["text"]] for one in report["problems"]]
             table(["File", "Offset", "Fatal", "Problem"], rows)
     if not report["ok"]:
-        raise Failed(f"{directory}: the journal is damaged")
+        raise Failed(f"{directory}: a node would refuse to start from this journal")
 
 
 def _words(value: object) -> object:
