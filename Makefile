@@ -14,9 +14,12 @@ $(READY): requirements.lock pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "volstore needs Python 3.11 or newer; this is " + sys.version.split()[0] + ". Say which one to use: make PYTHON=python3.11 ...")'
 	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || { echo "This Python has no venv module; on Debian: apt-get install python3-venv" >&2; exit 1; }
 	$(PYTHON) -m venv --clear $(VENV)
+	@echo "Installing the libraries and the tools of the tests into $(VENV); this takes about a minute, once."
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements.lock
 	@# "compat" is a line in a .pth file. The default, a finder in Python, doubles the start of every process here.
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation \
+	@# The lock pins a setuptools that has it, so its warning is nothing that a user could act on.
+	PYTHONWARNINGS='ignore:Compat editable installs' \
+		$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation \
 		--config-settings editable_mode=compat --editable .
 	@touch $@
 
@@ -125,7 +128,7 @@ deb: dist
 zipapp: dist
 	@$(BIN)/python deploy/packages/one_file.py
 
-try-deb:
+try-deb: deb
 	@deploy/packages/try-deb
 
 # All that deploy/README.md shows, on machines in namespaces; `make test` walks a part of it.

@@ -18,7 +18,7 @@ def main(folder: Path) -> None:
     """Pack the wheel that `make dist` left in `folder`, and write the file beside it."""
     target = folder / "volstore.pyz"
     with tempfile.TemporaryDirectory() as temporary:
-        install(folder, "--target", temporary)
+        install(folder, "--upgrade", "--target", temporary)  # otherwise pip warns that `bin` exists
         shutil.rmtree(Path(temporary, "bin"))  # scripts for this very folder
         # The agent, drills and `node run` start programs of their own, which must find the libraries, too.
         options = ["--extend-pythonpath", "--reproducible", "--compressed", "--console-script", "volstore"]
