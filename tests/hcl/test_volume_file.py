@@ -132,6 +132,22 @@ def test_everything_that_nomad_knows_is_understood() -> None:
     }
 
 
+@pytest.mark.parametrize(
+    "blocks", ['required topology segments { a = "b" }', 'required { topology "segments" { a = "b" } }']
+)
+def test_the_names_of_nested_topology_blocks_may_stand_in_a_row(blocks: str) -> None:
+    """As nomad 1.11.3 reads them."""
+    volume = parse(f"{START}topology_request {{ {blocks} }}", "v.hcl")
+    assert volume["RequestedTopologies"] == {"Required": [{"Segments": {"a": "b"}}]}
+
+
+def test_json_may_have_a_comma_after_the_last_element() -> None:
+    volume = parse('{"type": "csi", "id": "v", "mount_options": {"mount_flags": ["ro",],},}', "v.json")
+    assert volume == {"ID": "v", "MountOptions": {"MountFlags": ["ro"]}}
+    with pytest.raises(VolumeFileError, match="a name in double quotes is missing"):
+        parse('{"type": "csi", "id": "v",,}', "v.json")
+
+
 def test_json_says_the_same_as_hcl() -> None:
     hcl = START + 'mount_options { fs_type = "ext4" }\ncapability { access_mode = "a" }\ncontext { a = 1.50 }\n'
     as_json = {

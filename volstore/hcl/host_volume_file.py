@@ -16,7 +16,7 @@ def parse(source: str, name: str) -> dict[str, Any] | None:
     """
     source = source.removeprefix("\ufeff")
     try:
-        items = json_form.parse(source) if json_form.is_json(source) else parser.parse(source)
+        items = json_form.parse(source, last_commas=True) if json_form.is_json(source) else parser.parse(source)
     except HclError:
         return None
     kind = next((item.value for item in items if item.name.lower() == "type"), None)

@@ -20,22 +20,27 @@ def is_json(text: str) -> bool:
     return text.lstrip(" \t\r\n")[:1] == "{"
 
 
-def parse(text: str) -> Items:
-    """The items of the object that `text` is. Raises HclError."""
-    value = parse_value(text)
+def parse(text: str, *, last_commas: bool = False) -> Items:
+    """The items of the object that `text` is. Raises HclError.
+
+    `last_commas`: a comma may follow the last element, as in Nomad. Policies stay strict: all members must read them
+    alike, also older ones.
+    """
+    value = parse_value(text, last_commas=last_commas)
     if not isinstance(value, tuple):
         raise HclError((1, 1), "not valid JSON: an object { … } is needed", "root object must be an object")
     return value
 
 
-def parse_value(text: str) -> Value:
+def parse_value(text: str, *, last_commas: bool = False) -> Value:
     """The value in `text`; an object becomes a tuple of items. Raises HclError."""
-    return _Reader(text).whole()
+    return _Reader(text, last_commas).whole()
 
 
 class _Reader:
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, last_commas: bool) -> None:
         self._text = text
+        self._last_commas = last_commas
         self._lines = Lines(text)
         self._at = 0
 
@@ -68,7 +73,7 @@ class _Reader:
     def _object(self, depth: int) -> Items:
         items: list[Item] = []
         self._at += 1
-        while self._peek() != "}" or items:
+        while self._peek() != "}" or (items and not self._last_commas):
             if self._peek() != '"':
                 got = _KINDS.get(self._peek(), "NUMBER" if self._peek().isdigit() else "ILLEGAL")
                 raise self._fault(
@@ -87,7 +92,7 @@ class _Reader:
     def _list(self, depth: int) -> list[Value]:
         values: list[Value] = []
         self._at += 1
-        while self._peek() != "]" or values:
+        while self._peek() != "]" or (values and not self._last_commas):
             values.append(self._value(depth + 1))
             if self._peek() == "]":
                 break

@@ -57,7 +57,7 @@ def parse(source: str, name: str) -> VolumeFile:
     source = source.removeprefix("\ufeff")
     try:
         if json_form.is_json(source) or source.lstrip(" \t\r\n").startswith("["):
-            return _from_json(json_form.parse_value(source))
+            return _from_json(json_form.parse_value(source, last_commas=True))
         items = parser.parse(source)
         if items and items[0].name == _BLOCK:
             return _file([_volume(_in_block(item)) for item in items], [])
@@ -143,7 +143,15 @@ def _capabilities(group: list[Item]) -> list[dict[str, Any]]:
 
 
 def _topology_request(group: list[Item]) -> dict[str, Any]:
-    return read_fields(merged(group), _TOPOLOGY_REQUEST, "topology_request")
+    return read_fields(_nested(merged(group)), _TOPOLOGY_REQUEST, "topology_request")
+
+
+def _nested(items: Items) -> Items:
+    """In HCL 1, `a b { … }` is short for `a { b { … } }`."""
+    return tuple(
+        Item(item.keys[:1], (Item(item.keys[1:], item.value, item.place),), item.place) if item.keys[1:] else item
+        for item in items
+    )
 
 
 def _requested(group: list[Item]) -> list[dict[str, Any]]:
@@ -151,7 +159,7 @@ def _requested(group: list[Item]) -> list[dict[str, Any]]:
     return [
         topology
         for items in blocks(group)
-        for topologies in read_fields(items, _REQUIRED, group[0].name).values()
+        for topologies in read_fields(_nested(items), _REQUIRED, group[0].name).values()
         for topology in topologies
     ]
 
