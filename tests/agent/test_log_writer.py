@@ -156,6 +156,19 @@ def test_a_line_that_cannot_be_made_is_counted_and_an_uncaught_error_still_shows
     assert "a line could not be formatted" in ended.stderr
 
 
+_NAMES = """
+import structlog
+from volstore.agent import logs
+logs.configure("info", "console")
+structlog.get_logger("test").info("configuration", voters=("s1", "s2"), learners=(), ports=[4646])
+"""
+
+
+def test_the_log_for_people_lists_names_without_brackets() -> None:
+    ended = subprocess.run([sys.executable, "-c", _NAMES], check=True, capture_output=True, text=True)
+    assert ended.stderr.split()[-3:] == ["learners=", "ports=4646", "voters=s1,s2"]
+
+
 _LIBRARY = """
 import logging
 from volstore.agent import logs

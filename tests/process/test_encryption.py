@@ -113,7 +113,7 @@ async def test_keys_that_cannot_be_used_stop_a_start_and_leave_a_running_node_as
     with agents(tmp_path, 1, "--encryption-key-file", str(keys)) as (node,):
         node.start()
         assert node.process is not None
-        assert await asyncio.to_thread(node.process.wait, 30) == 1
+        assert await asyncio.to_thread(node.process.wait, 30) == 2
         assert "line 1: a key is 32 random bytes in base64" in node.output()
         keys.unlink()
         assert main(["keys", "create", str(keys)]) == 0

@@ -297,7 +297,7 @@ async def test_files_that_cannot_be_used_stop_a_start_and_leave_a_running_node_a
         certificate.write_text("nonsense")
         node.start()
         assert node.process is not None
-        assert await asyncio.to_thread(node.process.wait, 30) == 1
+        assert await asyncio.to_thread(node.process.wait, 30) == 2
         assert "cert.pem holds no certificate in PEM" in node.output()
         certificate.write_bytes(good)
         node.start()

@@ -48,7 +48,7 @@ _log = structlog.get_logger("volstore.agent")
 def run(config: AgentConfig, reload: Reload, *, with_node: bool = False) -> int:
     """Run a node, `with_node` one with a node agent beside it, until SIGTERM, SIGINT (exit code 0) or a defect (1).
 
-    SIGHUP reads the configuration again.
+    Unusable certificates or keys are a wrong configuration (2). SIGHUP reads the configuration again.
     """
     logs.configure(config.log_level, config.log_format)
     _fill_standard_descriptors()
@@ -116,7 +116,7 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
         if isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
             reason += "; another program has this port, perhaps Nomad: choose others with --http-addr and --raft-addr"
         _log.error("agent_cannot_start", reason=reason or str(error))
-        return 1
+        return 2 if isinstance(error, TlsError | KeysError) else 1
     try:
         loop.add_signal_handler(signal.SIGHUP, _reload, agent, reload)
         gc.freeze()

@@ -17,7 +17,15 @@ from volstore.units import format_duration
 @output_options
 @reading
 def health(client: SyncClient, form: Form) -> None:
-    """Show the state of every node and all problems (exit code 1 if there are any)."""
+    """Show the state of every node and all problems (exit code 1 if there are any).
+
+    \b
+    Applied  the last entry of the log that the node has applied
+    Lag      the entries of the leader that it lacks
+    Index    the registry's index, as in X-Nomad-Index; it may differ from Applied
+    Digest   a hash of the registry: equal on nodes with the same Index
+    Sync     how long its disk took for the last write
+    """
     with failing("querying health"):
         found = client.get("/v1/operator/health")
     if not form.prints(found):
@@ -60,7 +68,8 @@ def _show_health(found: dict[str, Any]) -> None:
         fields(_care(nodes))
         echo()
     if found["Healthy"]:
-        echo(f"No problems; {found['FailureTolerance']} of the voters may fail.")
+        spare = found["FailureTolerance"]
+        echo(f"No problems; {f'{spare} of the voters' if spare else 'no voter'} may fail.")
     for problem in found["Problems"]:
         echo(f"* {problem}")
 
