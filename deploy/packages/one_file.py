@@ -22,6 +22,7 @@ def main(folder: Path) -> None:
         shutil.rmtree(Path(temporary, "bin"))  # scripts for this very folder
         # The agent, drills and `node run` start programs of their own, which must find the libraries, too.
         options = ["--extend-pythonpath", "--reproducible", "--compressed", "--console-script", "volstore"]
+        options += ["--python", "/usr/bin/env python{}.{}".format(*sys.version_info)]  # no other one loads them
         shiv = [sys.executable, "-m", "shiv", "--site-packages", temporary, *options, "--output-file", str(target)]
         subprocess.run(shiv, check=True)
     print(f"Wrote {target}")

@@ -29,6 +29,7 @@ from volstore.http.endpoints.operator import operator_routes
 from volstore.http.server.metrics import Figures, as_text, families
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.http.server.router import API, Router
+from volstore.node.settings import DEFAULT_SOCKET
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 ROUTER = Router((*API, *operator_routes(ONE_NODE), metrics_route(list)))
@@ -76,6 +77,39 @@ PATHS = {
     for path in DEPLOY.rglob("*")
     if path.is_file() and path.suffix not in (".md", ".png") and "__pycache__" not in path.parts
 }
+
+
+_FORBIDDEN_CALLS = {
+    "os.nice(": "setpriority",
+    "os.setpriority(": "setpriority",
+    "os.sched_setaffinity(": "sched_setaffinity",
+    "os.sched_setscheduler(": "sched_setscheduler",
+    "os.chown(": "chown",
+    "os.fchown(": "fchown",
+}
+"""Functions whose system calls are in systemd's @resources or @privileged."""
+
+
+def test_the_servers_unit_allows_the_system_calls_that_the_server_makes() -> None:
+    """Otherwise they fail only where the unit runs the server, as the rebuilding of earlier moments once did."""
+    packages = ("cluster", "volstore/agent", "volstore/http", "volstore/backup", "volstore/places")
+    sources = "".join(file.read_text() for package in packages for file in (DEPLOY.parent / package).rglob("*.py"))
+    unit = (DEPLOY / "systemd/volstore.service").read_text()
+    after = unit.rpartition("SystemCallFilter=~")[2]
+    allowed = {call for line in re.findall(r"^SystemCallFilter=(.+)$", after, re.MULTILINE) for call in line.split()}
+    assert allowed == {call for function, call in _FORBIDDEN_CALLS.items() if function in sources}
+
+
+def test_the_servers_unit_lets_it_write_the_audit_log_of_the_guide() -> None:
+    (folder,) = re.findall(r'audit_file = "/var/log/(\w+)/', (DEPLOY / "access.md").read_text())
+    assert f"LogsDirectory={folder}" in (DEPLOY / "systemd/volstore.service").read_text().splitlines()
+
+
+def test_a_server_gets_no_root_from_a_node_agent_on_its_machine() -> None:
+    server, node = ((DEPLOY / "systemd" / f"{name}.service").read_text() for name in ("volstore", "volstore-node"))
+    (configuration,) = re.findall(r"--config (\S+)", node)
+    assert f"ReadOnlyPaths={Path(configuration).parent}" in server.splitlines()
+    assert f"TemporaryFileSystem={DEFAULT_SOCKET.parent}:ro" in server.splitlines()
 
 
 def test_no_unit_owns_what_another_users_unit_keeps() -> None:
