@@ -160,3 +160,9 @@ async def test_registering_what_was_read_keeps_what_reads_hide(
     without = FULL.replace('secrets { key = "hidden" }', "").encode()
     assert "its secrets are removed" in (await cli("volume", "register", "-", stdin=without)).stderr
     assert (await cli("volume", "register", "-", stdin=without)).stderr == ""
+
+
+@pytest.mark.parametrize("name", ["db.hcl", "db.json"])
+async def test_an_export_makes_no_folder_with_the_name_of_a_file(cli: Cli, name: str) -> None:
+    refused = await cli("volume", "export", "-o", name)
+    assert (refused.code, f"for one file write: > {name}" in refused.stderr) == (2, True)

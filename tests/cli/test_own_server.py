@@ -93,6 +93,8 @@ async def test_lists_are_sorted_by_any_field(registry: InProcessRegistry, cli: C
         assert await names("-sort", spelling) == in_order
     assert await names("-sort=modify-index") == in_order  # as they were reported
     assert await names("-sort=name", "-reverse") == in_order[::-1]
+    assert await names("-sort=Eligibility") == await names("-sort=SchedulingEligibility") != []  # a column's heading
+    assert (await cli("node", "status", "-sort=Index")).code == 2  # two fields end so
     refused = await cli("node", "status", "-sort=size")
     assert (refused.code, refused.stdout) == (2, "")
     assert refused.stderr.startswith("Error: can't sort by size; there are Address, CreateIndex, ")

@@ -187,6 +187,8 @@ async def test_warnings_of_the_server_are_shown(server: RecordedServer, cli: Cli
     server.will_answer("PUT", "/v1/volume/csi/v", json={"Volumes": [], "Warnings": "mind the gap"})
     result = await cli("volume", "register", "v.hcl")
     assert (result.code, result.stdout, result.stderr) == (0, 'Volume "v" registered\n', "Warning: mind the gap\n")
+    server.will_answer("PUT", "/v1/volume/csi/v", json={"Volumes": [], "Warnings": "2 warning(s):\n\n* one\n* two"})
+    assert (await cli("volume", "register", "v.hcl")).stderr == "Warning: one\nWarning: two\n"
 
 
 @pytest.mark.parametrize(

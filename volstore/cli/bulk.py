@@ -9,7 +9,7 @@ from itertools import groupby
 from typing import NamedTuple, TypeVar
 
 from volstore.cli.definitions import Key
-from volstore.cli.output import complain
+from volstore.cli.output import show_warnings
 from volstore.cli.volume_changes import CHANGED, CREATED, Change, change
 from volstore.client import HttpError, SyncClient, segment
 from volstore.hcl.api_json import definition
@@ -95,8 +95,7 @@ def _put(client: SyncClient, namespace: str, batch: Sequence[Change], *, keep_se
         else:
             raise
         return
-    if answer["Warnings"]:
-        complain(f"Warning: {answer['Warnings']}")
+    show_warnings(answer["Warnings"])
     rows = {row["ID"]: definition(row) for row in answer["Volumes"]}
     for one in batch:
         yield Outcome(one.kind, one.name, _not_taken(one, rows.get(one.key[1])))

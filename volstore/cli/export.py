@@ -40,6 +40,8 @@ def export(
     registry, --secrets writes them into the files, which only you can read then. It reads them from a backup, so it
     needs the right to save one.
     """
+    if Path(out).suffix in (".hcl", ".json") and not Path(out).is_dir():
+        raise click.UsageError(f"-o names a folder; for one file write: > {out}")
     if with_secrets:
         volumes = _with_secrets(client, backup_key_file, set(volume_ids))
     else:

@@ -9,7 +9,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from volstore.cli.arguments import Group, SingleDash, connected, output_options, read_file, reading
-from volstore.cli.output import Failed, Form, complain, echo, failing, table
+from volstore.cli.output import Failed, Form, complain, echo, failing, show_warnings, table
 from volstore.cli.paging import Paging, list_options
 from volstore.cli.short_ids import only_one, with_whole_id
 from volstore.cli.volume_views import show_host_volume
@@ -100,8 +100,7 @@ def _put_host_volume(client: SyncClient, how: str, volume: dict[str, Any]) -> di
     made: dict[str, Any] = answer["Volume"]
     done = "Created" if how == "create" else "Registered"
     echo(f"{done} host volume {made['Name']} with ID {made['ID']} on node {made['NodeID']}")
-    if answer.get("Warnings"):
-        complain(f"Warning: {answer['Warnings']}")
+    show_warnings(answer.get("Warnings") or "")
     return made
 
 

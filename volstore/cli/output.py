@@ -40,6 +40,12 @@ def complain(text: str) -> None:
     click.echo(" ".join(_cell(line.strip()) for line in text.splitlines() if line.strip()), err=True)
 
 
+def show_warnings(listed: str) -> None:
+    """Print the `Warnings` of an answer, each on a line. Servers write them as a heading and points."""
+    for one in listed.split("\n* ")[1:] or filter(None, [listed]):
+        complain(f"Warning: {one}")
+
+
 @contextmanager
 def failing(doing: str) -> Iterator[None]:
     """Turn a failed request into Failed: "Error DOING: REASON"."""

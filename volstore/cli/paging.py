@@ -66,13 +66,15 @@ def _matching(expression: str, items: list[dict[str, Any]]) -> list[dict[str, An
 
 def sort_by(wanted: str, items: list[dict[str, Any]], *, reverse: bool = False) -> list[dict[str, Any]]:
     """`items` in the order of a field: `PluginID`, `plugin-id` and `"Plugin ID"` are the same.
+    The end of a name will do if no other has it, as in the column `Writers` for `CurrentWriters`.
 
     Raises click.UsageError for one that they don't have.
     """
     if wanted.startswith("-"):
         raise click.UsageError(f"--sort takes a field; for the reverse order write: --sort {wanted[1:]} --reverse")
     names = {name for item in items for name, value in item.items() if not isinstance(value, dict | list)}
-    field = next((name for name in names if _folded(name) == _folded(wanted)), "")
+    ending = [name for name in names if _folded(name).endswith(_folded(wanted))]
+    field = next((name for name in ending if _folded(name) == _folded(wanted) or len(ending) == 1), "")
     if not field and items:
         raise click.UsageError(f"can't sort by {wanted}; there are {', '.join(sorted(names))}")
     return sorted(items, key=lambda item: _rank(item.get(field)), reverse=reverse)

@@ -16,7 +16,17 @@ from volstore.cli.export import export
 from volstore.cli.history import history, show_latest
 from volstore.cli.host_volume_commands import COMMANDS as HOST_VOLUME_COMMANDS
 from volstore.cli.host_volume_commands import VolumeGroup, host_volume_id, policy_override, register_host_volume
-from volstore.cli.output import Failed, Form, NotFound, complain, echo, failing, only_match, write_example
+from volstore.cli.output import (
+    Failed,
+    Form,
+    NotFound,
+    complain,
+    echo,
+    failing,
+    only_match,
+    show_warnings,
+    write_example,
+)
 from volstore.cli.paging import Paging, list_options
 from volstore.cli.sample_host_volume import HOST_HCL, HOST_JSON
 from volstore.cli.sample_volume import SAMPLE_HCL, SAMPLE_JSON
@@ -195,8 +205,8 @@ def _register(client: SyncClient, namespace: str, volumes: list[dict[str, Any]],
     from volstore.hcl import volume_file
 
     answer = client.put(path, volume_file.register_body(volumes), **parameters)
-    if isinstance(answer, dict) and answer.get("Warnings"):
-        complain(f"Warning: {answer['Warnings']}")
+    if isinstance(answer, dict):
+        show_warnings(answer.get("Warnings") or "")
 
 
 @volume.command(short_help="Deregister a volume.")
