@@ -35,10 +35,13 @@ class TlsContexts:
 
 
 def cannot_listen(address: str, error: OSError) -> OSError:
-    """`error` with the system's own reason: Python adds the address again, as a tuple."""
+    return OSError(error.errno, f"can't listen on {address}: {_reason(error)}")
+
+
+def _reason(error: OSError) -> str:
+    """The system's own words: Python adds the address again, as a tuple."""
     number = error.errno or 0  # below 0 it is that of a name which isn't found
-    why = os.strerror(number) if number > 0 else error.strerror or error
-    return OSError(error.errno, f"can't listen on {address}: {why}")
+    return os.strerror(number) if number > 0 and not isinstance(error, ssl.SSLError) else error.strerror or str(error)
 
 
 class TcpNetwork:
@@ -102,7 +105,7 @@ class TcpNetwork:
                 stream.must_name(tls.every_member, tls.roles)
         except OSError as error:
             kind = ConnectionRefusedError if isinstance(error, ConnectionRefusedError) else ConnectionError
-            raise kind(f"can't connect to {address}: {error}") from error
+            raise kind(f"can't connect to {address}: {_reason(error)}") from error
         return stream
 
     async def _secured(self, connection: socket.socket) -> TcpStream:

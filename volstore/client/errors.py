@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from volstore.reasons import reason_of
+
 if TYPE_CHECKING:
     from volstore.client.exchange import Request
 
@@ -58,7 +60,7 @@ def refused(server: str, error: OSError, *, sent: bool) -> ClientError:
         )
     if server.startswith("https:") and getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
         return BadAddress(f"{server} speaks no HTTPS; write http:// in the address")
-    return Unreachable(f"can't reach {server}: {error.strerror or error}; is the agent running there?", sent=sent)
+    return Unreachable(f"can't reach {server}: {reason_of(error)}; is the agent running there?", sent=sent)
 
 
 def silent(server: str, request: Request, *, sent: bool) -> Unreachable:

@@ -195,7 +195,7 @@ async def test_an_address_in_use_is_named(door: Door) -> None:
 async def test_a_port_where_nobody_listens_is_named(door: Door) -> None:
     address = door.listener.address()
     await door.close()
-    with pytest.raises(ConnectionError, match=f"can't connect to {address}"):
+    with pytest.raises(ConnectionError, match=f"can't connect to {address}: Connection refused$"):
         await door.network.connect(address)
 
 

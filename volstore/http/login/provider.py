@@ -19,6 +19,8 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
+from volstore.reasons import reason_of
+
 SECONDS = 5.0
 """The time limit of one request to a provider."""
 MOST_BYTES = 256 * 1024
@@ -125,7 +127,7 @@ async def ask(
     except TimeoutError:
         raise ProviderError(f"{_place(url)} doesn't answer within {SECONDS:g} s") from None
     except (aiohttp.ClientError, ssl.SSLError, OSError, ValueError) as error:
-        raise ProviderError(f"{_place(url)} can't be asked: {error}") from None
+        raise ProviderError(f"{_place(url)} can't be asked: {reason_of(error)}") from None
     return _object(url, status, body)
 
 

@@ -9,6 +9,8 @@ import aiohttp
 from msgspec import Struct
 from yarl import URL
 
+from volstore.reasons import reason_of
+
 
 class MemberUnreachable(Exception):
     """No answer came; the text says why. The request may have taken effect all the same."""
@@ -75,7 +77,7 @@ class MembersClient:
         except TimeoutError as error:
             raise MemberUnreachable(str(error) or f"no answer within {seconds:g} s") from None
         except (aiohttp.ClientError, ValueError) as error:
-            raise MemberUnreachable(str(error) or type(error).__name__) from None
+            raise MemberUnreachable(reason_of(error)) from None
 
     async def close(self) -> None:
         """Close the session. A later `ask` opens another one."""
