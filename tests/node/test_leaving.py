@@ -62,7 +62,7 @@ def container(script: str) -> contextlib.AbstractContextManager[int]:
     [
         ("mount --bind {path} {inside}", False),
         ("mount --bind {path}/part {inside}; umount {path} {target}", False),
-        ("umount {target}", False),
+        ("umount {target}; mount --make-rprivate /", False),
         ("cd {path}", False),
         ("mount --bind {path} {inside}; cd {inside}", True),
         ("mount --bind {path} {inside}", True),
@@ -109,6 +109,39 @@ def test_a_copy_of_the_hosts_mounts_and_a_read_only_bind_hold_nothing(world: Wor
     with container(f"mount -o bind,ro {mounted(world)} {inside}"):
         release(world)
         world.gone()
+
+
+def share(directory: Path) -> None:
+    """Let mounts in it propagate, as systemd does for `/`."""
+    syscalls.bind(str(directory), str(directory))
+    syscalls.make_private(str(directory))
+    syscalls.make_shared(str(directory))
+
+
+@pytest.mark.parametrize("script", ["true", "mount --rbind {user} {inside}"], ids=["a service", "a view of the host"])
+def test_a_namespace_from_before_the_agent_holds_nothing_that_it_got_by_propagation(world: World, script: str) -> None:
+    """Under systemd, `/` is shared, and logind has such a namespace. It gets users' paths, but no targets."""
+    world.volume()
+    (inside := world.root / "inside").mkdir()
+    share(world.user)
+    with container(script.format(user=world.user, inside=inside)) as pid:
+        path = mounted(world)
+        assert mountinfo.parse(Path(f"/proc/{pid}/mountinfo").read_bytes()).at(str(path))
+        release(world)
+        until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+        assert world.error() == ""
+        assert f"{world.user}/db" not in Path(f"/proc/{pid}/mountinfo").read_text()
+
+
+def test_a_writer_in_a_namespace_from_before_the_agent_holds_the_volume(world: World) -> None:
+    world.volume()
+    share(world.user)
+    with container("true") as service:
+        script = f"exec 3>> {mounted(world)}/data; echo; exec cat"
+        with running("nsenter", "-m", "-t", str(service), "sh", "-ec", script) as pid:
+            release(world, force=True)
+            until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+            assert f"[{pid}]" in world.error()
 
 
 def test_an_idle_private_copy_of_the_hosts_mounts_loses_the_volume(world: World) -> None:

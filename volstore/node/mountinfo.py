@@ -20,7 +20,7 @@ class Mount(NamedTuple):
     """One mount. `device` is "major:minor"; `root` is the directory of its file system that shows at `point`.
 
     `options` are those of this mount (proc(5), field 6), where `ro` stands for a read-only bind mount; `shared` says
-    that it propagates.
+    that it propagates, and `slave` that another one propagates to it.
     """
 
     device: str
@@ -29,6 +29,7 @@ class Mount(NamedTuple):
     options: frozenset[str]
     fs_type: str
     shared: bool
+    slave: bool = False
 
     @property
     def read_only(self) -> bool:
@@ -56,6 +57,15 @@ class MountTable:
     def within(self, path: str) -> tuple[Mount, ...]:
         """The mounts on this path and below it."""
         return tuple(mount for point in (path, *self.below(path)) for mount in self.at(point))
+
+    def under(self, point: str) -> tuple[Mount, str] | None:
+        """The mount that has the directory of a mount point, and that directory's path in its file system."""
+        above = point
+        while above:
+            above = above.rpartition("/")[0]
+            if found := self.at(above or "/"):
+                return found[-1], found[-1].root.rstrip("/") + point.removeprefix(above)
+        return None
 
     def __iter__(self) -> Iterator[Mount]:
         for mounts in self._at.values():
@@ -89,6 +99,7 @@ def _mount(line: bytes) -> Mount:
             options=frozenset(fields[5].decode().split(",")),
             fs_type=plain(fields[dash + 1]),
             shared=any(field.startswith(b"shared:") for field in fields[6:dash]),
+            slave=any(field.startswith(b"master:") for field in fields[6:dash]),
         )
     except (IndexError, ValueError):
         raise ValueError(f"this is no line of mountinfo: {line[:200]!r}") from None

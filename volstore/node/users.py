@@ -86,6 +86,7 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
                 continue
             # A copy of our mount ends with it. One that has outlasted it counts as any other mount.
             follows = ours and start is not None and (key.hash in mount.point or bool(table.at(path)))
+            follows = follows or (bool(table.at(path)) and _is_propagated(table, path, namespace, mount.point))
             if who := _users(namespace) if idle and not follows else _writers(namespace.processes, mount.point):
                 return f"the volume is also mounted at {mount.point}, for {', '.join(who)}"
     if not idle or any(mount.origin == volume.origin for mount in table.at(path)):
@@ -120,6 +121,16 @@ async def _device_user(target: str, key: VolumeKey) -> str:
         if who := named(lambda process: any(map(writes, processes.handles(process))), others):
             return f"the device is open in {', '.join(who)}"
     return ""
+
+
+def _is_propagated(table: mountinfo.MountTable, path: str, namespace: Namespace, point: str) -> bool:
+    """Whether the kernel copies mounts and unmounts from our path to a point. Services that began before the agent,
+    like logind, get users' paths in this way, although they get no targets."""
+    ours, theirs = table.under(path), mountinfo.parse(namespace.table).under(point)
+    if namespace.is_home or ours is None or theirs is None:
+        return False
+    (sender, here), (receiver, there) = ours, theirs
+    return sender.shared and (receiver.slave or receiver.shared) and (sender.device, here) == (receiver.device, there)
 
 
 def _users(namespace: Namespace) -> list[str]:
