@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import stat
 from pathlib import Path
 
 UNFINISHED = ".new"
@@ -20,14 +21,16 @@ def create_private(path: Path, content: bytes) -> None:
     _sync_folder(path.parent)
 
 
-def replace_private(path: Path, content: bytes) -> None:
+def replace_private(path: Path, content: bytes, *, like: os.stat_result | None = None) -> None:
     """Write a file with mode 0600 at `path`, atomically, and sync it. Raises OSError; the file is then the old one,
     unless only the last sync failed.
 
     The temporary file has a random name, so that nobody can lay a link there first. It ends in UNFINISHED.
+
+    `like`: a file whose owner and group the new one gets. Its group may read the new one if it could read that file.
     """
     unfinished = path.with_name(f".{path.name}.{os.urandom(8).hex()}{UNFINISHED}")
-    _write(unfinished, content)
+    _write(unfinished, content, like)
     try:
         unfinished.replace(path)
     except OSError:
@@ -36,10 +39,13 @@ def replace_private(path: Path, content: bytes) -> None:
     _sync_folder(path.parent)
 
 
-def _write(path: Path, content: bytes) -> None:
+def _write(path: Path, content: bytes, like: os.stat_result | None = None) -> None:
     descriptor = os.open(path, _FLAGS, 0o600)
     try:
         with os.fdopen(descriptor, "wb") as file:
+            if like is not None:
+                os.fchown(descriptor, like.st_uid, like.st_gid)
+                os.fchmod(descriptor, 0o600 | like.st_mode & stat.S_IRGRP)
             file.write(content)
             file.flush()
             os.fsync(file.fileno())

@@ -116,7 +116,7 @@ def rotate_keys(file: Path) -> str:
     """
     keys = [os.urandom(KEY_BYTES), *read_keys(file)]
     try:
-        replace_private(file, _text(keys))
+        replace_private(file, _text(keys), like=file.stat())  # root may do this for the node's user
     except OSError as error:
         raise KeysError(f"can't write {file}: {error.strerror}") from None
     return key_name(key_id_of(keys[0]))
