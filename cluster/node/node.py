@@ -225,7 +225,8 @@ class Node:
         self.running = False
         self.conditions.end()
         self.failed.set_exception(error)
-        self.log.error("node_failed", reason=str(error), exc_info=error)
+        said_all = isinstance(error, LogError) and error.__cause__ is None  # a removal, for example, is no defect
+        self.log.error("node_failed", reason=str(error), **({} if said_all else {"exc_info": error}))
 
     def soon(self, work: Callable[[], None]) -> None:
         """Run `work` in the next turn of the loop, outside of a step. An exception in it ends the node, too."""

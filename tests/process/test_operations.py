@@ -178,6 +178,7 @@ async def test_a_new_node_takes_the_place_of_another_through_any_node(tmp_path: 
                 assert led.process is not None
                 assert await asyncio.to_thread(led.process.wait, 30) == 1
                 assert "was removed from the cluster" in led.output()
+                assert "Traceback" not in led.output()
             assert load.failed == []
             assert load.acknowledged <= await registered(session, fresh)
         finally:
