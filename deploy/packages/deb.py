@@ -25,7 +25,15 @@ _COMPLETIONS = {
     "zsh": "usr/share/zsh/vendor-completions/_volstore",
     "fish": "usr/share/fish/vendor_completions.d/volstore.fish",
 }
-_DOCUMENTS = ("CHANGELOG.md", "LICENSE", "deploy/README.md", "deploy/access.md", "deploy/prometheus", "deploy/proxy")
+_DOCUMENTS = (
+    "CHANGELOG.md",
+    "LICENSE",
+    "deploy/README.md",
+    "deploy/access.md",
+    "deploy/security.md",
+    "deploy/prometheus",
+    "deploy/proxy",
+)
 
 
 def main(folder: Path) -> None:

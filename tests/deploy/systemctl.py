@@ -63,8 +63,10 @@ def _run(service: dict[str, str], files: list[str]) -> str:
     """Run a unit of type oneshot to its end."""
     for step in ("ExecStart", "ExecStartPost"):
         command = re.sub("%(.)", lambda found: {"S": "/var/lib", "%": "%"}[found[1]], service[step])
-        if code := subprocess.run(shlex.split(command), check=False, **_surroundings(service, files)).returncode:
-            return f"{command} ended with {code}"
+        # Its output goes to the journal, not to the caller's terminal.
+        ended = subprocess.run(shlex.split(command), capture_output=True, check=False, **_surroundings(service, files))
+        if ended.returncode:
+            return f"{command} ended with {ended.returncode}: {ended.stderr.decode()}"
     return ""
 
 
