@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from typing import Any
 
 _HOST = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9._-]*[A-Za-z0-9_])?", re.ASCII)
 _ADDRESS = re.compile(r"(?:\[(?P<six>[0-9A-Fa-f:.]+(?:%[\w.-]+)?)\]|(?P<host>[^\[\]:]*)):(?P<port>\d{1,5})", re.ASCII)
@@ -47,3 +48,9 @@ def printable(text: str, also: str = "") -> str:
 def shortened(text: str, most: int) -> str:
     """At most `most` characters of `text`; an ellipsis says that some are missing."""
     return text if len(text) <= most else f"{text[:most]}…"
+
+
+def with_commas(logger: Any, method: str, event: dict[str, Any]) -> dict[str, Any]:
+    """A structlog processor: people read `s1,s2`, not Python's `('s1', 's2')`."""
+    lists = {key: value for key, value in event.items() if isinstance(value, tuple | list) and key != "exc_info"}
+    return event | {key: ",".join(map(str, value)) for key, value in lists.items()}

@@ -19,6 +19,7 @@ import structlog
 from cluster.net.rate_limit import RateLimit
 from volstore.agent.log_tails import LogTails
 from volstore.agent.log_writer import LogWriter, QueuedStream
+from volstore.text import with_commas
 
 FLUSH_SECONDS = 2.0
 """How long the process's end waits for lines that aren't written yet."""
@@ -119,12 +120,6 @@ def flush(seconds: float = FLUSH_SECONDS) -> bool:
     return _writer.flush(seconds)
 
 
-def _with_commas(logger: Any, method: str, event: dict[str, Any]) -> dict[str, Any]:
-    """A structlog processor: people read `s1,s2`, not Python's `('s1', 's2')`."""
-    lists = {key: value for key, value in event.items() if isinstance(value, tuple | list) and key != "exc_info"}
-    return event | {key: ",".join(map(str, value)) for key, value in lists.items()}
-
-
 def configure(level: str, format_: str) -> None:
     """Log to stderr, which then belongs to the writer's thread. `format_` is "console" or "json".
 
@@ -151,7 +146,7 @@ def configure(level: str, format_: str) -> None:
         ]
     else:
         rendering = [
-            _with_commas,
+            with_commas,
             structlog.dev.ConsoleRenderer(colors=stream.isatty(), exception_formatter=structlog.dev.plain_traceback),
         ]
     set_level(level)

@@ -10,7 +10,7 @@ import sys
 from typing import Any
 
 from volstore.lean import give_memory_back, import_structlog_alone
-from volstore.text import printable
+from volstore.text import printable, with_commas
 
 
 def main() -> int:
@@ -43,16 +43,16 @@ def _refuse(why: str, code: int) -> int:
 def _log_to_stderr(log_format: str) -> None:
     import structlog
 
-    renderer: Any = (
-        structlog.processors.JSONRenderer()
+    rendering: list[Any] = (
+        [structlog.processors.JSONRenderer()]
         if log_format == "json"
-        else structlog.dev.ConsoleRenderer(colors=sys.stderr.isatty())
+        else [with_commas, structlog.dev.ConsoleRenderer(colors=sys.stderr.isatty())]
     )
     structlog.configure(
         processors=[
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso"),
-            renderer,
+            *rendering,
         ],
         logger_factory=structlog.PrintLoggerFactory(sys.stderr),
         cache_logger_on_first_use=True,
