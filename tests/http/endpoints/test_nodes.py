@@ -239,6 +239,7 @@ async def test_a_heartbeat_without_a_leader_did_not_count(api: Api) -> None:
 
 async def test_the_name_of_a_nodes_subresource_is_no_node_id(api: Api) -> None:
     ends = {route.path.rpartition("/")[2] for route in API if route.path.startswith("/v1/node/{id}/")}
+    ends.add("evaluate")  # Nomad's
     assert ends == NO_NODES
     for id in (*ends, "%2E%2E"):
         status, _, text = await api.do("PUT", f"/v1/node/{id}", json={"Name": "x"})

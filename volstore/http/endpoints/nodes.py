@@ -41,6 +41,7 @@ NO_NODES = frozenset(
         "attachments",
         "drain",
         "eligibility",
+        "evaluate",
         "fence",
         "heartbeat",
         "host-volume",
