@@ -75,7 +75,7 @@ async def test_a_request_that_was_never_sent_is_told_from_one_without_an_answer(
         refused = await exchange.ask("PUT", f"http://127.0.0.1:{free_ports(1)[0]}", "/", body=b"{}", within=5)
     assert (swallowed.status, swallowed.sent) == (None, True)
     assert (refused.status, refused.sent) == (None, False)
-    assert "Connect call failed" in refused.error
+    assert "Connection refused" in refused.error
 
 
 async def test_a_connection_that_fails_only_at_the_second_try_may_have_carried_the_request() -> None:
