@@ -252,6 +252,16 @@ class Faulty(DirPlugin):
                 target = request["target_path"]
                 syscalls.bind(str(self.volumes.find(request["volume_id"])), target)
                 return {}
+            case "unmounts_lazily":
+                syscalls.unmount(request["target_path"], detach=True)
+                return await effect()
+            case "makes_node":  # instead of mounting the device
+                await effect()
+                device = Path(target := request["target_path"]).stat()
+                syscalls.unmount(target)
+                Path(target).unlink()
+                os.mknod(target, device.st_mode, device.st_rdev)
+                return {}
             case "mounts_fuse":  # which ends with this process
                 _mount_fuse(request["target_path"])
                 return {}

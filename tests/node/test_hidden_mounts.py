@@ -15,9 +15,10 @@ from unittest import mock
 
 import pytest
 
+from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, needs_root, until
 from tests.node.test_leaving import _MAPS, mounted, release, running
-from volstore.node import mountinfo, namespaces, syscalls
+from volstore.node import mountinfo, namespaces, syscalls, users
 
 pytestmark = needs_root
 _THREAD = """
@@ -158,3 +159,41 @@ def test_a_lazily_unmounted_file_beside_the_volume_does_not_hold_it(world: World
     script = f"mount --bind {other} {other}; exec 3> {other}/{name}; rm {other}/{name}; umount -l {other}"
     with running("unshare", "-m", "sh", "-ec", f"{script}; echo; exec cat"):
         assert refusal(world) == ""
+
+
+@pytest.mark.parametrize(
+    "script", ["exec 3>> {target}/data", "exec 3< {target}/data", 'exec "$0" -ISc "$1" {target}/data']
+)
+def test_a_driver_is_not_asked_to_unmount_a_target_in_use(world: World, script: str) -> None:
+    """Some drivers unmount lazily. Even a reader would keep a disk's file system mounted then."""
+    world.volume()
+    world.faults(Fault(call="NodeUnpublishVolume", kind="unmounts_lazily"))
+    mounted(world)
+    script = script.format(target=world.target())
+    with running("sh", "-ec", f"{script}; echo; exec cat", sys.executable, _MAPS) as pid:
+        assert f"[{pid}]" in refusal(world)
+        assert world.calls("NodeUnpublishVolume") == []
+    goes(world)
+
+
+def test_a_descriptor_of_the_directory_under_a_target_holds_nothing(world: World) -> None:
+    """A FUSE program may open its mount point before it mounts."""
+    volume = world.volume()
+    world.target().mkdir(parents=True)
+    with running("sh", "-ec", f"exec 3< {world.target()}; echo; exec cat"):
+        syscalls.bind(str(volume), str(world.target()))
+        assert asyncio.run(users.holding(str(world.target()))) == []
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_a_writer_of_a_device_node_holds_the_volume(world: World, force: bool) -> None:
+    """Nothing is mounted there, so the kernel calls nothing busy."""
+    disk = partial(attachment, external_id=world.block(world.root.name).name, attachment_mode="block-device")
+    world.start_driver(Fault(call="NodePublishVolume", kind="makes_node"))
+    world.start_agent()
+    world.want(disk(claim()))
+    world.published()
+    with running("sh", "-ec", f"exec 3<> {world.target(volume=disk().external_id)}; echo; exec cat") as pid:
+        world.want(disk(claim(released=True, force=force), state="leaving"))
+        until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+        assert f"[{pid}]" in world.error()

@@ -91,6 +91,11 @@ class Host:
             return f"{', '.join(inside[:3])} is mounted inside"
         return ", ".join(users.using(path))
 
+    async def must_be_idle(self, target: str) -> None:
+        """Raises Refused, naming the users of a target."""
+        if who := await users.holding(target):
+            raise Refused(f"{target} is busy: {', '.join(who)}")
+
     def named_by(self, path: str) -> str:
         """The processes with a path in their command line, as `mount` has; empty if there are none."""
         return ", ".join(users.naming(path))
@@ -104,7 +109,8 @@ class Host:
         A disk's own file system stays mounted for its last reader, and writes to the disk when that one ends.
         """
         mounts = self.table().at(path)
-        if mounts and not mounts[-1].read_only and (found := users.writing(path)):
+        writable = not mounts[-1].read_only if mounts else self.shows_block_device(path)
+        if writable and (found := users.writing(path)):
             raise Refused(
                 f"{', '.join(found)} would go on writing to {path} after it was unmounted: end that first, or turn "
                 "this machine off and fence the node"

@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
+MOST_NAMED = 5
 _PF_KTHREAD = 0x200000
 
 
@@ -13,7 +14,7 @@ def every() -> list[Path]:
     return [process for process in Path("/proc").iterdir() if process.name.isdigit()]
 
 
-def named(are_meant: Callable[[Path], bool], among: Iterable[Path] | None = None, most: int = 5) -> list[str]:
+def named(are_meant: Callable[[Path], bool], among: Iterable[Path] | None = None) -> list[str]:
     """Processes as "name[pid]", chosen by their directories in /proc."""
     found = []
     for process in every() if among is None else among:
@@ -22,7 +23,7 @@ def named(are_meant: Callable[[Path], bool], among: Iterable[Path] | None = None
                 found.append(f"{(process / 'comm').read_text(errors='replace').strip()}[{process.name}]")
         except OSError:  # it has ended meanwhile
             continue
-        if len(found) == most:
+        if len(found) == MOST_NAMED:
             break
     return found
 

@@ -32,7 +32,32 @@ def using(path: str) -> list[str]:
 
 def writing(path: str) -> list[str]:
     """Processes and loop devices that could go on writing to a mount after a lazy unmount."""
-    found = named(lambda process: _writes(process, path))
+    return named(lambda process: _writes(process, path)) + _loops_in(path)
+
+
+async def holding(target: str) -> list[str]:
+    """Processes and loop devices that use a target in any way. Don't leave that to the kernel: it refuses neither a
+    driver's lazy unmount, nor the removal of a device node."""
+    top = syscalls.file_facts(target)
+
+    def is_inside(link: str) -> bool:
+        if not _is_in(processes.link(link), target):
+            return False
+        found = syscalls.file_facts(link)  # A FUSE program may hold the directory under its mount.
+        return top is None or found is None or found.mount_id == top.mount_id
+
+    def holds(process: Path) -> bool:
+        return any(map(is_inside, (*processes.handles(process), *processes.shared_mappings(process))))
+
+    holders = []
+    for process in processes.every():
+        await asyncio.sleep(0)
+        holders += named(holds, [process])
+    return (holders + _loops_in(target))[: processes.MOST_NAMED]
+
+
+def _loops_in(path: str) -> list[str]:
+    found = []
     for file in Path("/sys/block").glob("loop*/loop/backing_file"):
         try:
             if _is_in(os.fsdecode(file.read_bytes()).removesuffix("\n"), path):

@@ -111,6 +111,8 @@ class Worker:
         if step.kind == UNBIND:
             return await self._unbind(step.item, record, force=is_forced(desired, record, step.item))
         target = paths.target(key, step.item)
+        if step.kind == UNPUBLISH and self._is_there(target, record):
+            await self.host.must_be_idle(target)
         if step.kind in (UNPUBLISH, TELL):
             assert plugin is not None
             return await self._unpublish(step.item, record, plugin)

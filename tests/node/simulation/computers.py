@@ -303,6 +303,9 @@ class HostSide:
         """There are no containers."""
         return ""
 
+    async def must_be_idle(self, target: str) -> None:
+        """There are no processes."""
+
     async def make_read_only(self, path: str) -> None:
         raise AssertionError("these drivers honour readonly")
 
