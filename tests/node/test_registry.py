@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+from typing import Any
 
 import pytest
 
@@ -11,6 +13,11 @@ from volstore.client.exchange import Request
 from volstore.client.over_streams import OverStreams
 from volstore.node.identity import Identity
 from volstore.node.registry import Registry
+from volstore.node.work import Outcome, RegistryUnavailable
+
+
+def of_two_members() -> Registry:
+    return Registry(("http://a:1", "http://b:1"), Identity(id="n", secret="s"), tls=None, token_file=None)
 
 
 @pytest.mark.parametrize("status", [0, 429, 503])
@@ -22,8 +29,44 @@ async def test_requests_that_fail_together_skip_no_member(monkeypatch: pytest.Mo
         return Answer(server, status if server == "http://a:1" else 200, {}, b"")
 
     monkeypatch.setattr(OverStreams, "send", send)
-    async with Registry(
-        ("http://a:1", "http://b:1"), Identity(id="n", secret="s"), tls=None, token_file=None
-    ) as registry:
+    async with of_two_members() as registry:
         answers = await asyncio.gather(registry.ask("PUT", "/"), registry.ask("PUT", "/"))
     assert [one.server for one in answers] == ["http://b:1"] * 2
+
+
+async def test_a_poll_leaves_a_member_that_has_fallen_silent(monkeypatch: pytest.MonkeyPatch) -> None:
+    polled = asyncio.Event()
+
+    async def send(self: OverStreams, server: str, request: Request) -> Answer:
+        if server == "http://a:1" and "/work" in request.target:
+            polled.set()
+            await asyncio.Event().wait()
+        if server == "http://a:1" and polled.is_set():
+            raise Unreachable("no answer")
+        return Answer(server, 200, {}, b'{"Index": 2}')
+
+    monkeypatch.setattr(OverStreams, "send", send)
+    async with of_two_members() as registry, asyncio.timeout(10):
+        await registry.register({})
+        poll = asyncio.create_task(registry.poll(1))
+        await polled.wait()
+        await registry.heartbeat()
+        with pytest.raises(RegistryUnavailable, match="http://b:1 answers now"):
+            await poll
+        assert (await registry.poll(1)).index == 2
+
+
+async def test_an_answer_that_the_registry_refuses_fails_its_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
+    taken: list[dict[str, Any]] = []
+
+    async def send(self: OverStreams, server: str, request: Request) -> Answer:
+        if "Result" in (body := json.loads(request.body or b"")):
+            return Answer(server, 400, {}, b"publish_context is too long")
+        taken.append(body)
+        return Answer(server, 200, {}, b"")
+
+    monkeypatch.setattr(OverStreams, "send", send)
+    async with of_two_members() as registry:
+        await registry.outcome("op", Outcome(attempt=3, code="OK", result={"publish_context": {"a": "b"}}))
+    message = "the registry refuses the driver's answer: publish_context is too long"
+    assert taken == [{"Attempt": 3, "Code": "INTERNAL", "Message": message}]

@@ -72,7 +72,7 @@ class Agent:
         self._clock = clock
         self._clean_apart = clean_apart_seconds
         self._late_seconds = late_seconds
-        self._worker = Worker(host, journal, call_seconds)
+        self._worker = functools.partial(Worker, host, journal, call_seconds)
         self._dead_mounts = DeadMounts(host, self._mount_again)
         self._operations = Operations(
             self.plugins, reports, lambda key: self._volume(key).lock, call_seconds=call_seconds, clock=clock
@@ -139,7 +139,7 @@ class Agent:
         desired = {VolumeKey(one.plugin_id, one.external_id): one for one in work.attachments}
         for key, one in desired.items():
             if self._desired.get(key) != one:
-                self._volume(key).pauses.clear()  # for example new secrets or another claim: try again at once
+                self._volume(key).is_wanted_as(one)
         for key in self._desired.keys() - desired.keys():
             self._volume(key).forgotten = None
         self._desired = desired
@@ -293,8 +293,9 @@ class Agent:
                     volume.waits.pop(step.item, None)
                     desired, plugin = self._desired.get(key), self.plugins.get(key.plugin_id)
                     begun = functools.partial(self._begun, key, record)
+                    worker = self._worker(volume.secrets + volume.options)
                     try:
-                        record, outcome = await self._worker.do(step, record, seen, desired, plugin, on_begin=begun)
+                        record, outcome = await worker.do(step, record, seen, desired, plugin, on_begin=begun)
                     except NotWritten as failed:
                         record, outcome = failed.record, Outcome(UNKNOWN, str(failed))
                 self.records[key] = record
@@ -357,8 +358,10 @@ class Agent:
             try:
                 await self._reports.attachments(report)
                 failures = 0
-            except RegistryUnavailable:
+            except RegistryUnavailable as error:
                 failures += 1
+                if failures == 1:
+                    log.warning("report_not_taken", reason=str(error))
                 await asyncio.sleep(REGISTRY_RETRY.after(failures))
                 self._to_report.set()
 

@@ -8,7 +8,7 @@ import os
 import socket
 import stat
 import struct
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple, cast
 from urllib.parse import quote
 
@@ -170,13 +170,16 @@ class Driver:
         self.path = path
         self._channel = _UnixChannel(path)
 
-    async def call(self, name: str, request: Mapping[str, Any], *, timeout_seconds: float) -> dict[str, Any]:
-        """The answer of one of `csi.CALLS`. Raises CallFailed, after `timeout_seconds` at the latest.
+    async def call(
+        self, name: str, request: Mapping[str, Any], *, timeout_seconds: float, known: Collection[str] = ()
+    ) -> dict[str, Any]:
+        """The answer of one of `csi.CALLS`. Raises CallFailed, after `timeout_seconds` at the latest. `known`: secrets
+        that the driver may have from earlier calls.
 
         Cancelling it cancels the call on the wire; the driver may still execute it.
         """
         call = csi.CALLS[name]
-        secrets = tuple(_secrets(request))
+        secrets = tuple(_secrets({"secrets": known, "request": request}))
         sent = False
         try:
             async with asyncio.timeout(timeout_seconds):

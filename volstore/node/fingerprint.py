@@ -6,7 +6,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from volstore.node.calls import CallFailed
+from volstore.node.calls import CallFailed, shown
 
 TIMEOUT_SECONDS = 5.0
 """The time limit of each of these calls."""
@@ -15,6 +15,9 @@ NODE_INFO_SECONDS = 60.0
 _LONGEST_NAME = 63
 _LONGEST_ID = 256
 """Bytes of an ID: CSI says 128 for strings, Nomad and others take more."""
+_LONGEST_TOPOLOGY = 4096
+"""Characters of all keys and values, as CSI allows for a map."""
+_LONGEST_KEY = 256
 
 
 class Fingerprint(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,10 +78,9 @@ async def take_fingerprint(driver: Calls) -> Fingerprint:
     node_id = node.get("node_id", "")
     if len(node_id.encode()) > _LONGEST_ID or not node_id.isprintable():
         raise BadDriver(f"NodeGetInfo: node_id has at most {_LONGEST_ID} bytes and no control characters")
-    topology = node.get("accessible_topology")
     return Fingerprint(
         provider=name,
-        version=info.get("vendor_version", "")[:_LONGEST_ID],
+        version=shown(info.get("vendor_version", "").strip())[:_LONGEST_ID],
         controller=controller_rpcs is not None,
         node=node_rpcs is not None,
         plugin_services=services,
@@ -87,8 +89,22 @@ async def take_fingerprint(driver: Calls) -> Fingerprint:
         node_rpcs=node_rpcs or frozenset(),
         node_id=node_id,
         max_volumes=max(0, node.get("max_volumes_per_node", 0)),
-        topology=None if topology is None else topology.get("segments", {}),
+        topology=_topology(node),
     )
+
+
+def _topology(node: dict[str, Any]) -> dict[str, str] | None:
+    """Raises BadDriver: the registry would refuse the whole node, with its other plugins."""
+    if "accessible_topology" not in node:
+        return None
+    segments: dict[str, str] = node["accessible_topology"].get("segments", {})
+    size = sum(len(key) + len(value) for key, value in segments.items())
+    if size > _LONGEST_TOPOLOGY or any(len(key) > _LONGEST_KEY or not key.isprintable() for key in segments):
+        raise BadDriver(
+            f"NodeGetInfo: accessible_topology has at most {_LONGEST_TOPOLOGY} characters, and keys of at most "
+            f"{_LONGEST_KEY} printable ones"
+        )
+    return segments
 
 
 async def probe(driver: Calls) -> bool:

@@ -14,11 +14,14 @@ from volstore.node.fingerprint import Fingerprint
 from volstore.node.plugins import Plugin
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
+from volstore.text import shortened
 
 FIRST_LOOK_SECONDS = 3.0
 """Seconds for which a starting agent waits for its plugins' fingerprints: without them the plugins would seem to be
 gone."""
 _RETRY = Backoff(0.5, 15)
+_LONGEST_HEALTH = 1000
+"""Characters; the registry refuses a node with more than 4,096 bytes there."""
 
 log = structlog.get_logger()
 
@@ -115,7 +118,7 @@ def _common(plugin: Plugin, seen: Fingerprint) -> dict[str, Any]:
     return {
         "PluginID": plugin.id,
         "Healthy": not plugin.why_not,
-        "HealthDescription": plugin.why_not or "healthy",
+        "HealthDescription": shortened(plugin.why_not, _LONGEST_HEALTH) or "healthy",
         "UpdateTime": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
         "Provider": seen.provider,
         "ProviderVersion": seen.version,

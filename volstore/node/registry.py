@@ -26,6 +26,8 @@ POLL_SECONDS = 60.0
 """Seconds for which the registry holds a poll without news."""
 ANSWER_SECONDS = 15.0
 """The time limit for an answer, in seconds."""
+HEARTBEAT_SECONDS = 5.0
+"""That for a heartbeat's answer: another member must get it before the node counts as down."""
 _TEXT = 2048
 
 log = structlog.get_logger()
@@ -54,6 +56,8 @@ class Registry:
         self._transport = OverStreams(tls)
         # Without patience: the agent's loops have their own pauses, and say meanwhile why they wait.
         self._members = Members(Connection(",".join(servers)), self._transport, patience=0)
+        self._answering = servers[0]
+        self._poll_limit: asyncio.Timeout | None = None
         self.known, self.unknown = asyncio.Event(), asyncio.Event()
         """Whether the registry knows this node, according to its answers."""
 
@@ -85,7 +89,14 @@ class Registry:
             raise RegistryUnavailable(str(error)) from None
         if answer.status >= 500 or answer.status == 429:
             raise RegistryUnavailable(f"{answer.server}: {answer.text[:_TEXT] or answer.status}")
+        self._follow(answer.server)
         return answer
+
+    def _follow(self, server: str) -> None:
+        """End the poll when another member answers: it can't tell a silent member from one without news."""
+        if server != self._answering and self._poll_limit is not None and not self._poll_limit.expired():
+            self._poll_limit.reschedule(0)
+        self._answering = server
 
     async def done(self, method: str, path: str, body: Any = None, **options: Any) -> Answer:
         """As `ask`, but also raises Refused."""
@@ -99,9 +110,15 @@ class Registry:
     async def poll(self, index: int) -> Work:
         await self.known.wait()
         parameters = {"index": str(index), "wait": f"{POLL_SECONDS:g}s"} if index else {}
-        answer = await self.ask(
-            "GET", self._own("work"), parameters=parameters, seconds=POLL_SECONDS * 1.2 + ANSWER_SECONDS
-        )
+        try:
+            async with asyncio.timeout(None) as self._poll_limit:
+                answer = await self.ask(
+                    "GET", self._own("work"), parameters=parameters, seconds=POLL_SECONDS * 1.2 + ANSWER_SECONDS
+                )
+        except TimeoutError:
+            raise RegistryUnavailable(f"its member has failed; {self._answering} answers now") from None
+        finally:
+            self._poll_limit = None
         self._must_be_known(answer)
         try:
             return msgspec.json.decode(answer.text, type=Work)
@@ -113,6 +130,10 @@ class Registry:
 
     async def outcome(self, operation_id: str, outcome: Outcome) -> bool:
         answer = await self.ask("PUT", f"/v1/operation/{segment(operation_id)}/outcome", outcome)
+        if answer.status in (400, 413) and outcome.result:
+            # Repeating it can't help. With this code the registry knows that the call may have had its effect.
+            message = f"the registry refuses the driver's answer: {answer.text.strip()[:_TEXT]}"
+            return await self.outcome(operation_id, Outcome(attempt=outcome.attempt, code="INTERNAL", message=message))
         if answer.status == 409:
             log.info("outcome_superseded", operation=operation_id, reason=answer.text.strip()[:_TEXT])
             return False
@@ -151,7 +172,7 @@ class Registry:
 
     async def heartbeat(self) -> float:
         """As `register`. Raises NotKnown, too."""
-        answer = await self.ask("PUT", self._own("heartbeat"))
+        answer = await self.ask("PUT", self._own("heartbeat"), seconds=HEARTBEAT_SECONDS)
         self._must_be_known(answer)
         return _seconds(answer)
 

@@ -10,12 +10,15 @@ from volstore.node.record import ABSENT, DONE, UNDOING, Record, Seen, Target
 from volstore.node.sight import look, unexplained, unlisted
 from volstore.node.steps import STAGING, shows_at_path
 from volstore.node.work import Attachment, AttachmentReport, HostReport, TargetReport, Unexpected
+from volstore.text import shortened
 
 COMING = (
     "its plugin, or a program that it started, may still mount it after a call without an answer: other hosts can have "
     "it ten minutes after that call"
 )
 WAITING, PUBLISHING, PUBLISHED, UNPUBLISHING = "waiting", "publishing", "published", "unpublishing"
+_ALL_ERRORS = 200_000
+"""Characters of all errors in one report. If the registry refused it for its size, no volume could leave this host."""
 
 
 def report(
@@ -32,10 +35,12 @@ def report(
     """The report of everything that is or may be here. `waits`: the reasons why items aren't in their desired state."""
     attachments: list[AttachmentReport] = []
     unexpected: list[Unexpected] = []
+    most = _ALL_ERRORS // max(1, sum(map(len, waits.values())))
     for key in sorted(records.keys() | desired.keys()):
         record, wanted = records.get(key), desired.get(key)
         seen = look(table, paths, key, record, wanted, is_device)
-        if found := _attachment(key, record, seen, wanted, waits.get(key, {})):
+        why = {item: shortened(text, most) for item, text in waits.get(key, {}).items()}
+        if found := _attachment(key, record, seen, wanted, why):
             attachments.append(found)
         if record is not None:
             unexpected += unlisted(seen, paths, key, record, wanted)

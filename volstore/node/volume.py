@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from volstore.node.codes import BACKOFFS, WAITS
 from volstore.node.transitions import NOT_MOUNTED
+from volstore.node.work import Attachment
 
 
 @dataclass
@@ -23,6 +24,8 @@ class Volume:
     """`waits`: the reasons why items aren't in their desired state. `doubts_end`: when a failed call can no longer take
     effect. `calls_end`: when an unanswered call has certainly ended. `forgotten`: the epoch of the attachment whose
     record was removed; until the registry has processed the report, its work still lists the volume here.
+    `secrets` and `options`: what its set-up told the driver in confidence. The work lacks the secrets once the volume
+    leaves, but the driver's errors may still quote them.
     """
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -33,6 +36,14 @@ class Volume:
     doubts_end: float | None = None
     calls_end: float | None = None
     forgotten: int | None = None
+    secrets: tuple[str, ...] = field(default=(), repr=False)
+    options: tuple[str, ...] = field(default=(), repr=False)
+
+    def is_wanted_as(self, desired: Attachment) -> None:
+        """Its work has changed, for example by new secrets or another claim: try again at once."""
+        self.pauses.clear()
+        self.secrets = tuple(desired.secrets.values()) or self.secrets
+        self.options = (*desired.mount_flags, *desired.publish_context.values())
 
     def resting(self, now: float) -> dict[str, str]:
         """The resting items with their reasons. Failures are counted until a success."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 import structlog
 
@@ -49,11 +49,12 @@ class NotWritten(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Worker:
-    """Executes steps of any volume. The caller must run at most one step of a volume at a time."""
+    """Executes steps of a volume, whose `secrets` no text shows. The caller must run one step of it at a time."""
 
     host: Host
     journal: Journal
-    call_seconds: float = CALL_SECONDS
+    call_seconds: float
+    secrets: tuple[str, ...] = field(repr=False)
 
     async def do(
         self,
@@ -235,7 +236,7 @@ class Worker:
     async def _call(self, plugin: Plugin, name: str, request: dict[str, object]) -> Outcome:
         async with plugin.node_calls:
             try:
-                await plugin.driver.call(name, request, timeout_seconds=self.call_seconds)
+                await plugin.driver.call(name, request, timeout_seconds=self.call_seconds, known=self.secrets)
             except CallFailed as error:
                 return Outcome(classify(name, error.code), str(error), answered=error.answered)
         return Outcome()

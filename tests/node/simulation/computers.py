@@ -175,7 +175,9 @@ class Driver:
         """As `volstore.node.calls.Driver.ended`."""
         return not self.up or self.process != self.asked
 
-    async def call(self, name: str, request: dict[str, Any], *, timeout_seconds: float) -> dict[str, Any]:
+    async def call(
+        self, name: str, request: dict[str, Any], *, timeout_seconds: float, known: tuple[str, ...] = ()
+    ) -> dict[str, Any]:
         world, loop = self.computer.world, asyncio.get_running_loop()
         if not self.up:
             raise CallFailed(name, NOT_SENT, "nothing listens")

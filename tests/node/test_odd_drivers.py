@@ -1,0 +1,73 @@
+"""What drivers say is no reason for the registry to refuse a node, and shows no secret."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import msgspec
+import pytest
+
+from tests.csi.driver import SECRET, Fault
+from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
+from volstore.http.endpoints.node_report import FINGERPRINT
+from volstore.http.server.settings import HttpSettings
+from volstore.node import registration, reporting
+from volstore.node.calls import CallFailed
+from volstore.node.fingerprint import BadDriver, take_fingerprint
+from volstore.node.mountinfo import MountTable
+from volstore.node.paths import Paths, VolumeKey
+from volstore.node.plugins import Plugin, PluginSettings
+
+
+class Says:
+    """A driver with both services. `changes`: answers or errors by call."""
+
+    def __init__(self, **changes: dict[str, Any] | CallFailed) -> None:
+        self._answers = {
+            "GetPluginInfo": {"name": "odd.csi.test"},
+            "GetPluginCapabilities": {"capabilities": [{"service": {"type": "CONTROLLER_SERVICE"}}]},
+            **changes,
+        }
+
+    async def call(self, name: str, request: dict[str, Any], *, timeout_seconds: float) -> dict[str, Any]:
+        answer = self._answers.get(name, {})
+        if isinstance(answer, CallFailed):
+            raise answer
+        return answer
+
+
+@pytest.mark.parametrize("text", ["1.2\n", "1.2\n\x1b[0m" * 100, "\U0001f4be" * 4096], ids=["line", "lines", "long"])
+async def test_any_version_and_health_can_be_registered(text: str) -> None:
+    seen = await take_fingerprint(Says(GetPluginInfo={"name": "odd.csi.test", "vendor_version": text}))
+    plugin = Plugin(PLUGIN, PluginSettings("/x.sock"), lambda id: None)
+    plugin.why_not = text
+    assert FINGERPRINT.read(registration._common(plugin, seen)).provider_version.startswith(text[:3])
+
+
+async def test_a_huge_topology_spoils_only_its_plugin() -> None:
+    with pytest.raises(BadDriver, match="accessible_topology has at most"):
+        await take_fingerprint(Says(NodeGetInfo={"accessible_topology": {"segments": {"zone": "x" * 70_000}}}))
+
+
+def test_long_errors_of_many_volumes_fit_into_one_report() -> None:
+    desired = {VolumeKey(PLUGIN, f"v{n}"): attachment(claim(), external_id=f"v{n}") for n in range(1000)}
+    waits = dict.fromkeys(desired, dict.fromkeys(("", "a1"), "failed: " + "\U0001f4be" * 4096))
+    report = reporting.report(
+        MountTable([]), Paths(), {}, desired, waits, boot_id="b", work_index=1, is_device=lambda path: False
+    )
+    assert len(json.dumps(msgspec.to_builtins(report))) < HttpSettings().max_body_bytes
+    assert all(one.error.startswith("failed: ") for one in report.attachments)
+
+
+@needs_root
+@pytest.mark.parametrize("call", ["NodeUnpublishVolume", "NodeUnstageVolume"])
+def test_a_secret_of_an_earlier_call_is_blanked_out(world: World, call: str) -> None:
+    world.volume()
+    world.start_driver(Fault(call=call, kind="fails", times=99, text=f"it was mounted with {SECRET} and pass=word"))
+    world.start_agent()
+    world.want(attachment(claim(), secrets={"password": SECRET}, mount_flags=["pass=word"]))
+    world.published()
+    world.want(attachment(claim(released=True), state="leaving", mount_flags=["pass=word"]))
+    assert "with [secret] and [secret]" in until(world.error, "it has failed")
+    assert SECRET not in world.log.read_text()
