@@ -257,10 +257,7 @@ class Faulty(DirPlugin):
                 return await effect()
             case "makes_node":  # instead of mounting the device
                 await effect()
-                device = Path(target := request["target_path"]).stat()
-                syscalls.unmount(target)
-                Path(target).unlink()
-                os.mknod(target, device.st_mode, device.st_rdev)
+                _replace_by_node(Path(request["target_path"]))
                 return {}
             case "mounts_fuse":  # which ends with this process
                 _mount_fuse(request["target_path"])
@@ -302,6 +299,13 @@ def _mount_later(sign: Path, source: str, target: str, *, shown: bool) -> None:
     """Once there is a file `sign`, in a child that shows the target in its command line or doesn't."""
     told = {**os.environ, "sign": str(sign), "source": source, "target": target}
     subprocess.Popen(["sh", "-c", _LATE_MOUNT, *([target] if shown else [])], env=told)
+
+
+def _replace_by_node(target: Path) -> None:
+    device = target.stat()
+    syscalls.unmount(str(target))
+    target.unlink()
+    os.mknod(target, device.st_mode, device.st_rdev)
 
 
 def _mount_fuse(target: str) -> None:

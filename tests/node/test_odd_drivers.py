@@ -1,4 +1,4 @@
-"""What drivers say is no reason for the registry to refuse a node, and shows no secret."""
+"""Drivers with odd texts, or with a service that doesn't work, stall no node and give away no secret."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from tests.csi.driver import SECRET, Fault
+from tests.csi.fleet import Fleet
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
 from volstore.http.endpoints.node_report import FINGERPRINT
 from volstore.http.server.settings import HttpSettings
@@ -71,3 +72,24 @@ def test_a_secret_of_an_earlier_call_is_blanked_out(world: World, call: str) -> 
     world.want(attachment(claim(released=True), state="leaving", mount_flags=["pass=word"]))
     assert "with [secret] and [secret]" in until(world.error, "it has failed")
     assert SECRET not in world.log.read_text()
+
+
+async def test_a_controller_needs_no_working_node_service() -> None:
+    driver = Says(NodeGetInfo=CallFailed("NodeGetInfo", "INTERNAL", "this is no machine of our cloud"))
+    seen = await take_fingerprint(driver, as_node=False)
+    assert (seen.controller, seen.node) == (True, False)
+
+
+@needs_root
+def test_a_host_registers_only_the_service_that_works_there(fleet: Fleet) -> None:
+    """Otherwise a host without the storage's credentials may be chosen for every attach."""
+    worker, controller = fleet.host("h1"), fleet.host("h2")
+    for host, flag in ((worker, "--node-only"), (controller, "--controller-only")):
+        host.start_driver()
+        host.start_agent(flag, PLUGIN)
+    until(lambda: fleet.node(controller.id).get("CSIControllerPlugins"), controller.text)
+    worker.ready()
+    assert not fleet.node(worker.id)["CSIControllerPlugins"]
+    assert not fleet.node(controller.id)["CSINodePlugins"]
+    fleet.volume()
+    assert (worker.mount() / "data").read_text() == "precious"

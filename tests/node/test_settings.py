@@ -34,6 +34,11 @@ def test_input_that_is_no_pair_is_refused() -> None:
         load({"meta": ("rack",)}, {}, None)
 
 
+def test_a_plugin_needs_one_of_its_services() -> None:
+    with pytest.raises(SettingsError, match="name it in one, or in neither"):
+        load({"plugins": ["a=/a.sock"], "node_only": ["a"], "controller_only": ["a"]}, {}, None)
+
+
 def test_a_server_that_speaks_no_http_is_refused() -> None:
     with pytest.raises(SettingsError, match="bad address 'ftp://x': write one like http://"):
         load({"servers": ["10.0.0.1:4646", "ftp://x"]}, {}, None)

@@ -51,6 +51,8 @@ _OPTIONS: tuple[tuple[str, str, str, bool], ...] = (
     ("key-file", "key_file", "Its key, PEM. [key_file]", False),
     ("trust-read-only", "trust_read_only", "A plugin's ID: its read-only block devices are. [trust_read_only]", True),
     ("unverified", "unverified", "A plugin's ID: don't check its mounts in mountinfo. [unverified]", True),
+    ("node-only", "node_only", "A plugin's ID: don't use its controller on this host. [node_only]", True),
+    ("controller-only", "controller_only", "A plugin's ID: mount nothing with it here. [controller_only]", True),
 )
 
 

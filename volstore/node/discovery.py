@@ -15,7 +15,7 @@ from pathlib import Path
 
 import structlog
 
-from volstore.node.plugins import Plugins, PluginSettings
+from volstore.node.plugins import PluginChoices, Plugins
 
 LOOK_SECONDS = 1.0
 MOST_PLUGINS = 64
@@ -27,11 +27,10 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class PluginDirectory:
-    """The directory, and the IDs of the plugins with other than the default settings."""
+    """The directory, and the settings of its plugins."""
 
     path: Path
-    trust_read_only: frozenset[str] = frozenset()
-    unverified: frozenset[str] = frozenset()
+    choices: PluginChoices
 
 
 class Discovery:
@@ -76,8 +75,6 @@ class Discovery:
             return f"{socket} is too long for a socket: at most {_LONGEST_SOCKET} bytes"
         if len(self._plugins.all()) >= MOST_PLUGINS:
             return f"this agent has {MOST_PLUGINS} plugins already"
-        self._plugins.add(
-            id, PluginSettings(str(socket), id in directory.trust_read_only, id not in directory.unverified)
-        )
+        self._plugins.add(id, directory.choices.settings(id, str(socket)))
         log.info("plugin_found", plugin=id, socket=str(socket))
         return ""

@@ -55,8 +55,9 @@ class Calls(Protocol):
     async def call(self, name: str, request: dict[str, Any], *, timeout_seconds: float) -> dict[str, Any]: ...
 
 
-async def take_fingerprint(driver: Calls) -> Fingerprint:
-    """Raises CallFailed and BadDriver."""
+async def take_fingerprint(driver: Calls, *, as_controller: bool = True, as_node: bool = True) -> Fingerprint:
+    """Raises CallFailed and BadDriver. Many drivers offer both services on each host, although only one works there:
+    the operator may rule out the other."""
     info = await _ask(driver, "GetPluginInfo")
     name = info.get("name", "")
     if not name or len(name.encode()) > _LONGEST_NAME or not name.isprintable():
@@ -64,10 +65,12 @@ async def take_fingerprint(driver: Calls) -> Fingerprint:
     plugin = await _ask(driver, "GetPluginCapabilities")
     services = _named(plugin, "service")
     # The plugin's capabilities cover all its processes. Only a call shows whether this socket has a service.
-    controller_rpcs = await _served(driver, "ControllerGetCapabilities") if "CONTROLLER_SERVICE" in services else None
-    node_rpcs = await _served(driver, "NodeGetCapabilities")
+    controls = as_controller and "CONTROLLER_SERVICE" in services
+    controller_rpcs = await _served(driver, "ControllerGetCapabilities") if controls else None
+    node_rpcs = await _served(driver, "NodeGetCapabilities") if as_node else None
     if controller_rpcs is None and node_rpcs is None:
-        raise BadDriver("the driver serves neither csi.v1.Controller nor csi.v1.Node")
+        wanted = ["csi.v1.Controller"] * as_controller + ["csi.v1.Node"] * as_node
+        raise BadDriver(f"the driver doesn't serve {' or '.join(wanted)}")
     node: dict[str, Any] = {}
     if node_rpcs is not None:
         try:

@@ -25,11 +25,33 @@ MOST_NODE_CALLS = 8
 
 @dataclass(frozen=True, slots=True)
 class PluginSettings:
-    """The operator's settings of a plugin. `socket` is a path; see `PluginView` for the others."""
+    """The operator's settings of a plugin. `socket` is a path. `controller`, `node`: whether that service may be used
+    here. See `PluginView` for the others."""
 
     socket: str
     trust_read_only: bool = False
     verify_mounts: bool = True
+    controller: bool = True
+    node: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class PluginChoices:
+    """The IDs of the plugins with other than the default settings."""
+
+    trust_read_only: frozenset[str]
+    unverified: frozenset[str]
+    node_only: frozenset[str]
+    controller_only: frozenset[str]
+
+    def settings(self, id: str, socket: str) -> PluginSettings:
+        return PluginSettings(
+            socket,
+            trust_read_only=id in self.trust_read_only,
+            verify_mounts=id not in self.unverified,
+            controller=id not in self.node_only,
+            node=id not in self.controller_only,
+        )
 
 
 class Plugin:
@@ -58,7 +80,9 @@ class Plugin:
         wait_seconds = DIAL_SECONDS
         while True:
             try:
-                fingerprint = await take_fingerprint(self.driver)
+                fingerprint = await take_fingerprint(
+                    self.driver, as_controller=self.settings.controller, as_node=self.settings.node
+                )
                 ready = await probe(self.driver)
             except (CallFailed, BadDriver) as error:
                 self._is(f"plugin {self.id} can't be used: {error}")

@@ -14,13 +14,14 @@ from volstore.client import BadAddress
 from volstore.client.connection import servers_of
 from volstore.node.discovery import PluginDirectory
 from volstore.node.paths import BASE
-from volstore.node.plugins import PluginSettings
+from volstore.node.plugins import PluginChoices, PluginSettings
 
 DEFAULT_STATE = Path("/var/lib/volstore/node")
 DEFAULT_SOCKET = Path("/run/volstore/node.sock")
 DEFAULT_SERVER = "http://127.0.0.1:4646"
 _PREFIX = "VOLSTORE_NODE_"
-LISTS = ("servers", "plugins", "trust_read_only", "unverified", "meta")
+_CHOICES = tuple(one.name for one in fields(PluginChoices))
+LISTS = ("servers", "plugins", "meta", *_CHOICES)
 
 
 class SettingsError(Exception):
@@ -65,7 +66,7 @@ _PATHS = (
     "cert_file",
     "key_file",
 )
-NAMES = (*(one.name for one in fields(NodeSettings)), "trust_read_only", "unverified")
+NAMES = (*(one.name for one in fields(NodeSettings)), *_CHOICES)
 
 
 def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str | None) -> NodeSettings:
@@ -101,7 +102,10 @@ def _of_file(path: Path) -> dict[str, Any]:
 
 
 def _checked(given: Mapping[str, Any]) -> NodeSettings:
-    trusted, unverified = set(given.get("trust_read_only", ())), set(given.get("unverified", ()))
+    chosen = {name: frozenset[str](given.get(name, ())) for name in _CHOICES}
+    choices = PluginChoices(**chosen)
+    if both := choices.node_only & choices.controller_only:
+        raise SettingsError(f"plugin {min(both)} is in node_only and in controller_only: name it in one, or in neither")
     plugins: dict[str, PluginSettings] = {}
     for text in given.get("plugins", ()):
         plugin_id, separator, path = str(text).partition("=")
@@ -110,13 +114,11 @@ def _checked(given: Mapping[str, Any]) -> NodeSettings:
             raise SettingsError(f"plugin {text!r}: write it as ID=/path/of/csi.sock")
         if plugin_id in plugins:
             raise SettingsError(f"plugin {plugin_id!r} is given twice")
-        plugins[plugin_id] = PluginSettings(
-            path, trust_read_only=plugin_id in trusted, verify_mounts=plugin_id not in unverified
-        )
+        plugins[plugin_id] = choices.settings(plugin_id, path)
     directory = None
     if given.get("plugin_dir"):
-        directory = PluginDirectory(Path(given["plugin_dir"]).absolute(), frozenset(trusted), frozenset(unverified))
-    elif unknown := (trusted | unverified) - plugins.keys():
+        directory = PluginDirectory(Path(given["plugin_dir"]).absolute(), choices)
+    elif unknown := {id for ids in chosen.values() for id in ids} - plugins.keys():
         raise SettingsError(f"no plugin {', '.join(sorted(unknown))} is given: give it, as ID=/path/of/csi.sock")
     try:
         servers = servers_of(",".join(map(str, given.get("servers") or (DEFAULT_SERVER,))))
