@@ -11,6 +11,7 @@ import pytest
 from tests.csi.driver import SECRET, Fault
 from tests.csi.fleet import Fleet
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
+from tests.node.test_fleet import one_host
 from volstore.http.endpoints.node_report import FINGERPRINT
 from volstore.http.server.settings import HttpSettings
 from volstore.node import registration, reporting
@@ -72,6 +73,16 @@ def test_a_secret_of_an_earlier_call_is_blanked_out(world: World, call: str) -> 
     world.want(attachment(claim(released=True), state="leaving", mount_flags=["pass=word"]))
     assert "with [secret] and [secret]" in until(world.error, "it has failed")
     assert SECRET not in world.log.read_text()
+
+
+@needs_root
+def test_a_failed_mount_says_that_its_call_may_still_come(fleet: Fleet) -> None:
+    host = one_host(fleet)
+    fleet.faults(Fault(call="NodeStageVolume", kind="fails", code="DEADLINE_EXCEEDED", times=99))
+    host.popen("mount", "db1", str(host.user / "db1"))
+    until(lambda: fleet.calls("NodeStageVolume"), host.text)
+    last = host.run("mount", "--wait", "0s", "db1", str(host.user / "db1"))[2].splitlines()[-1]
+    assert last.endswith((reporting.COMING, "volstore mounts shows how far that is")), last
 
 
 async def test_a_controller_needs_no_working_node_service() -> None:

@@ -39,7 +39,7 @@ class Mounting:
         self._problem = problem
         self._registry = registry
         self._claiming = Claiming(registry, problem)
-        self._undoing: dict[str, asyncio.Task[None]] = {}
+        self._undoing: dict[str, asyncio.Task[str]] = {}
         """Tasks that undo mounts, by allocation. They go on without their caller."""
 
     def allocation_id(self, namespace: str, volume: str, path: str) -> str:
@@ -116,7 +116,7 @@ class Mounting:
                 raise Failed(f"{error}; it is still being undone: volstore mounts shows how far that is") from None
             if (problem := undoing.exception()) is not None:
                 raise Failed(f"{error}; it can't be undone: {problem}") from None
-            raise Failed(f"{error}; nothing of it is left") from None
+            raise Failed(f"{error}; {undoing.result()}") from None
 
     def there(self, wanted: Wanted) -> tuple[str, Target] | None:
         """The mount and its path, if an earlier request has completed it and it stays."""
@@ -182,15 +182,15 @@ class Mounting:
     def _why(self, one: Attachment) -> str:
         return self._agent.waits(VolumeKey(one.plugin_id, one.external_id)).get(STAGING, "")
 
-    def undo(self, wanted: Wanted) -> asyncio.Task[None]:
-        """Undo a failed or abandoned mount, in a task that ends by itself."""
+    def undo(self, wanted: Wanted) -> asyncio.Task[str]:
+        """Undo a failed or abandoned mount, in a task that ends by itself. Its result says what is left."""
         allocation_id = self.allocation_id(wanted.namespace, wanted.volume, wanted.path)
 
-        async def end() -> None:
-            async for _ in self._end(wanted.namespace, wanted.volume, allocation_id, wanted.job, force=False):
-                pass
+        async def end() -> str:
+            steps = self._end(wanted.namespace, wanted.volume, allocation_id, wanted.job, force=False)
+            return COMING if COMING in [step.text async for step in steps] else "nothing of it is left"
 
-        def ended(task: asyncio.Task[None]) -> None:
+        def ended(task: asyncio.Task[str]) -> None:
             del self._undoing[allocation_id]
             if not task.cancelled() and (problem := task.exception()) is not None:
                 log.warning("mount_not_undone", volume=wanted.volume, path=wanted.path, reason=str(problem))
