@@ -17,7 +17,7 @@ import pytest
 
 from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, needs_root, until
-from tests.node.test_leaving import _MAPS, mounted, release, running
+from tests.node.test_leaving import _MAPS, container, mounted, release, running
 from volstore.node import mountinfo, namespaces, syscalls, users
 
 pytestmark = needs_root
@@ -197,3 +197,42 @@ def test_a_writer_of_a_device_node_holds_the_volume(world: World, force: bool) -
         world.want(disk(claim(released=True, force=force), state="leaving"))
         until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
         assert f"[{pid}]" in world.error()
+
+
+def test_a_container_with_the_hosts_root_does_not_pass_for_the_driver(world: World) -> None:
+    """As with `-v /srv/db:/data -v /:/host`: it has the target, too, and got it after its own mount."""
+    world.volume()
+    for name in ("inside", "host"):
+        (world.root / name).mkdir()
+    base = world.paths.base
+    script = f"mount --bind {mounted(world)} {world.root}/inside; mount --rbind {base} {world.root}/host"
+    with container(f"{script}; umount -l {base}") as pid:
+        assert f"[{pid}]: stop that container" in refusal(world)
+    goes(world)
+
+
+@pytest.mark.parametrize(
+    ("mode", "script"),
+    [
+        ("write", "mount -o bind,ro {path} {inside}"),
+        ("read", "mount -o bind,ro {path} {inside}"),
+        ("write", "mount -o bind,ro {path} {inside}; exec 3< {inside}/data; umount -l {inside}"),
+    ],
+)
+def test_a_reader_holds_a_disks_own_file_system(world: World, mode: str, script: str) -> None:
+    """It stays mounted for the reader, and writes to the disk when that one ends."""
+    volume, image = world.volume(), world.block(size=4 << 20)
+    subprocess.run(["mkfs.ext4", "-q", "-d", volume, image], check=True)
+    subprocess.run(["mount", "-o", "loop", image, volume], check=True)
+    (inside := world.root / "inside").mkdir()
+    held = partial(claim, path=str(world.user / "db"), mode=mode)
+    world.start_driver()
+    world.start_agent()
+    world.want(attachment(held()))
+    world.published()
+    with container(script.format(path=held().path, inside=inside)) as pid:
+        world.want(attachment(held(released=True), state="leaving"))
+        until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
+        assert f"[{pid}]" in world.error()
+    world.want(attachment(held(released=True, force=True), state="leaving"))
+    until(lambda: world.state("a1") == "gone", world.error)

@@ -100,14 +100,11 @@ class Host:
         """The processes with a path in their command line, as `mount` has; empty if there are none."""
         return ", ".join(users.naming(path))
 
-    async def other_mount(self, key: VolumeKey, item: str, path: str, *, idle: bool) -> str:
-        return await users.other_mount(self.paths, key, item, path, idle=idle)
+    async def other_mount(self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool) -> str:
+        return await users.other_mount(self.paths, key, item, path, idle=idle, last=last)
 
     def may_detach(self, path: str) -> bool:
-        """Whether a forced unmount may leave the mount to its readers. Raises Refused if processes could still write.
-
-        A disk's own file system stays mounted for its last reader, and writes to the disk when that one ends.
-        """
+        """Whether a forced unmount may leave the mount to its readers. Raises Refused if there are writers."""
         mounts = self.table().at(path)
         writable = not mounts[-1].read_only if mounts else self.shows_block_device(path)
         if writable and (found := users.writing(path)):
@@ -115,7 +112,7 @@ class Host:
                 f"{', '.join(found)} would go on writing to {path} after it was unmounted: end that first, or turn "
                 "this machine off and fence the node"
             )
-        return not any(one.root == "/" and (one.fs_type == "btrfs" or one.device[:2] != "0:") for one in mounts)
+        return not any(one.is_of_a_disk for one in mounts)
 
     async def unmount_tree(self, path: str) -> None:
         """Unmount at a path and below it, and remove the empty directories in it: a driver may have mounted on one,

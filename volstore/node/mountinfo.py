@@ -36,6 +36,12 @@ class Mount(NamedTuple):
         return "ro" in self.options
 
     @property
+    def is_of_a_disk(self) -> bool:
+        """Whether it shows a disk's own file system. That stays mounted for its last reader, and writes to the disk
+        when that one ends."""
+        return self.root == "/" and (self.fs_type == "btrfs" or not self.device.startswith("0:"))
+
+    @property
     def origin(self) -> tuple[str, str]:
         """The origin of the content: equal for a mount and a bind of it."""
         return self.device, self.root

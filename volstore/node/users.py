@@ -72,10 +72,10 @@ def naming(path: str) -> list[str]:
     return named(lambda process: os.fsencode(path) in (process / "cmdline").read_bytes())
 
 
-async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idle: bool) -> str:
+async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool) -> str:
     """Describes a writable mount that somebody made of a target, as a container has; "" if there is none. It would
     outlast our unmount, and the kernel doesn't call the target busy for it. `path` is the user's. `idle`: also one in
-    which no process writes now.
+    which no process writes now. `last`: no other target is left, so a disk's file system must lose its readers, too.
     """
     target, table = paths.target(key, item), mountinfo.read()
     if idle and (user := await _device_user(target, key)):
@@ -83,6 +83,9 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
     if not table.at(target):
         return ""
     volume = table.at(target)[-1]
+    readers = last and volume.is_of_a_disk
+    if volume.read_only and not readers and not item.startswith(NAMELESS):
+        return ""
     here = [mount for mount in table if _shows(mount, volume)]
     # The table is in the order of mounting: earlier mounts are the driver's sources.
     drivers = tuple(mount.point for mount in here[: here.index(volume)])
@@ -101,14 +104,14 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
             return f"an overlay at {point} writes to the volume, for {', '.join(_users(namespace))}"
         for at, mount in enumerate(mounts):
             # Without a record, any bind on this host may be the user's path.
-            harmless = mount.read_only and not (home and item.startswith(NAMELESS))
+            harmless = mount.read_only and not readers and not (home and item.startswith(NAMELESS))
             if harmless or mount.origin in others or mount.point.endswith(drivers):
                 continue
             ours = key.hash in mount.point or bool(path and mount.point.endswith(path))
             if ours and home:
                 continue  # the kernel refuses to unmount it while it is used
-            if start is not None and at < start and not ours:
-                continue
+            if start is not None and at < start and not ours and mounts[start].shared:
+                continue  # the driver's source: only a namespace that shares the target can have mounted it
             # A copy of our mount ends with it. One that has outlasted it counts as any other mount.
             follows = ours and start is not None and (key.hash in mount.point or bool(table.at(path)))
             follows = follows or (bool(table.at(path)) and _is_propagated(table, path, namespace, mount.point))
@@ -118,7 +121,8 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
         return ""  # the costly search of all open files comes once, after the user's path is gone
     for some, mount_ids in visible:
         for process in some:
-            if await _writes_unseen(process, mount_ids, volume, path) and (who := named(Path.exists, [process])):
+            unseen = await _uses_unseen(process, mount_ids, volume, path, readers=readers)
+            if unseen and (who := named(Path.exists, [process])):
                 return f"a lazily unmounted or foreign mount of the volume is open in {who[0]}"
     return ""
 
@@ -171,8 +175,9 @@ def _overlay_on(namespace: Namespace, *paths: str) -> str:
     return ""
 
 
-async def _writes_unseen(process: Path, mount_ids: set[int], volume: Mount, path: str) -> bool:
-    """Whether it can write to the volume through a mount that its namespace lacks, as after `umount -l`."""
+async def _uses_unseen(process: Path, mount_ids: set[int], volume: Mount, path: str, *, readers: bool) -> bool:
+    """Whether it can write to the volume through a mount that its namespace lacks, as after `umount -l`. `readers`:
+    reading counts, too."""
     try:
         links = [*processes.handles(process), *processes.shared_mappings(process)]
     except OSError:  # it has ended meanwhile
@@ -185,7 +190,7 @@ async def _writes_unseen(process: Path, mount_ids: set[int], volume: Mount, path
         found = syscalls.file_facts(link) if name.startswith("/") else None
         if found is None or found.device != volume.device or not found.mount_id or found.mount_id in mount_ids:
             continue
-        if found.inode in others or stat.S_ISCHR(found.mode) or not _may_write_in(link):
+        if found.inode in others or stat.S_ISCHR(found.mode) or not (readers or _may_write_in(link)):
             continue
         if volume.root == "/" or _is_in(name, volume.point) or (path and _is_in(name, path)):
             return True

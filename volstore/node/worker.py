@@ -185,9 +185,11 @@ class Worker:
             return
         if desired is not None and desired.access_mode == "multi-node-multi-writer" and not item.startswith(NAMELESS):
             return
-        writers = [id for id, one in record.targets.items() if not one.read_only and one.progress.phase != ABSENT]
-        path = record.targets[item].path
-        if writers == [item] and (other := await self.host.other_mount(record.key, item, path, idle=idle)):
+        there = [id for id, one in record.targets.items() if one.progress.phase != ABSENT]
+        last = there == [item] and not (desired is not None and desired.access_mode.endswith("reader-only"))
+        if not last and [id for id in there if not record.targets[id].read_only] != [item]:
+            return
+        if other := await self.host.other_mount(record.key, item, record.targets[item].path, idle=idle, last=last):
             raise Refused(f"{other}: stop that container, or unmount it there")
 
     def _is_with_another_agent(self, record: Record) -> bool:

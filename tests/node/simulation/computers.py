@@ -301,7 +301,7 @@ class HostSide:
     def may_detach(self, path: str) -> bool:
         return True
 
-    async def other_mount(self, key: VolumeKey, item: str, path: str, *, idle: bool) -> str:
+    async def other_mount(self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool) -> str:
         """There are no containers."""
         return ""
 
