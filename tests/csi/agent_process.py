@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from tests.csi.driver import write_whole
+from volstore.node import agent as node_agent
 from volstore.node.agent import Agent
 from volstore.node.host import Host, read_boot_id
 from volstore.node.journal import Journal
@@ -33,6 +34,7 @@ class AgentSettings(msgspec.Struct, kw_only=True):
     call_seconds: float = 5.0
     clean_apart_seconds: float = 0.3
     late_seconds: float = 0.5
+    report_apart_seconds: float = node_agent.REPORT_APART_SECONDS
     boot_id: str = ""
     die_at_write: int = 0
     die_after_write: bool = False
@@ -120,6 +122,7 @@ async def run(settings: AgentSettings) -> None:
         }
         return Plugins(chosen, on_change)
 
+    node_agent.REPORT_APART_SECONDS = settings.report_apart_seconds
     agent = Agent(
         Host(Paths(settings.base)),
         DyingJournal(settings.state, settings),

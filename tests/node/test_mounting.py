@@ -158,6 +158,14 @@ def test_a_mount_that_vanished_is_made_again(world: World) -> None:
     until(lambda: len(world.calls("NodePublishVolume")) == 2 and world.mounts(world.target()) == 1, "it is back")
 
 
+def test_a_lone_mount_is_reported_at_once(world: World) -> None:
+    world.volume()
+    world.start_driver()
+    world.start_agent(report_apart_seconds=3600)
+    world.want(attachment(claim(path=str(world.user / "db"))))
+    world.published()
+
+
 def test_a_busy_volume_stays_and_the_reason_names_the_process(world: World) -> None:
     world.volume()
     world.start_driver()

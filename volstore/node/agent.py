@@ -7,6 +7,7 @@ change (work, mounts, a plugin's health, the end of a pause) leads to a new comp
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import time
 from collections.abc import Callable, Collection, Mapping
@@ -27,7 +28,7 @@ from volstore.node.paths import Paths, VolumeKey
 from volstore.node.plugins import Plugins
 from volstore.node.record import ABSENT, Record, Seen
 from volstore.node.sight import look
-from volstore.node.steps import FORGET, PUBLISH, STAGE, Step, next_step, wanted
+from volstore.node.steps import BIND, FORGET, PUBLISH, STAGE, Step, next_step, wanted
 from volstore.node.transitions import Outcome, calls_over, died, doubts_over, forced, given_up, loaded, rebuilt
 from volstore.node.volume import Volume
 from volstore.node.work import LEAVING, Attachment, HostReport, RegistryUnavailable, Reports, Work, WorkSource
@@ -87,6 +88,8 @@ class Agent:
         """Whether this agent has had a record of the volume since the fence."""
         self._volumes: dict[VolumeKey, Volume] = {}
         self._to_report = asyncio.Event()
+        self._awaited = asyncio.Event()
+        """A user waits for the next report, and no other step is under way that it could include."""
 
     async def run(self) -> None:
         """Until cancelled. Raises JournalError and Refused if the host can't be used."""
@@ -323,6 +326,8 @@ class Agent:
         if outcome.kind == CERTAIN:
             log.info("step_done", step=step.kind, plugin=key.plugin_id, volume=key.external_id, allocation=step.item)
             volume.pauses.pop(step.item, None)
+            if step.kind == BIND and all(one is volume or one.task is None for one in self._volumes.values()):
+                self._awaited.set()
             if (progress := record.progress(step.item)) is not None and progress.clean:
                 volume.rest(step.item, now + self._clean_apart, "an earlier call may still be carried out")
             return
@@ -335,7 +340,10 @@ class Agent:
         failures = 0
         while True:
             await self._to_report.wait()
-            await asyncio.sleep(REPORT_APART_SECONDS)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(REPORT_APART_SECONDS):
+                    await self._awaited.wait()
+            self._awaited.clear()
             self._to_report.clear()
             if self.work is None:
                 continue
