@@ -5,16 +5,18 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import astuple
 
-from tests.core.attach.test_attachments import fleet, managed, release, row, take
+from tests.core.attach.test_attachments import fleet, managed, release, row, take, the
 from tests.core.attach.test_sharing import restored
 from tests.core.machine import Machine, fingerprint, node
 from tests.core.test_levels import begin_restore
 from volstore.agent import sweep
 from volstore.core.attach.commands import CloseAttempt, FenceHost, PutManagedNode, ReportHost
+from volstore.core.attach.restored import waits
 from volstore.core.attach.rows import UnexpectedMount
 from volstore.core.command_levels import level_of, older_form
 from volstore.core.commands import Command, DeleteNode, RestoreBackup, SetNodeStatus, SweepNode
 from volstore.core.model import NodeInfo
+from volstore.node.paths import Paths, VolumeKey
 
 MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")
 FENCE, LIFT = FenceHost("n1", True, force=True), FenceHost("n1", False)
@@ -132,3 +134,20 @@ def test_a_restore_does_not_forget_what_a_silent_host_has(known: bool, fenced: b
     assert answer(machine, "OK") == ("detach", "n1", "n2")
     assert take(machine, "a2") == (200, "")
     assert machine.do(LIFT).status == 409
+
+
+@pytest.mark.parametrize(
+    "path", [Paths().staging(VolumeKey("p", "ext-v")), Paths().target(VolumeKey("p", "ext-v"), "a")]
+)
+@pytest.mark.parametrize("fenced", [False, True])
+def test_a_mount_of_which_only_the_path_is_known_holds_up_other_hosts(path: str, fenced: bool) -> None:
+    machine = fleet(attaches=False)
+    tell(machine, "n1", UnexpectedMount(path))
+    assert take(machine, "a2")[0] == 200
+    for one in (machine, machine.restored()):
+        assert "node n1 has a mount of it" in waits(one.state, the(one, "n2"))
+    if fenced:
+        machine.done(FENCE)
+    else:
+        tell(machine, "n1", UnexpectedMount(Paths().staging(VolumeKey("p", "another"))))
+    assert waits(machine.state, the(machine, "n2")) == ""

@@ -59,3 +59,7 @@ def test_a_host_without_records_cleans_up_by_itself(seed: int) -> None:
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_registry_that_is_recovered_from_an_outdated_disk_gives_no_disk_to_two_hosts(seed: int) -> None:
     assert World(seed, loses=True).run(FAULTY_SECONDS) == ""
+
+
+def test_a_mount_that_both_agent_and_registry_have_forgotten_keeps_its_disk() -> None:
+    assert World(920009, loses=True, forgets=True, level=8).run(FAULTY_SECONDS) == ""

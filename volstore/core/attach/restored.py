@@ -67,7 +67,18 @@ def waits(state: State, row: Attachment) -> str:
     call = state.attachments.call(row.operation_id)
     if call is not None:
         return call_waits(state, call)
-    return set_up_waits(state, row) if row.state == ATTACHED else ""
+    return (set_up_waits(state, row) or _mounted_elsewhere(state, row)) if row.state == ATTACHED else ""
+
+
+def _mounted_elsewhere(state: State, row: Attachment) -> str:
+    """Another host may have lost its record of the volume, and the registry its claim. Only the path tells then."""
+    others = [id for id in state.attachments.nameless_on(row.plugin_id, row.external_id) if id != row.node_id]
+    if not others or row.access_mode in _SHARED:
+        return ""
+    return (
+        f"node {others[0]} has a mount of it that nothing lists: unmount it there (volstore node volumes {others[0]} "
+        "shows the path), or fence that node"
+    )
 
 
 def set_up_waits(state: State, row: Attachment) -> str:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterator
+from hashlib import sha256
 from typing import Any
 
 from msgspec.structs import replace
@@ -16,6 +18,8 @@ LONGEST_UNEXPECTED = 1000
 """The most unexpected mounts stored for one node."""
 MOST_MOVED = 10_000
 """The most volumes for which the last change of their attachments is remembered."""
+_DISK_IN_PATH = re.compile(r"/[sp]/([0-9a-f]{16})(?=/|$)")
+"""Agents name their directories by a hash of plugin and external ID (node/paths.py)."""
 
 
 class Attachments:
@@ -29,6 +33,7 @@ class Attachments:
         "_by_plugin",
         "_by_volume",
         "_moved",
+        "_nameless",
         "_note",
         "_unheard",
         "_unlisted",
@@ -53,6 +58,7 @@ class Attachments:
         self._by_plugin: dict[str, dict[str, None]] = {}
         self._assigned: dict[str, dict[str, None]] = {}
         self._unlisted: dict[tuple[str, str], dict[str, None]] = {}
+        self._nameless: dict[str, dict[str, None]] = {}
         self._unheard: dict[str, None] = {}
         self._moved: OrderedDict[tuple[str, str], int] = OrderedDict()
         self.moved_floor = 0
@@ -88,6 +94,12 @@ class Attachments:
     def unlisted_on(self, plugin_id: str, external_id: str) -> list[str]:
         """The nodes that reported the volume although it isn't listed there, in order: refusals name one."""
         return sorted(self._unlisted.get((plugin_id, external_id), ()))
+
+    def nameless_on(self, plugin_id: str, external_id: str) -> list[str]:
+        """The nodes that reported a mount of the volume without knowing which volume it is, in order."""
+        if not self._nameless:
+            return []
+        return sorted(self._nameless.get(sha256(f"{plugin_id}\0{external_id}".encode()).hexdigest()[:16], ()))
 
     def unheard(self) -> list[str]:
         """The nodes that haven't reported since `restored_at`."""
@@ -138,6 +150,10 @@ class Attachments:
         for one in new.unexpected if new is not None else ():
             if one.external_id and new is not None:
                 self._unlisted.setdefault((one.plugin_id, one.external_id), {})[new.id] = None
+        for hash, id in _nameless_disks(old):
+            _discard(self._nameless, hash, id)
+        for hash, id in _nameless_disks(new):
+            self._nameless.setdefault(hash, {})[id] = None
         if new is not None and new.reported_index < self.restored_at:
             self._unheard[new.id] = None
         elif host := new or old:
@@ -217,6 +233,14 @@ class Attachments:
             found[self.rows.name] = lambda row: self._index(self.rows.load(row))
             found[self.calls.name] = lambda row: self._index_call(self.calls.load(row))
         return found
+
+
+def _nameless_disks(host: Host | None) -> list[tuple[str, str]]:
+    """The hash and the node of each mount whose agent has lost its record. A fenced host counts as off."""
+    if host is None or host.fenced:
+        return []
+    paths = (one.path for one in host.unexpected if not one.external_id)
+    return [(hash, host.id) for path in paths for hash in _DISK_IN_PATH.findall(path)]
 
 
 def _discard(index: dict, key: object, member: object) -> None:  # type: ignore[type-arg]  # of any keys
