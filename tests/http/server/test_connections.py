@@ -321,3 +321,20 @@ async def test_a_server_stops_while_handshakes_go_on() -> None:
 async def test_whether_there_is_tls_is_decided_at_the_start(api: Api) -> None:
     with pytest.raises(RuntimeError, match="decided at the start"):
         api.server.use_tls(contexts(trustme.CA())[0])
+
+
+@pytest.mark.parametrize(
+    ("framing", "closes"),
+    [(b"Content-Length: 100000", True), (b"Transfer-Encoding: chunked", True), (b"Content-Length: 10", False)],
+)
+async def test_a_refusal_before_a_large_body_says_that_the_connection_ends(
+    api: Api, framing: bytes, closes: bool
+) -> None:
+    """The rest of the body may get no turn in time. Then the client's next request would meet a closed connection."""
+    reader, writer = await connect(api)
+    writer.write(b"PUT /v1/volume/csi/v?unknown=1 HTTP/1.1\r\nHost: localhost\r\n%b\r\n\r\n" % framing)
+    head = await reader.readuntil(b"\r\n\r\n")
+    writer.close()
+    await writer.wait_closed()
+    assert head.startswith(b"HTTP/1.1 400 ")
+    assert (b"Connection: close" in head) == closes

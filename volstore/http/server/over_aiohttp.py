@@ -14,6 +14,7 @@ from aiohttp.web_request import BaseRequest
 
 from volstore.http.json.replies import Stream
 from volstore.http.server.answers import Answer
+from volstore.http.server.bodies import MUCH
 from volstore.http.server.incoming import expects_continue
 from volstore.http.server.outgoing import LARGE, Outgoing
 
@@ -42,9 +43,7 @@ async def respond(request: BaseRequest, answer: Answer, outgoing: Outgoing) -> w
         if large
         else web.Response(status=status, headers=headers, body=body)
     )
-    if expects_continue(request) and not request.content.is_eof():
-        # The client waits for "100 Continue". It may send its body anyway, so the next bytes can't be interpreted:
-        # close the connection.
+    if not request.content.is_eof() and not _can_skip_body(request):
         response.force_close()
     if large:
         response.content_length = len(body)
@@ -52,6 +51,15 @@ async def respond(request: BaseRequest, answer: Answer, outgoing: Outgoing) -> w
             await response.prepare(request)
             await outgoing.send(body, response.write, partial(_abort, request), request.remote or "")
     return response
+
+
+def _can_skip_body(request: BaseRequest) -> bool:
+    """Whether the connection is good for another request, although this one's body wasn't read.
+
+    A client that waits for "100 Continue" may or may not send its body. A large body waits for turns, and aiohttp
+    closes the connection if that takes long.
+    """
+    return not expects_continue(request) and request.content_length is not None and request.content_length < MUCH
 
 
 def _abort(request: BaseRequest) -> None:
