@@ -17,8 +17,9 @@ from volstore.http.json.scan import weight_at_most
 
 T = TypeVar("T")
 
-_MOST_ROWS, _MOST_BYTES, _MOST_VALUES = 500, 400_000, 20_000
-"""The most of one request. A server stores 1,000 rows, 1 MiB and 20,000 values, and an allocation's IDs count twice."""
+_MOST_ROWS, _MOST_BYTES, _MOST_VALUES = 500, 300_000, 10_000
+"""The most of one request. A server stores 1,000 rows, 1 MiB and 20,000 values. An allocation's IDs count twice, and so
+does a row with text beyond ASCII."""
 _OF_ONE_VOLUME = (
     HTTPStatus.BAD_REQUEST,
     HTTPStatus.NOT_FOUND,

@@ -100,9 +100,10 @@ def stored_batches(name: str, rows: int) -> dict[str, bytes]:
 
     return {
         "distinct keys": batch(b'"%x":"ab"', 690),
-        "distinct wide keys": batch(b'"%b%%x":"%b"' % (wide, wide), 690),
-        "many wide texts": batch(b'"%b%%x":"%b"' % (wide, wide + b"x" * 37), 690 * 28 // max(rows, 28)),
-        "wide texts": batch(b'"%%x":"%b"' % (wide + b"x" * 1000), 14),
+        "distinct wide keys": batch(b'"%b%%x":"%b"' % (wide, wide), 345),
+        "many texts": batch(b'"%%x":"%b"' % (b"x" * 45), 690 * 28 // max(rows, 28)),
+        "many wide texts": batch(b'"%b%%x":"%b"' % (wide, wide + b"x" * 37), 345 * 28 // max(rows, 28)),
+        "wide texts": batch(b'"%%x":"%b"' % (wide + b"x" * 500), 14),
     }
 
 

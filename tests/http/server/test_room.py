@@ -129,19 +129,30 @@ async def test_an_allocation_without_room_is_refused_alone_also_when_the_batch_i
     assert not any("Other" in row.stub for row in api.registry.state.allocations())
 
 
-@pytest.mark.parametrize(("keys", "length", "what"), [(700, 1, "values"), (1, 40_000, "bytes")])
-async def test_nobody_can_send_a_batch_that_holds_every_member(api: Api, keys: int, length: int, what: str) -> None:
-    much, ids = {f"{key}": "x" * length for key in range(keys)}, [f"x{number}" for number in range(30)]
+@pytest.mark.parametrize(
+    ("keys", "value", "escaped", "what"),
+    [
+        (700, "x", True, "values"),
+        (1, "x" * 40_000, True, "bytes"),
+        (1, "\N{GRINNING FACE}" + "x" * 20_000, True, "bytes"),
+        (1, "\N{GRINNING FACE}" + "x" * 20_000, False, "bytes"),
+    ],
+    ids=["values", "bytes", "escaped wide text", "wide text"],
+)
+async def test_nobody_can_send_a_batch_that_holds_every_member(
+    api: Api, keys: int, value: str, escaped: bool, what: str
+) -> None:
+    much, ids = {f"{key}": value for key in range(keys)}, [f"x{number}" for number in range(30)]
     assert await put(api, MANAGEMENT, "allocations", {"Allocations": [stub(id, NodeID="n1") for id in ids]}) == 200
     for secret, name, rows in (
         (client(api, 1, WRITES), "Volumes", [volume(id, Context=much, Topologies=[{"Segments": None}]) for id in ids]),
         (NODE_SECRET, "Allocations", [stub(id, NodeID="n1", Other=much) for id in ids]),
     ):
-        path, body = f"/v1/{name.lower()}", json.dumps({name: rows}).encode()
+        path, body = f"/v1/{name.lower()}", json.dumps({name: rows}, ensure_ascii=escaped).encode()
         for caller in (secret, MANAGEMENT):
             status, _, text = await api.do("PUT", path, data=BytesIO(body), **with_token(caller))
             assert status == 413
-            (advice,) = re.findall(rf"{name}: a batch may store \d+ {what}: send (\d+) at once", text)
+            (advice,) = re.findall(rf"{name}: a batch may store \d+ {what}.*: send (\d+) at once", text)
         fewer = json.dumps({name: rows[: int(advice)]}).encode()
         assert (await api.do("PUT", path, data=BytesIO(fewer), **with_token(MANAGEMENT)))[0] == 200
 

@@ -29,7 +29,8 @@ BODY_WEIGHT = 200_000
 """The bound of a whole batch. `tests.bench.costs` has the memory that follows from it."""
 BATCH_BYTES, BATCH_VALUES = 1024 * 1024, 20_000
 """The most bytes that a batch stores, and the most values in its maps and lists. Every member of the cluster decodes
-them in one turn of its loop."""
+them in one turn of its loop. Text beyond ASCII takes longer there, and up to four bytes a character, so its row counts
+twice."""
 _SURELY_LIGHT = PIECE_WEIGHT // 4
 """The length up to which a body can't weigh more than PIECE_WEIGHT."""
 
@@ -111,10 +112,14 @@ def read_batch(body: bytes, kind: Batch[T]) -> Generator[None, None, tuple[T, ..
                 read.append(_member(body, start, end, kind))
             except Misshapen as error:
                 raise error.inside(len(read)).inside(name) from None
-            size += len(msgspec.msgpack.encode(read[-1]))
-            values += kind.stored_values(read[-1], body[start : min(end, start + PIECE_BYTES)])
+            text = body[start : min(end, start + PIECE_BYTES)]
+            times = 1 if text.isascii() and b"\\u" not in text else 2
+            size += times * len(msgspec.msgpack.encode(read[-1]))
+            values += times * kind.stored_values(read[-1], text)
             if size > BATCH_BYTES or values > BATCH_VALUES:
                 bound = f"{BATCH_BYTES} bytes" if size > BATCH_BYTES else f"{BATCH_VALUES} values"
+                if times > 1:
+                    bound += ", and a row with text beyond ASCII counts twice"
                 raise ApiError(413, f"validation: {name}: a batch may store {bound}: send {len(read) - 1} at once")
             yield
         return tuple(read)
