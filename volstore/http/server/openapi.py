@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from volstore.http.json.indenting import indented
 from volstore.http.json.parameters import PARAMETERS
 from volstore.http.json.replies import JSON, Json, Reply
 from volstore.http.server.call import Call
@@ -40,17 +41,20 @@ _FRESHNESS = {
 def document_route(version: str, served: tuple[Route, ...]) -> Route:
     """The route of the document, which describes all routes in `served` and itself."""
     made = asyncio.Lock()
-    held: list[Json] = []
+    held: dict[bool, Json] = {}
+    """Plain and indented: anybody may ask for both."""
 
-    def make() -> Json:
-        return Json(msgspec.json.encode(document((*served, route), version), order="deterministic"))
+    def make(pretty: bool) -> Json:
+        text = msgspec.json.encode(document((*served, route), version), order="deterministic")
+        return Json(b"".join(indented(text)) if pretty else text)
 
     async def reply(call: Call) -> Reply:
         # Made at the first request, because it would take most of a server's start. A thread keeps the loop free.
+        pretty = call.query.pretty
         async with made:
-            if not held:
-                held.append(await asyncio.to_thread(make))
-        return Reply(json=held[0])
+            if pretty not in held:
+                held[pretty] = await asyncio.to_thread(make, pretty)
+        return Reply(json=held[pretty])
 
     endpoint = Operation(name="openapi", need=nothing, summary="This document", answer=dict[str, Any], reply=reply)
     route = Route("/v1/openapi.json", {"GET": endpoint})
