@@ -449,9 +449,9 @@ async def test_whom_the_body_may_entitle_is_heard(guarded: Api) -> None:
 
 
 async def test_data_that_follows_a_body_that_was_refused_unread_is_no_request(guarded: Api) -> None:
-    """Its body is drained if it comes, and the connection is good for more; nothing in it is taken for a request."""
+    """Nothing in the body is taken for a request. After a small one the connection is good for more."""
     host, port = guarded.url.removeprefix("http://").split(":")
-    for size in (300, 100_000, 700_000):
+    for size, goes_on in ((300, True), (30_000, True), (100_000, False), (700_000, False)):
         smuggled = b"GET /v1/regions HTTP/1.1\r\nHost: x\r\n\r\n"
         body = smuggled * (size // len(smuggled))
         reader, writer = await asyncio.open_connection(host, int(port))
@@ -460,9 +460,10 @@ async def test_data_that_follows_a_body_that_was_refused_unread_is_no_request(gu
         async with asyncio.timeout(20):
             received = await reader.read()
         writer.close()
-        assert received.count(b"HTTP/1.1 ") == 2, size
+        assert received.count(b"HTTP/1.1 ") == 1 + goes_on, size
         assert received.startswith(b"HTTP/1.1 403 ")
-        assert received.endswith(b'["127.0.0.1:4647"]')
+        assert received.endswith(b'["127.0.0.1:4647"]') == goes_on
+        assert (b"Connection: close" in received.partition(b"\r\n\r\n")[0]) != goes_on
 
 
 async def test_a_body_that_was_announced_and_not_asked_for_ends_the_connection(guarded: Api) -> None:
