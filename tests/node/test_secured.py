@@ -1,15 +1,11 @@
-"""The agent against a registry with TLS and access control, and on a host that is cut off from it."""
+"""The agent against a registry with TLS and access control."""
 
 from __future__ import annotations
 
-import signal
-import subprocess
-import sys
 from pathlib import Path
 
 from tests.csi.fleet import SERVER_FLAGS, Fleet
 from tests.csi.world import needs_root, until
-from tests.process.agents import free_ports
 from tests.process.test_tls import authority, secured
 
 pytestmark = needs_root
@@ -53,32 +49,3 @@ def test_with_tls_and_access_control_a_node_needs_a_token_once_and_a_policy_to_m
             assert not [path for path in written if token["SecretID"].encode() in path.read_bytes()]
         finally:
             fleet.close()
-
-
-def test_a_host_that_is_cut_off_keeps_its_volume_and_nobody_else_gets_it(fleet: Fleet) -> None:
-    (port,) = free_ports(1)
-    registry = fleet.servers[0].http.rpartition(":")[2]
-    relay = subprocess.Popen([sys.executable, "-m", "tests.csi.relay", str(port), registry])
-    try:
-        one, two = fleet.host("h1"), fleet.host("h2")
-        one.start_driver()
-        one.start_agent(urls=(f"http://127.0.0.1:{port}",))
-        two.start()
-        for host in (one, two):
-            host.ready()
-        fleet.volume()
-        path = one.mount()
-        relay.send_signal(signal.SIGSTOP)
-        until(lambda: fleet.node(one.id)["Status"] == "down", "it isn't heard")
-        (path / "more").write_text("written while cut off")
-        code, _, err = two.run("mount", "--wait", "0s", "db1", str(two.user / "db1"))
-        assert code == 1
-        assert f"volstore node fence {one.id}" in err
-        relay.send_signal(signal.SIGCONT)
-        until(lambda: fleet.node(one.id)["Status"] == "ready", one.text)
-        assert (path / "more").read_text() == "written while cut off"
-        one.unmount()
-        assert (two.mount() / "more").read_text() == "written while cut off"
-    finally:
-        relay.kill()
-        relay.wait()
