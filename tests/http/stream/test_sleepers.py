@@ -24,6 +24,7 @@ async def test_changes_for_others_cost_a_stream_nothing_also_after_they_left_the
             index = await api.register("db")
             assert (await stream.told())["Index"] == index
         assert match.call_count == 1
+        assert events.entry(events.end - 2).rendered is None
     await until(lambda: not events._sleepers.groups and not events._sleepers._by_subject)
 
 
@@ -44,3 +45,12 @@ async def test_each_way_to_name_a_volume_wakes_its_stream(api: Api, topic: str) 
         await until(lambda: api.registry.events._sleepers.groups)
         index = await api.register("v0")
         assert (await stream.told())["Index"] == index
+
+
+@pytest.mark.parametrize("topic", ["Node", "Node:node-2", "*:node-2", "CSIPlugin", "CSIPlugin:plugin-id1"])
+async def test_each_way_to_name_a_node_or_its_plugin_wakes_its_stream(api: Api, topic: str) -> None:
+    await api.report_node()
+    async with listen(api, f"topic={topic}&index={api.registry.state.index + 1}") as stream:
+        await until(lambda: api.registry.events._sleepers.groups)
+        await api.report_node("node-2")
+        assert (await stream.told())["Index"] == api.registry.state.index

@@ -43,6 +43,7 @@ from volstore.http.endpoints.plugin_views import plugin_item
 from volstore.http.endpoints.views import View, encode
 from volstore.http.endpoints.volume_views import nobody, volume_view
 from volstore.http.stream.buffer import Entry, EventBuffer, Rendered
+from volstore.http.stream.topics import keys_of
 from volstore.http.stream.words import access_words, allocation_words, node_words, plugin_words, volume_words
 
 SLICE_BYTES = 128 * 1024
@@ -182,7 +183,7 @@ def _volume(entry: Entry, event: VolumeChanged, state: State) -> _Draft | None:
         kind = "CSIVolumeDeregistered"
     else:
         kind = "CSIVolumeClaim" if event.claimants else "CSIVolumeRegistered"
-    plugin, keys = entry.plugins.get(volume.plugin_id), tuple(dict.fromkeys((volume.id, volume.name, volume.plugin_id)))
+    plugin, keys = entry.plugins.get(volume.plugin_id), keys_of(volume)
     draft = _Draft("CSIVolume", kind, volume.id, volume_words(event), {}, volume.namespace, keys)
     if claim_counts.size(volume) > CLAIMS_AT_ONCE:
         return draft._replace(unfinished=_fill(draft.payload, state, volume, plugin))
@@ -269,8 +270,7 @@ def _host_volume(event: HostVolumeChanged, cause: str) -> _Draft:
     else:
         words = volume.state if volume.state == event.old.state else f"{event.old.state} → {volume.state}"
     payload: dict[str, Any] = {"Volume": host_volume_view(volume)}
-    keys = tuple(dict.fromkeys((volume.id, volume.name, volume.plugin_id)))
-    return _Draft("HostVolume", kind, volume.id, words, payload, volume.namespace, keys)
+    return _Draft("HostVolume", kind, volume.id, words, payload, volume.namespace, keys_of(volume))
 
 
 def _access(event: AccessChanged, state: State) -> _Draft | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable
 
 import structlog
 
@@ -13,7 +13,7 @@ from volstore.http.server.caller import Denied, HttpCaller
 from volstore.http.stream.buffer import ENTRIES_AT_ONCE, PIECE_BYTES, Entry, EventBuffer
 from volstore.http.stream.lines import HEARTBEAT, line_of, missed_line, render
 from volstore.http.stream.sleepers import Subject
-from volstore.http.stream.topics import Topics, sees, subjects_of
+from volstore.http.stream.topics import Topics, sees, subjects_at_a_glance, subjects_of
 
 HEARTBEAT_EVERY = 10.0
 """Seconds without an event after which a stream sends a heartbeat."""
@@ -109,7 +109,9 @@ class EventStream:
                 place = await buffer.wait(self._topics.subjects, self._subjects_of, until)
                 self._next, self._seen = max(self._next, place.number), max(self._seen, place.seen)
 
-    def _subjects_of(self, entry: Entry) -> Iterator[Subject] | None:
+    def _subjects_of(self, entry: Entry) -> Iterable[Subject] | None:
+        if (subjects := subjects_at_a_glance(entry)) is not None:
+            return subjects
         events = render(self._buffer, entry, self._state())
         return None if events is None else subjects_of(events)
 

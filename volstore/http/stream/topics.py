@@ -7,10 +7,13 @@ from collections.abc import Iterable, Iterator
 from volstore.core.acl.callers import HOST_VOLUME_READ, READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.errors import ApiError
+from volstore.core.events import NodeChanged, PluginChanged, VolumeChanged
+from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.model import Volume
 from volstore.core.state import State
 from volstore.http.json.shape import printable
 from volstore.http.server.rights import EVERY, READ_VOLUME, allows_somewhere, sees_namespace
-from volstore.http.stream.buffer import Rendered
+from volstore.http.stream.buffer import Entry, Rendered
 from volstore.http.stream.sleepers import Subject
 from volstore.topics import TOPICS
 
@@ -28,6 +31,7 @@ _RIGHTS = frozenset(("ACLToken", "ACLPolicy", "ACLRole", "ACLAuthMethod", "Names
 """Topics whose events may take a reader's rights away."""
 _MOST_KEYS = 16
 """A stream with more keys for a topic wakes for all of its events: each key costs time whenever the stream waits."""
+_AT_A_GLANCE = 8
 _IN_NAMESPACES = {"Allocation": READ_JOB, "CSIVolume": READ_VOLUME, "HostVolume": (HOST_VOLUME_READ,)}
 
 
@@ -88,6 +92,30 @@ class Topics:
         if topic == "Namespace":
             return any(sees_namespace(acl, row.name) for row in state.namespaces())
         return False
+
+
+def keys_of(volume: Volume | HostVolume) -> tuple[str, ...]:
+    """The keys by which a stream may ask for a volume."""
+    return tuple(dict.fromkeys((volume.id, volume.name, volume.plugin_id)))
+
+
+def subjects_at_a_glance(entry: Entry) -> list[Subject] | None:
+    """At least the subjects of an entry's events, without rendering it: most changes concern no stream. None unless the
+    entry is short, and has only the kinds of changes that a fleet makes all the time."""
+    if entry.rendered is not None or len(entry.events) > _AT_A_GLANCE:
+        return None
+    subjects: list[Subject] = []
+    for event in entry.events:
+        if type(event) is VolumeChanged and (volume := event.new or event.old):
+            topic, keys = "CSIVolume", keys_of(volume)
+        elif type(event) is NodeChanged and (node := event.new or event.old):
+            topic, keys = "Node", (node.id,)
+        elif type(event) is PluginChanged and (plugin := event.new or event.old):
+            topic, keys = "CSIPlugin", (plugin.id,)
+        else:
+            return None
+        subjects += [(name, key) for key in (ANY, *keys) for name in (topic, ANY)]
+    return subjects
 
 
 def subjects_of(events: Iterable[Rendered]) -> Iterator[Subject]:
