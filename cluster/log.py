@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Mapping
 
 from cluster.api import (
@@ -106,12 +107,16 @@ class ReplicatedLog:
             self._node.intake.proposals.give_up(pending)
             raise
 
-    async def read_barrier(self, mode: ReadMode, deadline: float) -> Barrier:
+    async def read_barrier(self, mode: ReadMode, deadline: float, began: float = math.inf) -> Barrier:
+        """Wait until a read of the state fits `mode`. Raises NoLeader past the deadline. `began`: the loop's time at
+        which a read began that has waited since. It needs no round if a later read had one."""
         node = self._node
         if mode is ReadMode.STALE:
             return Barrier(node.last_contact(), node.knows_its_age)
         try:
-            index = await node.reads.ask(deadline)
+            asked_at, index = node.reads.confirmed
+            if asked_at <= began:
+                index = await node.reads.ask(deadline)
             if index > node.applier.index:
                 async with asyncio.timeout_at(deadline):
                     await node.applier.reached(index)

@@ -43,6 +43,8 @@ class LinearizableReads:
 
     def __init__(self, host: Host) -> None:
         self._host = host
+        self.confirmed = (-math.inf, 0)
+        """When the last answered question left, and its read index. It holds for all reads that began earlier."""
         self._waiting: dict[asyncio.Future[int], float] = {}
         """Reads that wait for the next question, with their deadlines."""
         self._asked: dict[asyncio.Future[int], float] = {}
@@ -102,6 +104,7 @@ class LinearizableReads:
         if index is None:
             self.lost()
             return
+        self.confirmed = self._asked_at, index
         asked, self._asked, self._asked_at = self._asked, {}, None
         for future in asked:
             if not future.done():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from dataclasses import replace
 
@@ -103,8 +104,8 @@ class InProcessRegistry:
     def heartbeat_ttl(self, node_id: str) -> int:
         return round(self.heartbeats.settings.ttl(node_id, self.state.node_count()) * 1e9)
 
-    async def barrier(self, *, stale: bool, deadline: float) -> Contact:
-        self.barriers += 1
+    async def barrier(self, *, stale: bool, deadline: float, began: float = math.inf) -> Contact:
+        self.barriers += not stale
         if not self.cut_off:
             # A barrier is a network round: code that relies on no changes during it must fail here.
             await asyncio.sleep(0)

@@ -7,6 +7,7 @@ which are checked after every step of the node.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Coroutine
 from dataclasses import dataclass
 from random import Random
@@ -95,10 +96,10 @@ class Front:
     def state(self) -> State:
         return self._machine.fsm.state
 
-    async def barrier(self, *, stale: bool, deadline: float) -> Contact:
+    async def barrier(self, *, stale: bool, deadline: float, began: float = math.inf) -> Contact:
         mode = cluster.ReadMode.STALE if stale else cluster.ReadMode.LINEARIZABLE
         try:
-            barrier = await self._log.read_barrier(mode, deadline)
+            barrier = await self._log.read_barrier(mode, deadline, began)
         except cluster.NoLeader:
             raise NoLeader from None
         return Contact(round(barrier.last_contact * 1000), barrier.known_leader)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import cache
@@ -28,6 +29,8 @@ NEW_LEADERS = tuple(Fault(at, "slow-heir", "", "", 1.5, 0.0) for at in (0.0, 5.0
 """New leaders are slow to commit what shows them what was committed before."""
 WITHOUT_SNAPSHOTS = (Fault(1.5, "crash", "follower", "", 2.5, 0.0), Fault(3.5, "unreadable", "leader", "", 0.0, 1.0))
 """A follower that fell behind waits for a snapshot, and hears its leader meanwhile."""
+A_LITTLE_BEHIND = (Fault(1.0, "slow-disk", "follower", "", 14.0, 0.2),)
+"""A follower applies writes some milliseconds after their acknowledgement."""
 SEEDS = (*range(5000, 5030), 7000)
 pytestmark = pytest.mark.xdist_group("watchers")  # most mistakes are found by one seed, which must pass once only
 
@@ -91,7 +94,7 @@ def _waits_between_the_look_and_the_place(patch: pytest.MonkeyPatch) -> None:
 
 
 def _wakes_for_nothing(patch: pytest.MonkeyPatch) -> None:
-    async def once(pipeline: Pipeline, _: Any, question: Any, index: int, until: float, call: Any, contact: Any) -> Any:
+    async def once(pipeline: Pipeline, _: Any, question: Any, index: int, until: float, call: Any) -> Any:
         registry = call.service.registry
         if not question.moved_since(registry.state, index):
             await registry.watch.wait(question.topic(registry.state)[0], until)
@@ -118,10 +121,19 @@ def _waits_on_for_who_hung_up(patch: pytest.MonkeyPatch) -> None:
 
 
 def _serves_all_from_what_is_here(patch: pytest.MonkeyPatch) -> None:
-    async def stale(_pipeline: Pipeline, call: Any) -> Any:
+    async def stale(_pipeline: Pipeline, call: Any, _began: float = 0.0) -> Any:
         return await call.service.registry.barrier(stale=True, deadline=0.0)
 
     patch.setattr(Pipeline, "_barrier", stale)
+
+
+def _takes_an_earlier_barrier_for_its_own(patch: pytest.MonkeyPatch) -> None:
+    barrier = Pipeline._barrier
+
+    async def earlier(pipeline: Pipeline, call: Any, began: float = math.inf) -> Any:
+        return await barrier(pipeline, call, began - 60)
+
+    patch.setattr(Pipeline, "_barrier", earlier)
 
 
 def _keeps_lists_that_moved(patch: pytest.MonkeyPatch) -> None:
@@ -151,6 +163,7 @@ MISTAKES: tuple[tuple[Break, str, Faults], ...] = (
     (_keeps_who_has_gone, "bounded", BEHIND),
     (_waits_on_for_who_hung_up, "who gives up is dropped", BEHIND),
     (_serves_all_from_what_is_here, "answers go on", BEHIND),
+    (_takes_an_earlier_barrier_for_its_own, "answers go on", A_LITTLE_BEHIND),
     (_keeps_lists_that_moved, "answers are the state's", BEHIND),
     (_counts_a_new_leaders_state_as_fresh, "as stale as claimed", NEW_LEADERS),
     (_counts_from_every_heartbeat, "as stale as claimed", WITHOUT_SNAPSHOTS),

@@ -63,6 +63,8 @@ class Watchers:
                 if reply is None or self._workload.stopping:
                     break
                 index, had = int(reply.headers["X-Nomad-Index"]), _shown(reply)
+                if random.random() < 0.5:  # Others' writes are acknowledged meanwhile: the next answer must have them.
+                    await asyncio.sleep(0.1 * random.random())
                 if random.random() < 0.2:
                     server = random.choice(list(world.servers.values()))
 

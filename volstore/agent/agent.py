@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import random
 import time
@@ -223,10 +224,10 @@ class Agent:
     def _no_leader(self, *, may_happen: bool | None = None) -> NoLeader:
         return NoLeader(may_happen=may_happen, fault=self.log.status().fault or "")
 
-    async def barrier(self, *, stale: bool, deadline: float) -> Contact:
+    async def barrier(self, *, stale: bool, deadline: float, began: float = math.inf) -> Contact:
         mode = ReadMode.STALE if stale else ReadMode.LINEARIZABLE
         try:
-            barrier = await self.log.read_barrier(mode, deadline)
+            barrier = await self.log.read_barrier(mode, deadline, began)
         except LogHasNoLeader:
             raise self._no_leader() from None
         return Contact(round(barrier.last_contact * 1000), barrier.known_leader)

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -92,9 +93,10 @@ class Registry(Protocol):
         """
         ...
 
-    async def barrier(self, *, stale: bool, deadline: float) -> Contact:
+    async def barrier(self, *, stale: bool, deadline: float, began: float = math.inf) -> Contact:
         """Wait until a read of `state` is linearizable; with `stale`, return at once. Raises NoLeader past the
-        deadline."""
+        deadline. `began`: the loop's time at which the read began, if it has waited since. Any later barrier of this
+        node serves for it."""
         ...
 
     async def heartbeat(self, node_id: str, deadline: float) -> Heard:

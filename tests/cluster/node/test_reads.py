@@ -32,6 +32,19 @@ async def test_reads_that_wait_at_one_moment_share_a_question(three: Members, le
     assert 1 <= questions._question - first < 20  # two, but for one that took so long that it was put again
 
 
+@pytest.mark.parametrize("leads", [True, False])
+async def test_a_read_that_has_waited_takes_the_round_of_a_later_read_only(three: Members, leads: bool) -> None:
+    leader = await three.led()
+    log = leader if leads else next(log for log in three.logs.values() if log is not leader)
+    before = later(-0.01)
+    await log.read_barrier(ReadMode.LINEARIZABLE, later(60))
+    after = later(0)
+    await three.stop(*[name for name in three.logs if name != log.options.name])
+    assert (await log.read_barrier(ReadMode.LINEARIZABLE, later(0.05), began=before)).known_leader
+    with pytest.raises(NoLeader):
+        await log.read_barrier(ReadMode.LINEARIZABLE, later(0.05), began=after)
+
+
 async def test_reads_that_gave_up_without_a_leader_are_forgotten(three: Members) -> None:
     leader = await three.led()
     await three.stop(*[name for name in three.logs if name != leader.options.name])

@@ -163,11 +163,11 @@ class Behind:
         self._barrier: Callable[..., Awaitable[Any]] = registry.barrier
         registry.barrier = self.barrier  # type: ignore[method-assign]  # replaced for one moment
 
-    async def barrier(self, *, stale: bool, deadline: float) -> Any:
+    async def barrier(self, *, stale: bool, **times: float) -> Any:
         if not stale and self.late is not None:
             late, self.late = self.late, None
             late()
-        return await self._barrier(stale=stale, deadline=deadline)
+        return await self._barrier(stale=stale, **times)
 
 
 @pytest.mark.parametrize(

@@ -119,6 +119,21 @@ async def test_a_restored_snapshot_wakes_nobody_for_nothing_and_misses_nothing(a
     assert (await task)[2]["Context"] == {"changed": "yes"}
 
 
+async def test_a_query_passes_one_barrier_and_that_before_its_answer(api: Api) -> None:
+    await api.report_node()
+    index = await api.register("v")
+    before = api.registry.barriers
+    task = await waiting(api, READ)
+    assert api.registry.barriers == before
+    api.registry.apply(SetNodeStatus("node-1", "down"))
+    assert (await task)[0] == 200
+    assert api.registry.barriers == before + 1
+    for query in (f"index={index}", f"index={index + 9}&wait=1ms", f"index={index + 9}&wait=1ns"):
+        before = api.registry.barriers
+        assert (await api.get(f"{READ}?{query}"))[0] == 200
+        assert api.registry.barriers == before + 1, query
+
+
 async def test_an_index_of_the_future_waits_out_its_time(api: Api) -> None:
     await api.report_node()
     index = await api.register("v")

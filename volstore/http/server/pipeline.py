@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -34,6 +35,8 @@ from volstore.http.server.shares import has_quota, is_repeated, key_of
 Foresee = Callable[[State, Command], Refusal | None]
 
 _WRITTEN = Contact(last_contact=0, known_leader=True)
+_IN_STEP = 150
+"""Milliseconds: a node with an older state lags. By default three heartbeats come in this time."""
 
 
 class Pipeline:
@@ -88,22 +91,18 @@ class Pipeline:
         question = endpoint.ask(call)
         if isinstance(question, Reply):
             return question
-        contact = await self._barrier(call)
-        registry = call.service.registry
-        if endpoint.is_costly or (call.caller.restricted and call.is_in_a_crowd()):
-            await call.turn()
-        try:
-            authorize(call, endpoint, registry.state)
-        except Denied:
-            if contact.known_leader:
-                raise
-            # A node that has just started may not know the caller's token yet, and clients give up after a 403.
-            raise NoLeader from None
-        if index and endpoint.blocking and call.caller.may_wait(registry.state):
-            until = asyncio.get_running_loop().time() + wait * (1 + self._random() * WAIT_JITTER)
+        registry, contact = call.service.registry, None
+        blocks = index and endpoint.blocking
+        if not (blocks and await self._may_wait_at_once(endpoint, call)):
+            contact = await self._authorized(endpoint, call)
+        if blocks and call.caller.may_wait(registry.state):
+            until = _now() + wait * (1 + self._random() * WAIT_JITTER)
             with self._waiters.one(call.caller.name(registry.state)):
-                contact = await self._wait(endpoint, question, index, until, call, contact)
-            authorize(call, endpoint, registry.state)
+                contact = await self._wait(endpoint, question, index, until, call) or contact
+            if contact is not None:
+                authorize(call, endpoint, registry.state)
+        if contact is None:
+            contact = await self._authorized(endpoint, call)
         if endpoint.reveals:
             await call.audited.attempted()
         state = registry.state
@@ -121,27 +120,54 @@ class Pipeline:
         reply.headers = {**reply.headers, **headers} if reply.headers else headers
         return reply
 
-    async def _wait(
-        self, endpoint: Read, question: Question, index: int, until: float, call: Call, contact: Contact
-    ) -> Contact:
+    async def _authorized(self, endpoint: Read, call: Call) -> Contact:
+        """Pass the barrier, and check the rights behind it."""
+        contact = await self._barrier(call)
+        if endpoint.is_costly or (call.caller.restricted and call.is_in_a_crowd()):
+            await call.turn()
+        try:
+            authorize(call, endpoint, call.service.registry.state)
+        except Denied:
+            if contact.known_leader:
+                raise
+            # A node that has just started may not know the caller's token yet, and clients give up after a 403.
+            raise NoLeader from None
+        return contact
+
+    async def _may_wait_at_once(self, endpoint: Read, call: Call) -> bool:
+        """Whether a blocking query may wait without a barrier: only its answer needs one. A node that lags passes a
+        barrier first, so that it refuses soon if it has no leader."""
+        if not await _is_in_step(call):
+            return False
+        if endpoint.is_costly or call.is_in_a_crowd():
+            await call.turn()
+        try:
+            authorize(call, endpoint, call.service.registry.state)
+        except Denied:
+            return False
+        return True
+
+    async def _wait(self, endpoint: Read, question: Question, index: int, until: float, call: Call) -> Contact | None:
         """Wait until the answer to `question`, or the caller's view of it, changes after `index`, or until `until`.
-        Returns the barrier for the answer. Nothing is awaited between the check of the state and joining the waiters,
-        so no change is missed.
+        Returns the barrier for the answer; None if it didn't wait. Nothing is awaited between the check of the state
+        and joining the waiters, so no change is missed.
         """
         registry, loop, caller = call.service.registry, asyncio.get_running_loop(), call.caller
-        woken = False
+        began, contact = loop.time(), None
         while registry.state.unbroken_since <= index and not caller.rights_moved_since(registry.state, index):
             if loop.time() >= until or registry.watch.closed:
                 break
             moved = question.moved_since(registry.state, index)
-            if moved and woken:
+            if moved and contact is not None:
                 break
             topic, plugin_id = question.topic(registry.state)
             if moved and not registry.watch.defers(registry.state, topic, plugin_id, index):
                 break
             await registry.watch.wait(topic, until, plugin_id, caller.sources(registry.state))
-            woken = True
-            contact = await self._barrier(call)
+            # Any barrier since the query began makes its answer linearizable. "Nothing changed" gets a new one, and so
+            # does a node that lags: such answers could be minutes old.
+            is_news = loop.time() < until and await _is_in_step(call)
+            contact = await self._barrier(call, began if is_news else math.inf)
             if endpoint.is_costly or call.is_in_a_crowd():
                 await call.turn()
         return contact
@@ -269,7 +295,7 @@ class Pipeline:
         if refusal is not None:
             raise ApiError(*refusal)
 
-    async def _barrier(self, call: Call) -> Contact:
+    async def _barrier(self, call: Call, began: float = math.inf) -> Contact:
         deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
         registry, max_stale = call.service.registry, call.query.max_stale
         if max_stale is not None:
@@ -277,11 +303,16 @@ class Pipeline:
             # 0 means that this node leads. After a pause it may no longer lead, so it must ask.
             if contact.known_leader and 0 < contact.last_contact <= max_stale * 1000:
                 return contact
-        return await registry.barrier(stale=call.query.stale and max_stale is None, deadline=deadline)
+        return await registry.barrier(stale=call.query.stale and max_stale is None, deadline=deadline, began=began)
 
 
 def _now() -> float:
     return asyncio.get_running_loop().time()
+
+
+async def _is_in_step(call: Call) -> bool:
+    contact = await call.service.registry.barrier(stale=True, deadline=0.0)
+    return contact.known_leader and contact.last_contact <= _IN_STEP
 
 
 def _foreseen(state: State, foresee: Foresee, command: Command, key: Idempotency | None) -> Refusal | None:
