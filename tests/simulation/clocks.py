@@ -72,6 +72,7 @@ class Clocks:
         self._keys: dict[tuple[str, str], tuple[int, float]] = {}
         self._down: dict[str, float] = {}
         self._tokens: list[_Made] = []
+        self._looked: tuple[object, ...] = ()
         self.swept = 0
 
     @property
@@ -163,6 +164,9 @@ class Clocks:
     def look(self, server: Server) -> None:
         """After a step of this node: no token has ended too early on it."""
         now, state = self._world.scheduler.now, server.machine.fsm.state
+        if (moment := (server, now, state.index, len(self._tokens))) == self._looked:
+            return
+        self._looked = moment
         log_time = server.machine.clock.now(state) if self._tokens else 0
         lives = _TTL * self._slowest
         while self._tokens and self._tokens[0].began + lives < now - 1:

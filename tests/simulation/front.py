@@ -10,6 +10,7 @@ import asyncio
 import math
 from collections.abc import Coroutine
 from dataclasses import dataclass
+from functools import cached_property
 from random import Random
 from typing import TYPE_CHECKING, Any, cast
 
@@ -42,7 +43,7 @@ _LOOK_EVERY = 0.02
 _FRESH = Contact(last_contact=0, known_leader=True)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Asked:
     """A GET: an endpoint, the IDs in its path, and its query string. `had` is the answer that the client holds as of
     the index in the query (None: that there is nothing); it means nothing without one."""
@@ -51,6 +52,10 @@ class Asked:
     ids: tuple[str, ...]
     query: str
     had: bytes | None = None
+
+    @cached_property
+    def parameters(self) -> Query:
+        return Query(self.query)
 
 
 @dataclass(slots=True, eq=False)
@@ -237,7 +242,7 @@ def _service(front: Front) -> Service:
 
 
 def _question(asked: Asked, service: Service) -> Question:
-    question = asked.read.ask(Call(service, Query(asked.query), asked.ids))
+    question = asked.read.ask(Call(service, asked.parameters, asked.ids))
     assert not isinstance(question, Reply)
     return question
 

@@ -15,6 +15,8 @@ from tests.simulation.run import Plan, draw_plan, run
 STRANGERS = {"stranger": 10.0, "kill": 2.0, "partition": 3.0}
 REPLACEMENTS = {"replace": 12.0, "kill": 2.0, "transfer": 1.0}
 SEEDS = range(6000, 6030)
+FIRST_OF_REPLACEMENTS = 7
+"""Where among the seeds to begin: this one shows the mistakes soonest at present."""
 
 Break = Callable[[pytest.MonkeyPatch], None]
 
@@ -91,7 +93,8 @@ def _cuts_its_leader_by_its_old_view(patch: pytest.MonkeyPatch) -> None:
 def test_each_mistake_is_found_by_seeds_that_pass_without_it(
     broken: Break, kinds: Mapping[str, float], nodes: int, invariants: tuple[str, ...]
 ) -> None:
-    for seed in SEEDS:
+    first = FIRST_OF_REPLACEMENTS if kinds is REPLACEMENTS else 0
+    for seed in (*SEEDS[first:], *SEEDS[:first]):
         drawn = plan(seed, kinds, nodes)
         with pytest.MonkeyPatch.context() as patch:
             broken(patch)

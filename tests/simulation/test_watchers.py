@@ -29,7 +29,7 @@ NEW_LEADERS = tuple(Fault(at, "slow-heir", "", "", 1.5, 0.0) for at in (0.0, 5.0
 """New leaders are slow to commit what shows them what was committed before."""
 WITHOUT_SNAPSHOTS = (Fault(1.5, "crash", "follower", "", 2.5, 0.0), Fault(3.5, "unreadable", "leader", "", 0.0, 1.0))
 """A follower that fell behind waits for a snapshot, and hears its leader meanwhile."""
-A_LITTLE_BEHIND = (Fault(1.0, "slow-disk", "follower", "", 14.0, 0.2),)
+A_LITTLE_BEHIND = (Fault(0.5, "slow-disk", "follower", "", 14.0, 0.1),)
 """A follower applies writes some milliseconds after their acknowledgement."""
 SEEDS = (*range(5000, 5030), 7000)
 pytestmark = pytest.mark.xdist_group("watchers")  # most mistakes are found by one seed, which must pass once only
@@ -50,8 +50,8 @@ def plan(seed: int, faults: Faults) -> Plan:
 
 
 @cache
-def without_a_mistake(seed: int, faults: Faults) -> Result:
-    return run(plan(seed, faults))
+def first_without_a_mistake() -> Result:
+    return run(plan(SEEDS[0], BEHIND))
 
 
 Break = Callable[[pytest.MonkeyPatch], None]
@@ -171,30 +171,35 @@ MISTAKES: tuple[tuple[Break, str, Faults], ...] = (
 
 
 FIRST: dict[Break, int] = {
-    _wakes_nobody_for_a_snapshot: 2,
-    _waits_between_the_look_and_the_place: 3,
+    _loses_some_events: 13,
+    _wakes_nobody_for_a_snapshot: 23,
+    _forgets_deadlines: 1,
+    _takes_an_earlier_barrier_for_its_own: 5,
 }
-"""Where among the seeds to begin, as those before don't show it at present."""
+"""Where among the seeds to begin, as those before don't show it at present, or only late."""
 
 
 @pytest.mark.parametrize(("mistake", "invariant", "faults"), MISTAKES, ids=lambda value: getattr(value, "__name__", ""))
 def test_a_mistake_in_the_way_of_a_read_is_found_by_seeds_that_pass_without_it(
     mistake: Break, invariant: str, faults: Faults, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for seed in SEEDS[FIRST.get(mistake, 0) :]:
+    first = FIRST.get(mistake, 0)
+    for seed in SEEDS[first:] + SEEDS[:first]:
         with monkeypatch.context() as patch:
             mistake(patch)
-            found = run(plan(seed, faults)).violation
-        if found is not None:
+            shown = run(plan(seed, faults))
+        if (found := shown.violation) is not None:
             assert found[0] == invariant, f"seed {seed}: {found}"
-            assert without_a_mistake(seed, faults).violation is None
+            is_shared = (seed, faults) == (SEEDS[0], BEHIND)
+            control = first_without_a_mistake() if is_shared else run(shown.plan.shortened(shown.seconds))
+            assert control.violation is None
             return
     pytest.fail(f"none of {SEEDS} finds it")
 
 
 def test_a_client_that_follows_something_is_woken_by_changes_and_hangs_up_at_times() -> None:
     """Otherwise nobody would find the mistakes above."""
-    result = without_a_mistake(SEEDS[0], BEHIND)
+    result = first_without_a_mistake()
     assert result.violation is None
     assert result.woken > 50
     assert result.hung_up > 10
