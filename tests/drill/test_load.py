@@ -12,6 +12,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -19,7 +20,7 @@ from tests.drill.histories import ANY, KEPT, LINEARIZABLE, ORDER
 from tests.process.agents import Agent, agents, until
 from volstore.core.idempotency import CAPACITY, KEPT_FOR
 from volstore.drill.checks import judge
-from volstore.drill.exchange import Exchange
+from volstore.drill.exchange import Answer, Exchange
 from volstore.drill.final_state import read_finals
 from volstore.drill.health import wait_until_healthy
 from volstore.drill.load import FIRST_WRITES, WRITES_PER_SECOND, Load, LoadFailed
@@ -28,7 +29,7 @@ from volstore.drill.record import Event, Kind, Outcome
 from volstore.drill.recording import Recording
 from volstore.drill.scenario import LoadSettings
 from volstore.drill.target import Access, TargetNode
-from volstore.drill.volumes import NAMESPACE, remove_volumes
+from volstore.drill.volumes import NAMESPACE, prepare, remove_volumes, volume_body
 
 
 def clock() -> Callable[[], float]:
@@ -109,6 +110,38 @@ async def test_writes_are_repeated_under_their_key_and_volumes_of_their_own_are_
         finally:
             await exchange.close()
         assert (left.json(), plugin.json()) == ([], [])
+
+
+class Overtaken(Exchange):
+    """Each of its first lists is followed by a write, as if a node that stood still had held that."""
+
+    late = 2
+
+    async def ask(self, method: str, url: str, path: str, *more: Any, **named: Any) -> Answer:
+        answer = await super().ask(method, url, path, *more, **named)
+        if path.startswith("/v1/volumes") and self.late:
+            self.late -= 1
+            assert await self.register(url, f"late-{self.late}") == 200
+        return answer
+
+    async def register(self, url: str, volume: str) -> int | None:
+        path = f"/v1/volume/csi/{volume}?namespace={NAMESPACE}"
+        return (await self.ask("PUT", url, path, body=volume_body(volume, ""), within=30)).status
+
+
+async def test_writes_that_arrive_while_the_drill_cleans_up_or_later_leave_nothing(tmp_path: Path) -> None:
+    with agents(tmp_path, 1) as nodes:
+        nodes[0].start()
+        exchange = Overtaken(Access())
+        try:
+            assert await prepare(exchange, as_nodes(nodes), 30.0, filling=1) == ""
+            assert await remove_volumes(exchange, as_nodes(nodes), 30.0) == ""
+            assert exchange.late == 0
+            assert await exchange.register(nodes[0].url, "too-late") == 400
+            left = await exchange.ask("GET", nodes[0].url, "/v1/volumes?type=csi&namespace=*", within=30)
+        finally:
+            await exchange.close()
+        assert left.json() == []
 
 
 async def test_a_cluster_that_really_lost_writes_is_found_out(tmp_path: Path) -> None:

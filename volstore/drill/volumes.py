@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Sequence
 from random import Random
 from typing import Any
@@ -87,24 +88,34 @@ async def prepare(exchange: Exchange, nodes: Sequence[TargetNode], seconds: floa
 async def remove_volumes(exchange: Exchange, nodes: Sequence[TargetNode], seconds: float) -> str:
     """Remove all volumes of drills, the namespace and the plugin. Returns "" or what is left and why.
 
-    This also removes what a killed drill left behind.
+    This also removes what a killed drill left behind. A write that the load gave up may still arrive, as from a node
+    that stood still. The cluster deletes only an empty namespace, and then refuses such writes. So this is repeated
+    until the namespace is gone.
     """
-    path = f"/v1/volumes?type=csi&namespace={NAMESPACE}"
-    answer = await _retry(exchange, nodes, "GET", path, seconds)
-    if answer.status != 200:
-        return f"the volumes in namespace {NAMESPACE}: listing them was answered {_said(answer)}"
+    loop, end = asyncio.get_running_loop(), math.inf
+    while True:
+        listed = await _retry(exchange, nodes, "GET", f"/v1/volumes?type=csi&namespace={NAMESPACE}", seconds)
+        if listed.status != 200:
+            return f"the volumes in namespace {NAMESPACE}: listing them was answered {_said(listed)}"
+        removed = await _remove(exchange, nodes, [volume["ID"] for volume in listed.json()], seconds)
+        removed.append(await _retry(exchange, nodes, "DELETE", f"/v1/namespace/{NAMESPACE}", seconds))
+        end = min(end, loop.time() + seconds)  # from here: many volumes take long to remove
+        if removed[-1].status != 409 or loop.time() > end:
+            break
+        await asyncio.sleep(_TRY_EVERY)
+    removed.append(await _retry(exchange, nodes, "DELETE", f"/v1/node/{NODE}", seconds))
+    failed = [answer for answer in removed if answer.status not in (200, 404)]
+    return f"{len(failed)} things in namespace {NAMESPACE}: {_said(failed[0])}" if failed else ""
+
+
+async def _remove(exchange: Exchange, nodes: Sequence[TargetNode], volumes: list[str], seconds: float) -> list[Answer]:
     waiting = asyncio.Semaphore(_AT_ONCE)
 
     async def remove(volume: str) -> Answer:
         async with waiting:
-            path = f"/v1/volume/csi/{volume}?namespace={NAMESPACE}"
-            return await _retry(exchange, nodes, "DELETE", path, seconds)
+            return await _retry(exchange, nodes, "DELETE", f"/v1/volume/csi/{volume}?namespace={NAMESPACE}", seconds)
 
-    removed = await asyncio.gather(*(remove(volume["ID"]) for volume in answer.json()))
-    for path in (f"/v1/namespace/{NAMESPACE}", f"/v1/node/{NODE}"):
-        removed.append(await _retry(exchange, nodes, "DELETE", path, seconds))
-    failed = [answer for answer in removed if answer.status not in (200, 404)]
-    return f"{len(failed)} things in namespace {NAMESPACE}: {_said(failed[0])}" if failed else ""
+    return await asyncio.gather(*map(remove, volumes))
 
 
 async def _retry(
