@@ -86,8 +86,9 @@ def _inhabited() -> tuple[dict[int, list[Path]], set[int]]:
     own, kernels = str(os.getpid()), set()
     for process in processes.every():
         # An ending process loses its program before its namespace, too. Only the kernel's threads have that flag.
-        program, root, namespace = (processes.link(f"{process}/{name}") for name in ("exe", "root", "ns/mnt"))
-        if namespace and program and root:
+        root = processes.link(f"{process}/exe") and processes.link(f"{process}/root")
+        namespace = processes.link(f"{process}/ns/mnt")
+        if namespace and root:
             found.setdefault(_number(namespace), []).append((0 if process.name == own else len(root), process))
         elif namespace and _number(namespace) not in kernels and processes.is_of_the_kernel(process):
             kernels.add(_number(namespace))

@@ -23,6 +23,9 @@ _CLONE_NEWNS: Final = 1 << 17
 _NS_GET_NSTYPE: Final = 0xB703
 _NS_MNT_GET_NEXT: Final = 0x8010B70B
 _NS_MNT_GET_PREV: Final = 0x8010B70C
+_PROCMAP_QUERY: Final = 0xC0686611
+_NEXT_SHARED_WRITABLE: Final = 0x1A
+_MAPPING: Final = struct.Struct("=5Q64x")
 _AT_FDCWD: Final = -100
 _AT_STATX_DONT_SYNC: Final = 0x4000
 _STATX_TYPE_INO_MNT_ID: Final = 0x1101
@@ -87,6 +90,18 @@ def mount_namespaces() -> Iterator[int]:
             continue
         finally:
             os.close(present)
+
+
+def shared_writable_ranges(maps: int) -> list[tuple[int, int]]:
+    """The first and the end address of each such mapping, by a descriptor of /proc/PID/maps. Raises OSError before
+    Linux 6.11."""
+    found: list[tuple[int, int]] = []
+    while True:
+        query = _MAPPING.pack(_MAPPING.size, _NEXT_SHARED_WRITABLE, found[-1][1] if found else 0, 0, 0)
+        try:
+            found.append(_MAPPING.unpack(fcntl.ioctl(maps, _PROCMAP_QUERY, query))[3:])
+        except FileNotFoundError:  # no more of them
+            return found
 
 
 def memory_file() -> int:
