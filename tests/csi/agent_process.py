@@ -7,6 +7,7 @@ to others. `die_at_write`: the process kills itself instead of writing its recor
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import os
 import signal
 import sys
@@ -23,6 +24,8 @@ from volstore.node.paths import Paths, VolumeKey
 from volstore.node.plugins import Plugins, PluginSettings
 from volstore.node.record import Record
 from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
+
+_IN_MOVED_TO = 0x80
 
 
 class AgentSettings(msgspec.Struct, kw_only=True):
@@ -61,16 +64,26 @@ class FileSource:
 
     def __init__(self, file: Path) -> None:
         self._file = file
+        self._moved = asyncio.Event()
+        libc = ctypes.CDLL(None)
+        self._watch = libc.inotify_init1(os.O_CLOEXEC)
+        assert libc.inotify_add_watch(self._watch, bytes(file.parent), _IN_MOVED_TO) >= 0
+        asyncio.get_running_loop().add_reader(self._watch, self._notice)
+
+    def _notice(self) -> None:
+        if self._file.name.encode() in os.read(self._watch, 4096):
+            self._moved.set()
 
     async def poll(self, index: int) -> Work:
         while True:
+            self._moved.clear()
             try:
                 work = msgspec.json.decode(self._file.read_bytes(), type=Work)
             except FileNotFoundError:
                 raise RegistryUnavailable("no work file") from None
             if work.index > index:
                 return work
-            await asyncio.sleep(0.01)
+            await self._moved.wait()
 
 
 class FileReports:

@@ -323,12 +323,9 @@ def alone_with(path: Path) -> Iterator[None]:
 
 
 def write_whole(path: Path, data: bytes) -> None:
-    """Replace the file, and sync it."""
+    """Replace the file: no reader sees a part of it."""
     new = path.with_suffix(".new")
-    with new.open("wb") as file:
-        file.write(data)
-        file.flush()
-        os.fsync(file.fileno())
+    new.write_bytes(data)
     new.replace(path)
 
 

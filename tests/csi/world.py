@@ -36,15 +36,16 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
 
 def until(condition: Callable[[], Any], what: str | Callable[[], str], seconds: float = PATIENCE_SECONDS) -> Any:
-    """Wait until the condition is true. Returns its value."""
-    end = time.monotonic() + seconds
+    """Wait until the condition is true. Returns its value. The checks become rarer with time."""
+    begin = time.monotonic()
     while True:
         found = condition()
         if found:
             return found
-        if time.monotonic() > end:
+        waited = time.monotonic() - begin
+        if waited > seconds:
             raise AssertionError(f"not within {seconds:g} s: {what if isinstance(what, str) else what()}")
-        time.sleep(0.01)
+        time.sleep(min(0.01 + waited / 5, 0.1))
 
 
 class World:
