@@ -51,9 +51,7 @@ class Host:
         for directory in (base, f"{base}/s", f"{base}/p"):
             self.make_directory(directory)
         if not self.table().at(base):
-            await in_child(lambda: syscalls.bind(base, base))
-            # Make it a peer group of its own: in that of `/`, each mount below would appear a second time.
-            await in_child(lambda: syscalls.make_private(base))
+            await in_child(lambda: _mount_base(base))
         found = self.table().at(base)[-1]
         if not found.shared:
             await in_child(lambda: syscalls.make_shared(base))
@@ -167,6 +165,13 @@ class Host:
                 parent.rmdir()
             except OSError:  # it has another target in it, or is gone already
                 return
+
+
+def _mount_base(base: str) -> None:
+    syscalls.bind(base, base)
+    # Make it a peer group of its own: in that of `/`, each mount below would appear a second time.
+    syscalls.make_private(base)
+    syscalls.make_shared(base)
 
 
 def _remove_empty_directories(directory: Path) -> None:

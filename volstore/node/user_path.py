@@ -96,17 +96,21 @@ async def show(host: Host, target: str, path: str, *, read_only: bool) -> None:
         raise Refused(f"something else is mounted at {path} already")
     descriptor = _opened(path)
     try:
-        # Mount by descriptor, so that nobody can insert a link between the check and the mount.
-        await in_child(lambda: syscalls.bind(target, f"/proc/self/fd/{descriptor}"))
+        await in_child(partial(_bind_privately, target, path, descriptor))
     except OSError as error:
         raise Refused(f"{path} can't be mounted on: {error.strerror}") from None
     finally:
         os.close(descriptor)
-    # Mounts that a user makes inside must not appear at the driver's target and keep it busy.
-    await in_child(lambda: syscalls.make_private(path))
     shown = host.table().at(path)
     if not shown or shown[-1].origin != origin or (read_only and not shown[-1].read_only):
         raise Refused(f"{path} doesn't show the volume after it was mounted there")
+
+
+def _bind_privately(target: str, path: str, descriptor: int) -> None:
+    # Mount by descriptor, so that nobody can insert a link between the check and the mount.
+    syscalls.bind(target, f"/proc/self/fd/{descriptor}")
+    # Mounts that a user makes inside must not appear at the driver's target and keep it busy.
+    syscalls.make_private(path)
 
 
 async def hide(host: Host, path: str, origin: tuple[str, str], *, detach: bool) -> None:
