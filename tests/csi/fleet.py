@@ -28,7 +28,7 @@ from volstore.node.paths import Paths, VolumeKey
 
 Process = Forked | subprocess.Popen[bytes]
 _AGENT = Program("volstore.node", ("volstore.node.daemon",))
-_COMMAND = Program("volstore", ("volstore.cli.mount",))
+_COMMAND = Program("volstore", ("volstore.cli.mount", "volstore.units"))
 SERVER_FLAGS = ("--min-heartbeat-ttl", "1s", "--heartbeat-grace", "1s")
 
 

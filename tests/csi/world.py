@@ -29,8 +29,8 @@ from volstore.node.work import Attachment, Claim, HostReport, Operation, Revoked
 PLUGIN = "dirs"
 PATIENCE_SECONDS = 60.0
 
-DRIVER = Program("tests.csi.driver", ("volstore.plugin_dir.plugin", "volstore.plugin_dir.serving"))
-_AGENT = Program("tests.csi.agent_process", ("volstore.node.agent", "volstore.node.plugins"))
+DRIVER = Program("tests.csi.driver", ("msgspec", "volstore.plugin_dir.plugin", "volstore.plugin_dir.serving"))
+_AGENT = Program("tests.csi.agent_process", ("volstore.node.agent", "volstore.node.plugins", DRIVER.module))
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
