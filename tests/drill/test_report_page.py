@@ -88,11 +88,11 @@ def test_the_page_has_no_script_and_names_no_address_to_load(made: Callable[[], 
 
 
 def test_a_day_of_faults_makes_no_larger_page_than_paper_has_room_for() -> None:
-    day = long()
-    size = len(html(day))
+    day = html(long())
+    size = len(day)
     assert size < 500_000
     assert len(html(long(7 * 86_400.0, 30_000, 6_000))) < size * 1.1
-    assert "more are in the summary" in html(day)
+    assert "more are in the summary" in day
 
 
 def test_a_drill_in_which_nothing_came_about_has_a_page() -> None:
