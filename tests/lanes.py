@@ -9,10 +9,7 @@ from __future__ import annotations
 
 import os
 from collections import deque
-from functools import cached_property
-from typing import Any
-
-from xdist.scheduler import LoadGroupScheduling  # type: ignore[import-untyped]
+from collections.abc import Sequence
 
 CORES = os.cpu_count() or 1
 _BUSY = ("ui/", "process/", "drill/")
@@ -31,39 +28,27 @@ def place(test_id: str) -> int:
     return next((n for n, prefix in enumerate(prefixes) if name.startswith(prefix)), len(prefixes))
 
 
-class Lanes(LoadGroupScheduling):  # type: ignore[misc]  # xdist has no types
-    """`--dist loadgroup` with two queues."""
+class Lanes:
+    """Gives out tests, by their numbers, to the processes 0 to `processes` - 1. `tests` are IDs, each with the name of
+    its group or with "". One process gets all of a group."""
 
-    @cached_property
-    def _lanes(self) -> tuple[deque[str], deque[str]]:
-        """The groups and single tests that compute, and those that wait."""
-        lanes = deque[str](), deque[str]()
-        for scope, tests in self.workqueue.items():
-            lanes[place(next(iter(tests))) < len(_WAITING)].append(scope)
-        return lanes
+    def __init__(self, tests: Sequence[tuple[str, str]], processes: int) -> None:
+        groups: dict[str | int, list[int]] = {}
+        for number, (_, group) in enumerate(tests):
+            groups.setdefault(group or number, []).append(number)
+        self._places = [place(test_id) for test_id, _ in tests]
+        self._computing, self._waiting = deque[list[int]](), deque[list[int]]()
+        for numbers in sorted(groups.values(), key=len, reverse=True):
+            (self._waiting if self._places[numbers[0]] < len(_WAITING) else self._computing).append(numbers)
+        self._last = processes - 1
+        self._staying: set[int] = set()
 
-    def _reschedule(self, node: Any) -> None:
-        if self.workqueue and not self._lanes[1] and sum(not one.shutting_down for one in self.nodes) > CORES:
-            # The processes with the least work left go on.
-            running = sorted((one for one in self.nodes if not one.shutting_down), key=self._left)
-            for one in running[CORES:]:
-                one.shutdown()
-        super()._reschedule(node)
-
-    def _computes(self, node: Any) -> bool:
-        """The last process does, once the busy tests are given out: the first ones got the longest groups."""
-        waiting = self._lanes[1]
-        return bool(waiting) and node is self.nodes[-1] and place(next(iter(self.workqueue[waiting[0]]))) >= len(_BUSY)
-
-    def _left(self, node: Any) -> int:
-        return int(self._pending_of(self.assigned_work[node]))
-
-    def _assign_work_unit(self, node: Any) -> None:
-        computing, waiting = self._lanes
-        # The tests of a crashed process come back to xdist's queue only.
-        if lane := (computing or waiting) if self._computes(node) else (waiting or computing):
-            self.workqueue.move_to_end(lane.popleft(), last=False)
-        # After each test, xdist would search all that the process has finished.
-        assigned = self.assigned_work[node]
-        self.assigned_work[node] = {scope: tests for scope, tests in assigned.items() if not all(tests.values())}
-        super()._assign_work_unit(node)
+    def take(self, process: int) -> list[int]:
+        """The next test or group of a process. It ends if it gets none."""
+        if self._waiting:
+            # The last process computes, once the busy tests are given out: the first ones got the longest groups.
+            computes = process == self._last and self._places[self._waiting[0][0]] >= len(_BUSY)
+            return (self._computing if computes and self._computing else self._waiting).popleft()
+        if len(self._staying) < CORES:  # those that are free first
+            self._staying.add(process)
+        return self._computing.popleft() if self._computing and process in self._staying else []

@@ -1,9 +1,11 @@
-"""No test is lost or repeated between the two queues."""
+"""No test is lost or repeated between the two queues, and no failure between the processes."""
 
 from __future__ import annotations
 
-from functools import partial
-from unittest.mock import Mock
+import os
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -17,20 +19,71 @@ def test_the_kinds_begin_in_their_order_and_each_test_runs_once(
 ) -> None:
     monkeypatch.setattr("tests.lanes.CORES", 1)
     tests = [f"tests/{folder}/a::{n}" for n in range(waiting)] + [f"tests/new/a::{n}" for n in range(computing)]
-    lanes = Lanes(Mock(getvalue=lambda name: ["2*popen"]), Mock())
-    sent: dict[Mock, list[int]] = {Mock(shutting_down=False): [] for _ in range(2)}
-    for node, own in sent.items():
-        node.send_runtest_some = own.extend
-        node.shutdown = partial(setattr, node, "shutting_down", True)
-        lanes.add_node(node)
-        lanes.add_node_collection(node, tests)
-    lanes.schedule()
-    assert [own[0] for own in sent.values()] == [0, 1 if folder == "process" else waiting]
-    done = []
-    while any(sent.values()):
-        for node, own in sent.items():
-            if own:
-                done.append(own.pop(0))
-                lanes.mark_test_complete(node, done[-1])
+    lanes = Lanes([(test, "") for test in tests], 2)
+    done = lanes.take(0) + lanes.take(1)
+    assert done == [0, 1 if folder == "process" else waiting]
+    running = [0, 1]
+    while running:
+        process = running.pop(0)
+        if more := lanes.take(process):
+            done += more
+            running.append(process)
     assert sorted(done) == list(range(len(tests)))
-    assert not lanes.has_pending
+
+
+_TESTS = """
+import os, warnings
+import pytest
+
+@pytest.fixture(scope="session", autouse=True)
+def ended():
+    yield
+    open(f"ended-{os.getpid()}", "w").close()
+
+@pytest.mark.xdist_group("one")
+@pytest.mark.parametrize("n", range(5))
+def test_together(n):
+    open(f"together-{os.getpid()}", "w").close()
+
+@pytest.mark.parametrize("n", range(20))
+def test_prints(n):
+    os.write(1, b"printed by %d." % n)
+    assert n != 13
+
+def test_parts(subtests):
+    with subtests.test("a part"):
+        assert 1 == 2
+
+def test_warns():
+    warnings.warn("mind this")
+
+def test_skips():
+    pytest.skip()
+"""
+
+
+def _run(folder: Path, tests: str) -> subprocess.CompletedProcess[str]:
+    (folder / "test_them.py").write_text(tests)
+    return subprocess.run(
+        [sys.executable, "-m", "pytest", "-p", "tests.workers", "--processes", "2", f"--basetemp={folder}/tmp"],
+        cwd=folder,
+        env={**os.environ, "PYTHONPATH": str(Path(__file__).parents[1]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        capture_output=True,
+        text=True,
+    )
+
+
+def test_all_that_happens_in_the_processes_is_reported_once(tmp_path: Path) -> None:
+    ran = _run(tmp_path, _TESTS)
+    assert (ran.returncode, ran.stderr) == (1, "")
+    assert ran.stdout.count(" 3 failed, 25 passed, 1 skipped, 2 warnings in ") == 1, ran.stdout
+    assert "assert 13 != 13" in ran.stdout
+    assert "\nprinted by 13.\n" in ran.stdout
+    assert "UserWarning: mind this" in ran.stdout
+    assert [len(list(tmp_path.glob(name))) for name in ("together-*", "ended-*")] == [1, 2]
+
+
+def test_a_process_that_dies_fails_the_run(tmp_path: Path) -> None:
+    ran = _run(tmp_path, "import os\ndef test_dies(): os._exit(0)\ndef test_passes(): pass")
+    assert ran.returncode == 1
+    assert "a process died in test_them.py::test_dies" in ran.stdout
