@@ -40,7 +40,7 @@ def ended():
     yield
     open(f"ended-{os.getpid()}", "w").close()
 
-@pytest.mark.xdist_group("one")
+@pytest.mark.one_process("one")
 @pytest.mark.parametrize("n", range(5))
 def test_together(n):
     open(f"together-{os.getpid()}", "w").close()

@@ -100,7 +100,7 @@ def _lead(session: pytest.Session, workers: dict[Connection, _Worker]) -> None:
 
 
 def _group(item: pytest.Item) -> str:
-    mark = item.get_closest_marker("xdist_group")
+    mark = item.get_closest_marker("one_process")
     return str(mark.args[0]) if mark else ""
 
 

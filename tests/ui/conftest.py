@@ -38,7 +38,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     folder = f"{Path(__file__).parent}{os.sep}"
     for item in items:
         if str(item.path).startswith(folder):
-            item.add_marker(pytest.mark.xdist_group("console"))
+            item.add_marker(pytest.mark.one_process("console"))
 
 
 def run(work: Callable[[aiohttp.ClientSession], Coroutine[Any, Any, T]]) -> T:
