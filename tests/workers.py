@@ -83,8 +83,8 @@ def _lead(session: pytest.Session, workers: dict[Connection, _Worker]) -> None:
         for connection in running:
             fill(connection, to)
     while running := {connection: number for connection, number in running.items() if workers[connection].left}:
-        for connection in wait(list(running)):
-            assert isinstance(connection, Connection)
+        ready = wait(list(running))
+        for connection in (one for one in running if one in ready):
             item = session.items[workers[connection].left.popleft()]
             try:
                 calls = connection.recv()
