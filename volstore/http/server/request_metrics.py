@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from bisect import bisect_left
 from typing import Protocol
 
@@ -10,6 +11,9 @@ BOUNDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0
 """Upper bounds of a histogram's buckets, in seconds. One more bucket has the longer ones."""
 _SAMPLED_EVERY = 0.02
 """Seconds. A single turn of the loop may be so much longer than the delay that it causes."""
+_SAMPLED_AT_REST = 0.1
+"""The same while the loop works for less than `_AT_REST` of its time: most of that work would be the sampling."""
+_AT_REST = 0.05
 
 
 class Routed(Protocol):
@@ -49,10 +53,12 @@ class Histogram:
 async def sample_delays(delays: Histogram) -> None:
     """Observe how late the event loop wakes this task, until it is cancelled."""
     loop = asyncio.get_running_loop()
+    every = _SAMPLED_EVERY
     while True:
-        due = loop.time() + _SAMPLED_EVERY
-        await asyncio.sleep(_SAMPLED_EVERY)
+        due, worked = loop.time() + every, time.thread_time()
+        await asyncio.sleep(every)
         delays.observe(max(loop.time() - due, 0.0))
+        every = _SAMPLED_AT_REST if time.thread_time() - worked < _AT_REST * every else _SAMPLED_EVERY
 
 
 class RequestFigures:
