@@ -77,6 +77,10 @@ class Program:
     module: str
     libraries: tuple[str, ...]
     name: str = ""
+    tree: Path | None = None
+    """Where it runs and finds its code. None: this tree's code, in the test's directory."""
+    preloaded: tuple[tuple[str, str], ...] = ()
+    """Variables that must be set before the interpreter starts."""
 
 
 def start(
@@ -87,7 +91,7 @@ def start(
     environment: Mapping[str, str] = os.environ,
 ) -> Forked:
     """`python -m MODULE ARGUMENTS` in a process of its own, a child of this one."""
-    wanted = json.dumps([list(arguments), dict(environment), str(Path.cwd())]).encode()
+    wanted = json.dumps([list(arguments), dict(environment), str(program.tree or Path.cwd())]).encode()
     assert len(wanted) <= _MOST
     _adopt_orphans(True)
     try:
@@ -120,7 +124,8 @@ def _parent(program: Program) -> socket.socket:
     mine, other = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with other:
         command = [sys.executable, "-m", __name__, str(other.fileno()), program.module, *program.libraries]
-        parent = subprocess.Popen(command, pass_fds=[other.fileno()])
+        environment = os.environ | dict(program.preloaded)
+        parent = subprocess.Popen(command, pass_fds=[other.fileno()], cwd=program.tree, env=environment)
 
     def end() -> None:
         mine.close()
@@ -163,7 +168,18 @@ def _serve(test: socket.socket) -> list[str]:
     return list(arguments)
 
 
+def _end_early(code: list[object]) -> None:
+    """The last step of an exit: threads have ended, and the other handlers have run. The interpreter would go on to
+    take its objects apart, and a fork would copy all its pages for that."""
+    if code and isinstance(code[0], int):
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os._exit(code[0])
+
+
 def _main(connection: str, module: str, *libraries: str) -> None:
+    code: list[object] = []
+    atexit.register(_end_early, code)
     gc.disable()  # imports leave no garbage
     import_structlog_alone()
     for library in libraries:
@@ -171,9 +187,14 @@ def _main(connection: str, module: str, *libraries: str) -> None:
     gc.freeze()
     gc.enable()
     assert threading.active_count() == 1, "a fork would leave the other threads behind"
-    with socket.socket(fileno=int(connection)) as test:
-        sys.argv[1:] = _serve(test)
-    runpy.run_module(module, run_name="__main__", alter_sys=True)
+    try:
+        with socket.socket(fileno=int(connection)) as test:
+            sys.argv[1:] = _serve(test)
+        runpy.run_module(module, run_name="__main__", alter_sys=True)
+        sys.exit()
+    except SystemExit as end:
+        code.append(0 if end.code is None else end.code)
+        raise
 
 
 if __name__ == "__main__":

@@ -42,6 +42,8 @@ class Load:
         self.dead: set[str] = set()
         self.under_way: Counter[str] = Counter()
         self.running = True
+        self.pause = 0.0
+        """Seconds between two writes of a writer."""
 
     def has(self, successes: int) -> bool:
         return len(self.successes) >= successes
@@ -70,6 +72,8 @@ class Load:
                     self.failed.append(f"{node.name}: {error!r}")
             finally:
                 self.under_way[node.name] -= 1
+            if self.pause:
+                await asyncio.sleep(self.pause)
 
 
 async def go_on(session: aiohttp.ClientSession, victims: list[Agent], how: str) -> None:

@@ -13,7 +13,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -82,6 +82,8 @@ class Agent:
     """Where its code is, None for this tree's."""
     environment: dict[str, str] = field(default_factory=dict)
     """Variables in addition to the test's own."""
+    preloaded: dict[str, str] = field(default_factory=dict)
+    """More of them, which must be set before the interpreter starts."""
     stderr: int | None = None
     """The descriptor that it logs to, None for `log`."""
     program: list[str] = field(default_factory=list)
@@ -102,12 +104,12 @@ class Agent:
         for member in self.servers:
             command += ["--server", member]
         environment = {k: v for k, v in os.environ.items() if not k.startswith(("VOLSTORE_", "NOMAD_"))}
-        environment |= self.environment
+        environment |= self.preloaded | self.environment
         command += self.flags
         with self.log.open("ab") as log:
             stderr = log.fileno() if self.stderr is None else self.stderr
-            # A fork has libraries and code of its parent's. Benches measure starts and memory, so they never fork.
-            if self.program or self.tree or "LD_PRELOAD" in environment or "PYTEST_CURRENT_TEST" not in environment:
+            # Benches measure starts and memory, so they never fork.
+            if self.program or "PYTEST_CURRENT_TEST" not in environment:
                 self.process = subprocess.Popen(
                     [sys.executable, *(self.program or ["-m", "volstore"]), *command],
                     stdout=log,
@@ -116,7 +118,8 @@ class Agent:
                     cwd=self.tree,
                 )
             else:
-                self.process = forked.start(server(self.name), command, log.fileno(), stderr, environment)
+                program = replace(server(self.name), tree=self.tree, preloaded=tuple(self.preloaded.items()))
+                self.process = forked.start(program, command, log.fileno(), stderr, environment)
 
     def send(self, number: signal.Signals) -> None:
         assert self.process is not None
@@ -189,10 +192,11 @@ async def formed(session: aiohttp.ClientSession, nodes: list[Agent]) -> Agent:
     """
 
     async def found() -> Agent | None:
-        named = set()
         for node in nodes:
             if not await ready(session, node):
                 return None
+        named = set()
+        for node in nodes:
             _, metrics = await get(session, f"{node.url}/v1/metrics?format=prometheus")
             if len(re.findall(r"volstore_raft_peer_connected\{.*\} 1", metrics)) < len(nodes):
                 return None

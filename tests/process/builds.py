@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import atexit
 import shutil
+import tempfile
+from functools import cache
 from pathlib import Path
 
 from volstore.core.levels import LEVEL
@@ -51,19 +54,25 @@ _BEFORE = {"volstore/core/levels.py": [(f"LEVEL = {LEVEL}\n", "LEVEL = 1\n")]}
 """A build of level 1 proposes no later commands, so it behaves like the first release."""
 
 
-def build_before(folder: Path) -> Path:
-    return _copy(folder / "before", _OFTEN, _BEFORE)
+@cache
+def build_before() -> Path:
+    return _copy(_OFTEN, _BEFORE)
 
 
-def this_build(folder: Path) -> Path:
-    return _copy(folder / "this", _OFTEN)
+@cache
+def this_build() -> Path:
+    return _copy(_OFTEN)
 
 
-def next_build(folder: Path) -> Path:
-    return _copy(folder / "next", _OFTEN, _NEXT)
+@cache
+def next_build() -> Path:
+    return _copy(_OFTEN, _NEXT)
 
 
-def _copy(target: Path, *changes: dict[str, list[tuple[str, str]]]) -> Path:
+def _copy(*changes: dict[str, list[tuple[str, str]]]) -> Path:
+    """It lasts as long as this process, and so do the processes that its nodes are forked from."""
+    target = Path(tempfile.mkdtemp(prefix="volstore-build-"))
+    atexit.register(shutil.rmtree, target)
     for package in ("cluster", "volstore"):
         # With the bytecode, except for files that another process is writing: otherwise each node compiles all of it.
         shutil.copytree(HERE / package, target / package, ignore=shutil.ignore_patterns("*.pyc.*"))

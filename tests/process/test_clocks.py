@@ -21,9 +21,12 @@ from volstore.drill import faults_clock
 
 pytestmark = [
     pytest.mark.skipif(faults_clock.library() is None, reason="there is no libfaketime"),
+    pytest.mark.xdist_group("clocks"),  # they fork their nodes from the same processes
 ]
 
 YEARS = 10 * 365 * 86_400
+_CLOCK = "FAKETIME_TIMESTAMP_FILE"
+"""libfaketime reads this variable again and again, so each fork can have a clock of its own."""
 
 
 @asynccontextmanager
@@ -33,7 +36,8 @@ async def cluster(folder: Path, tree: Path | None = None) -> AsyncIterator[tuple
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=30)) as session:
             for node in nodes:
                 set_clock(node, 0)
-                node.environment = faults_clock.environment(clock_file(node))
+                node.preloaded = faults_clock.environment(clock_file(node))
+                node.environment = {_CLOCK: node.preloaded.pop(_CLOCK)}
                 node.tree = tree
                 node.start()
             await formed(session, nodes)
@@ -121,7 +125,7 @@ async def test_a_clock_that_is_ten_years_wrong_ends_nothing_and_prolongs_nothing
 
 
 async def test_an_upgrade_heals_a_cluster_whose_time_is_in_the_future(tmp_path: Path) -> None:
-    async with cluster(tmp_path, build_before(tmp_path)) as (nodes, management):
+    async with cluster(tmp_path, build_before()) as (nodes, management):
         leading = await leader(management._session, nodes)
         wrong = next(node for node in nodes if node is not leading)
         await jumped(wrong, management, YEARS)

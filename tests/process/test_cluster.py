@@ -28,7 +28,7 @@ from tests.process.agents import (
     until,
     volume,
 )
-from tests.process.test_operations import cluster, loaded, more, registered
+from tests.process.test_operations import calm, cluster, loaded, more, registered
 
 LEADER_KILLS = 4
 TOTAL_KILLS = 5
@@ -42,8 +42,9 @@ async def test_leaders_that_are_killed_take_nothing_with_them(tmp_path: Path) ->
                 load.dead.add(victim.name)
                 victim.kill()
                 await more(load, 20)
-                victim.start()
-                await until(partial(ready, session, victim), what="its return")
+                with calm(load):
+                    victim.start()
+                    await until(partial(ready, session, victim), what="its return")
                 load.dead.discard(victim.name)
                 await more(load, 20)
         for node in nodes:

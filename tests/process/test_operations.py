@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import shutil
 import signal
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -75,6 +75,17 @@ async def loaded(session: aiohttp.ClientSession, nodes: list[Agent]) -> AsyncIte
         await asyncio.gather(*tasks)
 
 
+@contextmanager
+def calm(load: Load) -> Iterator[None]:
+    """Fewer writes, for the time in which a node starts: they would take all of the processor that it leaves."""
+    before, load.pause = len(load.successes), 0.03
+    try:
+        yield
+    finally:
+        load.pause = 0.0
+    assert len(load.successes) > before or load.under_way.total(), "no write met it"
+
+
 async def more(load: Load, count: int) -> None:
     enough = len(load.successes) + count
     await until(lambda: len(load.successes) >= enough, what="writes")
@@ -111,8 +122,9 @@ async def test_a_rolling_restart_fails_no_request(tmp_path: Path) -> None:
                 await quiet(load, node)
                 assert await asyncio.to_thread(node.stop) == 0
                 await more(load, 10)
-                node.start()
-                await formed(session, nodes)
+                with calm(load):
+                    node.start()
+                    await formed(session, nodes)
                 load.dead.discard(node.name)
                 await more(load, 10)
         assert load.failed == []

@@ -13,10 +13,12 @@ import pytest
 
 from tests.process.agents import Agent, add_plugin, agents, formed, get, ready, until, volume
 from tests.process.builds import build_before, next_build, this_build
-from tests.process.test_operations import joining, loaded, members, more, quiet, registered
+from tests.process.test_operations import calm, joining, loaded, members, more, quiet, registered
 from volstore.backup.archive import unpack
 from volstore.core.levels import LEVEL
 from volstore.core.snapshot import level_of
+
+pytestmark = pytest.mark.xdist_group("builds")  # they fork their nodes from the same processes
 
 OFTEN = ("--snapshot-threshold", "64", "--snapshot-trailing-entries", "16")
 """Snapshots pass between builds as well as entries."""
@@ -39,6 +41,10 @@ async def cluster(folder: Path, tree: Path, count: int) -> AsyncIterator[tuple[l
 async def turned(session: aiohttp.ClientSession, nodes: list[Agent], node: Agent, tree: Path) -> None:
     """Stop `node`, start it again as another build, and wait until all `nodes` know its level."""
     assert await asyncio.to_thread(node.stop) == 0
+    await started(session, nodes, node, tree)
+
+
+async def started(session: aiohttp.ClientSession, nodes: list[Agent], node: Agent, tree: Path) -> None:
     node.tree = tree
     node.start()
     await formed(session, nodes)
@@ -75,12 +81,14 @@ async def ends(node: Agent) -> str:
 
 @pytest.mark.timeout(900)
 async def test_a_rolling_upgrade_fails_no_request_and_its_last_step_brings_what_is_new(tmp_path: Path) -> None:
-    old, new = this_build(tmp_path), next_build(tmp_path)
+    old, new = this_build(), next_build()
     async with cluster(tmp_path, old, 3) as (nodes, session):
         async with loaded(session, nodes) as load:
             for node in (nodes[0], nodes[0], *nodes):  # the first one goes back once: nothing new was used yet
                 await quiet(load, node)
-                await turned(session, nodes, node, new if node.tree == old else old)
+                assert await asyncio.to_thread(node.stop) == 0
+                with calm(load):
+                    await started(session, nodes, node, new if node.tree == old else old)
                 load.dead.discard(node.name)
                 await more(load, 40)
                 if node.tree == new and (behind := [one for one in nodes if one.tree == old]):
@@ -110,7 +118,7 @@ async def test_a_rolling_upgrade_fails_no_request_and_its_last_step_brings_what_
 
 @pytest.mark.timeout(900)
 async def test_either_build_joins_a_cluster_of_the_other_until_that_used_what_is_new(tmp_path: Path) -> None:
-    old, new = this_build(tmp_path), next_build(tmp_path)
+    old, new = this_build(), next_build()
     async with cluster(tmp_path, old, 1) as (nodes, session):
         first = nodes[0]
         for number in range(100):
@@ -148,7 +156,7 @@ async def test_either_build_joins_a_cluster_of_the_other_until_that_used_what_is
 
 @pytest.mark.timeout(900)
 async def test_claims_go_on_beside_a_member_of_the_level_before_and_stay_in_their_namespace(tmp_path: Path) -> None:
-    old, new = build_before(tmp_path), this_build(tmp_path)
+    old, new = build_before(), this_build()
     async with cluster(tmp_path, old, 3) as (nodes, session):
         for node in nodes[1:]:
             await turned(session, nodes, node, new)
