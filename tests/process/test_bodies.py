@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+import socket
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -40,17 +42,27 @@ def most_resident_mib(agent: Agent) -> float:
 async def attack(to: str, body: bytes, path: str = "/v1/volume/csi/x") -> int:
     """The status of the answer; 0 where the connection was closed before it could be read."""
     url = urlsplit(to)
-    reader, writer = await asyncio.open_connection(url.hostname, url.port)
     head = f"PUT {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n"
-    try:
-        writer.write(head.encode())
-        writer.write(body)
-        line = await reader.readline()
-        return int(line.split()[1]) if line else 0
-    except ConnectionError:
-        return 0
-    finally:
-        writer.transport.abort()
+    loop = asyncio.get_running_loop()
+
+    async def send() -> None:
+        with suppress(ConnectionError):  # the reader meets the end, too
+            await loop.sock_sendall(connection, head.encode())
+            await loop.sock_sendall(connection, body)
+
+    # Not a stream: each would copy the body into a buffer of its own.
+    with socket.socket() as connection:
+        connection.setblocking(False)
+        await loop.sock_connect(connection, (url.hostname, url.port))
+        sending = asyncio.create_task(send())
+        try:
+            answer = await loop.sock_recv(connection, 100)
+            return int(answer.split()[1]) if answer else 0
+        except ConnectionError:
+            return 0
+        finally:
+            sending.cancel()
+            await asyncio.wait([sending])
 
 
 async def beside(session: aiohttp.ClientSession, agent: Agent, work: Sequence[asyncio.Task[int]]) -> int:
