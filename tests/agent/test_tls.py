@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives import serialization
 
-from volstore.agent.tls import Tls, TlsError, TlsFiles, load_tls
+from volstore.agent.tls import Tls, TlsError, TlsFiles
+from volstore.agent.tls_files import load_tls
 from volstore.certificates import CertificateError, Role, create_authority, create_certificate
 from volstore.revocation import revoke
 from volstore.revoked_peers import Revocations

@@ -22,7 +22,7 @@ import aiohttp
 from tests import forked
 from tests.forked import Forked
 
-_LIBRARIES = ("volstore.cli.agent", "volstore.agent.offline", "volstore.agent.process")
+_LIBRARIES = ("volstore.cli.agent", "volstore.agent.process", "volstore.agent.tls_files")
 START_LIMIT = 120.0
 """Seconds: a process that starts in one may take forty on a machine that has much else to do."""
 PLUGIN = "plugin-id1"

@@ -1,43 +1,23 @@
-"""Rebuilds the registry at an earlier moment, in a process of its own, started by the agent (`retention.py`).
-
-    python -m volstore.agent.past DATA_DIR LAST [--index N | --time NANOSECONDS] [--key-file FILE]
-
-It begins with the newest snapshot from before that moment and applies the log from there, up to log entry LAST at most.
-Standard output gets a line of JSON (`{"index": N, "time": NANOSECONDS}`), then the state as a snapshot. On failure the
-exit code is 1, and standard error has the reason.
-"""
+"""Rebuilds the registry at an earlier moment: from the newest snapshot before it, and the log from there."""
 
 from __future__ import annotations
 
-import argparse
-import json
-import os
-import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-import structlog
-
 from cluster.api import Captured
 from cluster.node.sessions import ReplicatedState
 from cluster.storage.disk import RealDisk
 from cluster.storage.kept import FOLDER as KEPT
-from cluster.storage.records import JournalError
 from cluster.storage.sealing import Keyring
-from cluster.storage.snapshot_format import SnapshotDamaged
 from cluster.tools import past
-from volstore.agent.keys import KeysError, node_keyring
 from volstore.core.attach.commands import NoteRecovery
 from volstore.core.commands import AdoptRestore, CommitRestore, ReplaceRegistry, ReplaceState, RestoreBackup
 from volstore.core.fsm import Fsm
-from volstore.core.log_format import UnknownCommand, decode
+from volstore.core.log_format import decode
 from volstore.core.snapshot import Reader
-
-NICE = 10
-"""The running node has priority on the processor."""
-
 
 _RESTORING = AdoptRestore | CommitRestore | ReplaceRegistry | ReplaceState | RestoreBackup | NoteRecovery
 """Commands that may move the index by more than one."""
@@ -144,31 +124,3 @@ def _written(disk: RealDisk, snapshot: past.Snapshot) -> int:
         return (disk.path / snapshot.file).stat().st_mtime_ns
     except FileNotFoundError:  # The file was moved meanwhile.
         return (disk.path / KEPT / Path(snapshot.file).name).stat().st_mtime_ns
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m volstore.agent.past", description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("data_dir", type=Path)
-    parser.add_argument("last", type=int)
-    parser.add_argument("--index", type=int)
-    parser.add_argument("--time", type=int)
-    parser.add_argument("--key-file", type=Path)
-    asked = parser.parse_args()
-    os.nice(NICE)
-    structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))  # standard output is for the state
-    try:
-        keys = node_keyring(asked.key_file, os.environ)
-        machine = build(RealDisk(asked.data_dir, create=False), keys, asked.last, asked.index, asked.time)
-    except (TooEarly, KeysError, JournalError, SnapshotDamaged, UnknownCommand, OSError, ValueError) as error:
-        sys.stderr.write(str(error))
-        return 1
-    out = sys.stdout.buffer
-    out.write(json.dumps({"index": machine.fsm.state.index, "time": machine.time}).encode() + b"\n")
-    for chunk in machine.capture().chunks():
-        out.write(chunk)
-    out.flush()
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -68,7 +68,6 @@ def agent(
     gc.set_threshold(1_000_000)
     import_structlog_alone()
     import_aiohttp_without_authorities()
-    from volstore.agent.offline import OfflineError, prepare_dev_directory
 
     def read() -> tuple[AgentConfig, list[str]]:
         return load(flags, os.environ, hostname=socket.gethostname(), config_file=config_file, dev=dev, fresh=fresh)
@@ -84,6 +83,8 @@ def agent(
     for warning in warnings:
         complain(f"Warning: {warning}")
     if config.dev:
+        from volstore.agent.offline import OfflineError, prepare_dev_directory
+
         try:
             prepare_dev_directory(config.data_dir, fresh=config.fresh)
         except OfflineError as error:
