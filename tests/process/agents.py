@@ -22,7 +22,6 @@ import aiohttp
 from tests import forked
 from tests.forked import Forked
 
-_LIBRARIES = ("volstore.cli.agent", "volstore.agent.process", "volstore.agent.tls_files")
 START_LIMIT = 120.0
 """Seconds: a process that starts in one may take forty on a machine that has much else to do."""
 PLUGIN = "plugin-id1"
@@ -31,7 +30,7 @@ _ports = random.SystemRandom()
 
 def server(name: str) -> forked.Program:
     """One for each name, so that the members of a cluster order their sets differently."""
-    return forked.Program("volstore", _LIBRARIES, name)
+    return forked.Program("volstore", ("tests.process.before_fork",), name)
 
 
 def free_ports(count: int) -> list[int]:

@@ -1,0 +1,8 @@
+"""What every server does before it reads its arguments. The process that servers are forked from imports this."""
+
+import volstore.agent.process
+import volstore.agent.tls_files
+import volstore.cli.agent  # noqa: F401
+from volstore.core.state import State
+
+State()  # The first one has msgspec read the types of all rows.
