@@ -13,7 +13,7 @@ import aiohttp
 from tests.process.agents import Agent, add_plugin, agents, ready, until, volume
 from tests.process.test_operations import members
 
-_ENTRIES, _WRITERS = 2500, 4
+_ENTRIES, _WRITERS = 2500, 20
 _PADDING = "x" * 4000
 """A log that takes a new disk seconds to catch up with, long enough for everybody to meet it meanwhile."""
 
