@@ -19,6 +19,8 @@ from tests.process.agents import Agent, add_plugin, agents, leader, volume
 
 AT_ONCE = 200
 MOST_MIB = 400
+PACE = 0.02
+"""Seconds between two registers of the other client: without a pause they cost more than the attack."""
 HOSTILE = (
     "900 levels, and a key twice behind",
     "empty volumes",
@@ -73,6 +75,7 @@ async def beside(session: aiohttp.ClientSession, agent: Agent, work: Sequence[as
         async with session.put(f"{agent.url}/v1/volume/csi/v{answered % 100}", data=body) as response:
             assert response.status == 200, await response.text()
         answered += 1
+        await asyncio.sleep(PACE)
     return answered
 
 
