@@ -59,6 +59,7 @@ async def test_a_survivor_is_recovered_at_another_address(tmp_path: Path) -> Non
     with agents(tmp_path, 1) as nodes:
         async with aiohttp.ClientSession() as session:
             await _start(session, nodes)
+            await add_plugin(session, nodes[0].url)  # A new node is ready before its first entries are on its disk.
             _move(nodes)
             arguments = [str(tmp_path / "s1"), "--yes", "--raft-advertise"]
             refused = await asyncio.to_thread(CliRunner().invoke, recover, [*arguments, "0.0.0.0:1"])
