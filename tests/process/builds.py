@@ -70,7 +70,7 @@ def next_build() -> Path:
 
 
 def _copy(*changes: dict[str, list[tuple[str, str]]]) -> Path:
-    """It lasts as long as this process, and so do the processes that its nodes are forked from."""
+    """It lasts as long as this process: tests share it, and so the parents that its nodes are forked from."""
     target = Path(tempfile.mkdtemp(prefix="volstore-build-"))
     atexit.register(shutil.rmtree, target)
     for package in ("cluster", "volstore"):

@@ -21,7 +21,6 @@ from volstore.drill import faults_clock
 
 pytestmark = [
     pytest.mark.skipif(faults_clock.library() is None, reason="there is no libfaketime"),
-    pytest.mark.xdist_group("clocks"),  # they fork their nodes from the same processes
 ]
 
 YEARS = 10 * 365 * 86_400
