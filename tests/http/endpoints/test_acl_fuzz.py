@@ -8,21 +8,15 @@ from typing import Any
 
 import pytest
 import requests
-import schemathesis
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
-from schemathesis.specs.openapi.checks import (
-    content_type_conformance,
-    response_schema_conformance,
-    status_code_conformance,
-)
 
 from tests.http.conftest import SETTINGS
-from tests.http.server.test_fuzz import Served, not_a_server_error_but_501, operation, operations, serving
+from tests.http.fuzzer import fuzz
+from tests.http.server.test_fuzz import Served, operations, serving
 from volstore.http.server.router import API
 
 ACCESS = tuple(route for route in API if route.path.startswith(("/v1/acl/", "/v1/namespace")))
-CHECKS = [not_a_server_error_but_501, status_code_conformance, content_type_conformance, response_schema_conformance]
 FEW = settings(
     derandomize=True,
     deadline=None,
@@ -30,8 +24,6 @@ FEW = settings(
     phases=[Phase.explicit, Phase.generate],
     suppress_health_check=list(HealthCheck),
 )
-
-__all__ = ["operation"]
 
 
 @pytest.fixture(scope="module")
@@ -42,20 +34,12 @@ def management() -> Iterator[tuple[Served, str]]:
         yield found, secret
 
 
-@pytest.mark.parametrize("operation", operations(ACCESS), indirect=True)
-@schemathesis.pytest.from_fixture("operation").parametrize()
-@settings(FEW, max_examples=8)
-def test_management_gets_a_documented_answer_to_any_request(case: Any, management: tuple[Served, str]) -> None:
+@pytest.mark.parametrize("operation", operations(ACCESS))
+def test_management_gets_a_documented_answer_to_any_request(
+    operation: dict[str, Any], management: tuple[Served, str]
+) -> None:
     served, secret = management
-    if "index" in (case.query or {}):
-        case.query["wait"] = "1ms"
-    case.call_and_validate(
-        base_url=served.url,
-        session=served.session,
-        timeout=10,
-        checks=CHECKS,
-        headers={"X-Nomad-Token": secret},
-    )
+    fuzz(operation, served.url, drawn=8, headers={"X-Nomad-Token": secret})
 
 
 @given(

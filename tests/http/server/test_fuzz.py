@@ -12,18 +12,11 @@ from typing import Any
 
 import pytest
 import requests
-import schemathesis
-from hypothesis import HealthCheck, Phase, example, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
-from schemathesis.checks import not_a_server_error
-from schemathesis.specs.openapi.checks import (
-    content_type_conformance,
-    response_headers_conformance,
-    response_schema_conformance,
-    status_code_conformance,
-)
 
 from tests.http.conftest import SETTINGS, stub, volume
+from tests.http.fuzzer import fuzz
 from tests.http.json.hostile_bodies import SHAPES, bodies
 from tests.http.registry import InProcessRegistry
 from volstore.core.queries import VolumeQuery
@@ -37,9 +30,7 @@ MORE = int(os.environ.get("FUZZ", "0"))
 
 
 def operations(routes: tuple[Route, ...]) -> list[Any]:
-    """Each operation as a document of its own, a parameter for a fixture; POST only where PUT doesn't do the same.
-    Schemathesis makes up an operation's requests when its test runs: for all of them together that takes ten seconds,
-    in every process that collects tests."""
+    """Each operation as a document of its own, a parameter for a test; POST only where PUT doesn't do the same."""
     whole = document(routes, "0")
     return [
         pytest.param({**whole, "paths": {path: {method: described}}}, id=f"{method.upper()} {path}")
@@ -49,14 +40,6 @@ def operations(routes: tuple[Route, ...]) -> list[Any]:
     ]
 
 
-@pytest.fixture
-def operation(request: pytest.FixtureRequest) -> Any:
-    request.node._nodeid = request.node.nodeid  # schemathesis 4.32 looks for it under the name that pytest 8 had
-    schema = schemathesis.openapi.from_dict(request.param)
-    schema.config.generation.update(modes=[schemathesis.GenerationMode.POSITIVE, schemathesis.GenerationMode.NEGATIVE])
-    return schema
-
-
 class Served:
     """A server on a loop of its own, as the fuzzer blocks for answers."""
 
@@ -64,8 +47,6 @@ class Served:
         self.url = url
         self.registry = registry
         self._loop = loop
-        self.session = requests.Session()
-        self.session.trust_env = False  # to look for a proxy takes an eighth of the time of these tests
 
     def tables(self) -> tuple[Any, ...]:
         """All registered and reported objects, without the indexes that refused commands also move."""
@@ -91,9 +72,7 @@ def serving(http: HttpSettings = SETTINGS) -> Iterator[Served]:
 
     registry, server, address = asyncio.run_coroutine_threadsafe(start(), loop).result(10)
     try:
-        served = Served(f"http://{address}", registry, loop)
-        with served.session:
-            yield served
+        yield Served(f"http://{address}", registry, loop)
     finally:
         asyncio.run_coroutine_threadsafe(server.stop(), loop).result(10)
         loop.call_soon_threadsafe(loop.stop)
@@ -116,37 +95,9 @@ def served() -> Iterator[Served]:
 WITHOUT_TOKENS = tuple(route for route in API if not route.path.startswith("/v1/acl/"))
 
 
-@pytest.mark.parametrize("operation", operations(WITHOUT_TOKENS), indirect=True)
-@schemathesis.pytest.from_fixture("operation").parametrize()
-@settings(
-    max_examples=12,
-    derandomize=True,
-    deadline=None,
-    database=None,
-    phases=[Phase.explicit, Phase.generate],
-    suppress_health_check=list(HealthCheck),
-)
-def test_any_request_gets_a_documented_answer(case: Any, served: Served) -> None:
-    if "index" in (case.query or {}):
-        case.query["wait"] = "1ms"
-    case.call_and_validate(
-        base_url=served.url,
-        session=served.session,  # a connection for each request would take a seventh more time
-        timeout=10,
-        checks=[
-            not_a_server_error_but_501,
-            status_code_conformance,
-            content_type_conformance,
-            response_schema_conformance,
-            response_headers_conformance,
-        ],
-    )
-
-
-def not_a_server_error_but_501(context: Any, response: Any, case: Any) -> None:
-    """Some operations always answer 501."""
-    if response.status_code not in (501, 503):
-        not_a_server_error(context, response, case)
+@pytest.mark.parametrize("operation", operations(WITHOUT_TOKENS))
+def test_any_request_gets_a_documented_answer(operation: dict[str, Any], served: Served) -> None:
+    fuzz(operation, served.url, drawn=12)
 
 
 VALID = {
