@@ -41,7 +41,17 @@ _UNUSED = (
     "PaintHolding",
     "PreconnectToSearch",
 )
-LEAN = ("--disable-gpu", f"--disable-features={','.join(_UNUSED)}")
+LEAN = (
+    "--disable-gpu",
+    "--disable-software-rasterizer",  # the stand-in for a GPU, which only WebGL needs
+    f"--disable-features={','.join(_UNUSED)}",
+    # Fewer processes send fewer messages.
+    "--in-process-gpu",
+    "--enable-features=NetworkServiceInProcess2,CDPScreenshotNewSurface",  # Playwright's list has the second
+    # Pages live for seconds: frequent collections and the best compiler cost more than they save.
+    "--js-flags=--single-threaded --no-turbofan --no-flush-bytecode --min-semi-space-size=16 "
+    "--max-semi-space-size=16 --initial-old-space-size=256",
+)
 """Flags against work that no page needs."""
 _FLAGS = (
     "--headless",
