@@ -19,6 +19,7 @@ from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_play
 from tests.drill.browser import LEAN, chromium
 from tests.process.agents import Agent, agents, formed
 from tests.ui.fleet import fill
+from tests.ui.tabs import Tabs
 
 T = TypeVar("T")
 
@@ -69,6 +70,7 @@ def browser() -> Iterator[Browser]:
             args=[
                 *LEAN,
                 "--no-first-run",
+                "--renderer-process-limit=1",  # for each profile: see `Tabs`
                 f"--host-resolver-rules=MAP {STRANGER} 127.0.0.1",
                 *(f"--disable-{what}" for what in _QUIET),
             ],
@@ -98,13 +100,17 @@ def _complains(message: ConsoleMessage) -> bool:
     return message.type == "error" and not message.text.startswith("Failed to load resource")
 
 
+@pytest.fixture(scope="package")
+def tabs(browser: Browser, nodes: list[Agent]) -> Tabs:
+    return Tabs(browser, nodes[0].url, {"width": 1440, "height": 900})
+
+
 @pytest.fixture
-def page(browser: Browser, nodes: list[Agent]) -> Iterator[Page]:
+def page(tabs: Tabs) -> Iterator[Page]:
     """A new page, not yet anywhere. Any error in it fails the test."""
-    context = browser.new_context(base_url=f"{nodes[0].url}/ui/", viewport={"width": 1440, "height": 900})
-    opened, complaints = context.new_page(), list[str]()
-    opened.on("pageerror", lambda error: complaints.append(str(error)))
-    opened.on("console", lambda message: complaints.append(message.text) if _complains(message) else None)
-    yield opened
-    context.close()
+    complaints = list[str]()
+    with tabs.new() as opened:
+        opened.on("pageerror", lambda error: complaints.append(str(error)))
+        opened.on("console", lambda message: complaints.append(message.text) if _complains(message) else None)
+        yield opened
     assert complaints == []

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import base64
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Literal
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Page, expect
 
-from tests.process.agents import Agent
 from tests.ui.fleet import allocation_id, node_id
 
 AXE = Path(__file__).parent / "node_modules/axe-core/axe.min.js"
@@ -34,6 +36,11 @@ PAGES = {
 }
 PICTURES = Path(__file__).parents[2] / "artifacts" / "console"
 WIDTHS = {1440: 900, 768: 1024, 390: 844}
+SETTLED = """() => {
+  for (const one of document.getAnimations()) one.finish()
+  return getComputedStyle(document.documentElement).backgroundColor.match(/\\d+/)[0] < 128 ? 'dark' : 'light'
+}"""
+"""Ends the transitions between two themes' colours, and says which theme is painted."""
 
 pytestmark = pytest.mark.timeout(400)
 
@@ -58,33 +65,33 @@ def for_everybody(page: Page) -> None:
         assert violations(page) == []
 
 
-@pytest.mark.parametrize("theme", ["light", "dark"])
-def test_every_page_is_for_everybody(browser: Browser, nodes: list[Agent], theme: str) -> None:
-    if not AXE.exists():
-        pytest.skip("no axe-core here; `make lint-ui` fetches it with npm")
-    context = browser.new_context(base_url=f"{nodes[0].url}/ui/", color_scheme="dark" if theme == "dark" else "light")
-    page, found = context.new_page(), []
+def looks(page: Page) -> Iterator[tuple[str, str]]:
+    """Show every page in both themes, and yield their names. The theme changes under the open page, as at dusk."""
+    themes: list[Literal["light", "dark"]] = ["light", "dark"]
     for name, address in PAGES.items():
         page.goto(address)
         shown(page)
-        found += [(name, *one) for one in violations(page)]
-    context.close()
-    assert found == []
+        for theme in themes:
+            page.emulate_media(color_scheme=theme)
+            assert page.evaluate(SETTLED) == theme
+            yield name, theme
+        themes.reverse()
+
+
+def test_every_page_is_for_everybody(page: Page) -> None:
+    if not AXE.exists():
+        pytest.skip("no axe-core here; `make lint-ui` fetches it with npm")
+    page.set_viewport_size({"width": 1280, "height": 720})
+    assert [(*look, *one) for look in looks(page) for one in violations(page)] == []
 
 
 @pytest.mark.parametrize("width", WIDTHS)
-def test_no_page_is_wider_than_its_window(browser: Browser, nodes: list[Agent], width: int) -> None:
-    for theme in ("light", "dark"):
-        context = browser.new_context(
-            base_url=f"{nodes[0].url}/ui/",
-            color_scheme="dark" if theme == "dark" else "light",
-            viewport={"width": width, "height": WIDTHS[width]},
-        )
-        page = context.new_page()
-        for name, address in PAGES.items():
-            page.goto(address)
-            shown(page)
-            assert page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0, name
-            assert page.locator(".unguarded").is_visible()
-            page.screenshot(path=PICTURES / f"{name}-{width}-{theme}.png")
-        context.close()
+def test_no_page_is_wider_than_its_window(page: Page, width: int) -> None:
+    page.set_viewport_size({"width": width, "height": WIDTHS[width]})
+    tools = page.context.new_cdp_session(page)
+    PICTURES.mkdir(parents=True, exist_ok=True)
+    for name, theme in looks(page):
+        assert page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0, (name, theme)
+        assert page.locator(".unguarded").is_visible()
+        picture = tools.send("Page.captureScreenshot", {"optimizeForSpeed": True})  # Playwright's packs them hard
+        (PICTURES / f"{name}-{width}-{theme}.png").write_bytes(base64.b64decode(picture["data"]))

@@ -13,6 +13,7 @@ from playwright.sync_api import Browser, Page, expect
 from tests.http.endpoints.test_acl_login import CONFIG, OIDC, provider
 from tests.process.agents import agents, leader
 from tests.ui.conftest import run
+from tests.ui.tabs import Tabs
 from tests.ui.test_looks import PICTURES, for_everybody
 
 READERS = 'namespace "default" { policy = "read" }\nplugin { policy = "read" }'
@@ -57,11 +58,17 @@ def guarded(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Itera
         yield found
 
 
+@pytest.fixture(scope="module")
+def visitors(browser: Browser, guarded: Guarded) -> Iterator[Tabs]:
+    tabs = Tabs(browser, guarded.url, {"width": 1280, "height": 720})
+    with tabs.context:
+        yield tabs
+
+
 @pytest.fixture
-def visitor(browser: Browser, guarded: Guarded) -> Iterator[Page]:
-    context = browser.new_context(base_url=f"{guarded.url}/ui/")
-    yield context.new_page()
-    context.close()
+def visitor(visitors: Tabs) -> Iterator[Page]:
+    with visitors.new() as page:
+        yield page
 
 
 def sign_in(page: Page, secret: str) -> None:
