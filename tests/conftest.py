@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from _pytest import runner
 from hypothesis import HealthCheck, settings
 
 from tests.lanes import place
@@ -42,6 +43,17 @@ def pytest_collection() -> Iterator[None]:
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: place(item.nodeid))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool:
+    """Python keeps its frames in chunks of 16 KiB. It maps a chunk whenever a call crosses the end of the last one, and
+    unmaps it at the return: Hypothesis does that all the time. This function's frame is so large that it gets a chunk
+    of 2 MiB, and the test's frames fit into the rest."""
+    return runner.pytest_runtest_protocol(item, nextitem)
+
+
+pytest_runtest_protocol.__code__ = pytest_runtest_protocol.__code__.replace(co_stacksize=1 << 17)
 
 
 @pytest.fixture
