@@ -16,7 +16,6 @@ import schemathesis
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 from schemathesis import CheckContext, GenerationMode, Response
-from schemathesis.checks import not_a_server_error
 from schemathesis.specs.openapi.checks import (
     content_type_conformance,
     response_headers_conformance,
@@ -45,8 +44,7 @@ def fuzz(document: dict[str, Any], url: str, drawn: int, headers: dict[str, str]
                 case.query["wait"] = "1ms"
             try:
                 response = _send(connection, case.as_transport_kwargs(url, sent))
-                if response.status_code not in _ALWAYS_ANSWERED:
-                    not_a_server_error(context, response, case)
+                assert 200 <= response.status_code < 500 or response.status_code in _ALWAYS_ANSWERED, response.content
                 for check in _CHECKS:
                     check(context, response, case)
             except BaseException as error:
@@ -77,13 +75,14 @@ def _drawn(operation: Any, count: int) -> list[Any]:
         cases.append(case)
 
     keep()
+    assert cases
     return cases
 
 
 def _send(connection: HTTPConnection, parts: dict[str, Any]) -> Response:
     """`requests` encodes the request, as it does for Schemathesis."""
     assert not parts["cookies"]
-    request = requests.PreparedRequest()
+    request: Any = requests.PreparedRequest()
     request.prepare_url(parts["url"], parts["params"])
     request.prepare_method(parts["method"])
     request.prepare_headers(parts["headers"])
