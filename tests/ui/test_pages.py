@@ -65,6 +65,9 @@ def test_problems_come_first_and_lists_narrow_to_them(page: Page, nodes: list[Ag
         expect(page.locator("tbody tr")).to_contain_text(name)
         page.get_by_role("searchbox").fill("nothing")
         expect(page.get_by_text("Nothing found")).to_be_visible()
+    for path in f"allocation/{job['ID']}", f"node/{node_id(901)}":  # Other tests expect that no node is down.
+        answer = page.request.delete(f"/v1/{path}")
+        assert answer.ok, answer.text()
 
 
 def test_a_page_is_never_drawn_with_the_data_of_the_page_before(page: Page) -> None:
