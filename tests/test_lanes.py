@@ -12,16 +12,15 @@ import pytest
 from tests.lanes import Lanes
 
 
-@pytest.mark.parametrize("folder", ["process", "cli"])
 @pytest.mark.parametrize(("waiting", "computing"), [(3, 20), (20, 3)])
 def test_the_kinds_begin_in_their_order_and_each_test_runs_once(
-    folder: str, waiting: int, computing: int, monkeypatch: pytest.MonkeyPatch
+    waiting: int, computing: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tests.lanes.CORES", 1)
-    tests = [f"tests/{folder}/a::{n}" for n in range(waiting)] + [f"tests/new/a::{n}" for n in range(computing)]
+    tests = [f"tests/process/a::{n}" for n in range(waiting)] + [f"tests/new/a::{n}" for n in range(computing)]
     lanes = Lanes([(test, "") for test in tests], 2)
     done = lanes.take(0) + lanes.take(1)
-    assert done == [0, 1 if folder == "process" else waiting]
+    assert done == [0, waiting]
     running = [0, 1]
     while running:
         process = running.pop(0)

@@ -6,11 +6,14 @@ A worker tells the first process what happened in each test, and that one report
 
 from __future__ import annotations
 
+import importlib
 import os
+import signal
 import tempfile
 import threading
 import warnings
 from collections import deque
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from multiprocessing.connection import Connection, Pipe, wait
 from typing import Any
@@ -27,6 +30,29 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--processes", metavar="N", help='run the tests in N processes; "auto" goes by the cores')
 
 
+def _runs_all(config: pytest.Config) -> bool:
+    return bool(config.args == config.getini("testpaths"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection(session: pytest.Session) -> Iterator[None]:
+    """In a fresh clone the collection compiles every file. A second process does that from the other end."""
+    root = session.config.rootpath
+    if not (session.config.option.processes and _runs_all(session.config)):
+        return (yield)
+    if not (pid := os.fork()):
+        try:
+            for file in sorted(root.glob("tests/**/test_*.py"), reverse=True):
+                importlib.import_module(".".join(file.relative_to(root).with_suffix("").parts))
+        finally:
+            os._exit(0)  # The collection says what is wrong with a file.
+    try:
+        return (yield)
+    finally:
+        os.kill(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+
+
 @dataclass
 class _Worker:
     pid: int
@@ -41,7 +67,7 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
     if not config.option.processes or config.option.collectonly or session.testsfailed:
         return None
     # Beside one process for each core, some for tests that wait for a disk, a process or an election.
-    auto = CORES + (4 if config.args == config.getini("testpaths") else 1)
+    auto = CORES + (5 if _runs_all(config) else 1)
     count = auto if config.option.processes == "auto" else int(config.option.processes)
     assert threading.active_count() == 1, "a fork would leave the other threads behind"
     config._tmp_path_factory.getbasetemp()  # type: ignore[attr-defined]  # one folder for the whole run
