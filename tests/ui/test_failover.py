@@ -47,7 +47,8 @@ def back(*gone: Agent) -> None:
     run(follow)
 
 
-def at(browser: Browser, node: Agent) -> Page:
+def at(browser: Browser, nodes: list[Agent], node: Agent) -> Page:
+    run(lambda session: formed(session, nodes))  # A member answers the pages of those that it has met since its start.
     page = browser.new_context(base_url=f"{node.url}/ui/").new_page()
     page.goto("#/volumes")
     expect(page.locator("tbody tr")).to_have_count(30)
@@ -56,7 +57,7 @@ def at(browser: Browser, node: Agent) -> Page:
 
 def test_the_death_of_a_leader_is_seen(browser: Browser, nodes: list[Agent]) -> None:
     leading = run(lambda session: formed(session, nodes))
-    page = at(browser, next(node for node in nodes if node is not leading))
+    page = at(browser, nodes, next(node for node in nodes if node is not leading))
     gone = page.locator(".strip li.bad")
     expect(gone).to_have_count(0)
     with killed(leading):
@@ -69,7 +70,7 @@ def test_the_death_of_a_leader_is_seen(browser: Browser, nodes: list[Agent]) -> 
 
 
 def test_a_state_that_is_known_is_shown_while_nobody_leads(browser: Browser, nodes: list[Agent]) -> None:
-    page = at(browser, nodes[0])
+    page = at(browser, nodes, nodes[0])
     with killed(*nodes[1:]):
         expect(page.locator(".banner")).to_contain_text("knows of no leader")
         expect(page.locator(".banner a")).to_have_text(["Open it at s2", "Open it at s3"])
@@ -79,7 +80,7 @@ def test_a_state_that_is_known_is_shown_while_nobody_leads(browser: Browser, nod
 
 
 def test_the_page_goes_on_when_the_server_that_it_came_from_is_gone(browser: Browser, nodes: list[Agent]) -> None:
-    page = at(browser, nodes[0])
+    page = at(browser, nodes, nodes[0])
     with killed(nodes[0]):
         expect(page.locator(".banner")).to_contain_text("It goes on with s")
         page.get_by_role("searchbox").fill("uploads")
@@ -93,7 +94,7 @@ def test_the_page_goes_on_when_the_server_that_it_came_from_is_gone(browser: Bro
 
 
 def test_events_go_on_when_the_server_that_the_page_came_from_is_gone(browser: Browser, nodes: list[Agent]) -> None:
-    page = at(browser, nodes[0])
+    page = at(browser, nodes, nodes[0])
     page.goto("#/events")
     expect(page.get_by_role("heading", level=1)).to_contain_text("Events")
     with killed(nodes[0]):
