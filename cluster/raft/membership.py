@@ -41,7 +41,10 @@ class Configuration:
     removed: tuple[tuple[str, bytes], ...] = field(default=(), compare=False)
 
     def member(self, name: str) -> Member | None:
-        return next((member for member in self.members if member.name == name), None)
+        for member in self.members:  # a generator would take three times as long, for each message
+            if member.name == name:
+                return member
+        return None
 
     @property
     def voters(self) -> tuple[str, ...]:

@@ -72,7 +72,7 @@ class Clocks:
         self._keys: dict[tuple[str, str], tuple[int, float]] = {}
         self._down: dict[str, float] = {}
         self._tokens: list[_Made] = []
-        self._looked: tuple[object, ...] = ()
+        self._looked: dict[Server, tuple[object, ...]] = {}
         self.swept = 0
 
     @property
@@ -164,16 +164,14 @@ class Clocks:
     def look(self, server: Server) -> None:
         """After a step of this node: no token has ended too early on it."""
         now, state = self._world.scheduler.now, server.machine.fsm.state
-        if (moment := (server, now, state.index, len(self._tokens))) == self._looked:
-            return
-        self._looked = moment
-        log_time = server.machine.clock.now(state) if self._tokens else 0
         lives = _TTL * self._slowest
-        while self._tokens and self._tokens[0].began + lives < now - 1:
+        while self._tokens and self._tokens[0].began + lives <= now:
             self._tokens.pop(0)
-        for made in self._tokens:
-            must_work = made.index <= state.index and now < made.began + lives
-            if must_work and state.access.token_of(made.secret_hash, log_time) is None:
+        # While the state stays the same only time passes, and the oldest token is the first to end.
+        is_same = self._looked.get(server) == (moment := (state, state.index, self._tokens[-1:]))
+        self._looked[server] = moment
+        for made in self._tokens[:1] if is_same else self._tokens:
+            if made.index <= state.index and now < made.began + lives and not self._works(server, made):
                 self._world.violated("tokens live", f"{made.secret_hash!r} ended after {now - made.began:.3f} s")
 
     @staticmethod

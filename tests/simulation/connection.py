@@ -8,7 +8,6 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from tests.simulation.loop import NodeLoop
     from tests.simulation.network import Host, Link, Wire
 
 _SEND_BUFFER = 64 << 10
@@ -45,6 +44,7 @@ class Pipe:
     def __init__(self, connection: Connection, link: Link, target: Endpoint) -> None:
         self.connection = connection
         self.link = link
+        self._root = connection.wire.root
         self.target = target
         self.under_way = 0
         self.over = False
@@ -57,7 +57,7 @@ class Pipe:
     def send(self, data: bytes) -> None:
         if self.over or self._ending is not None:
             return
-        now, link = self._root.time(), self.link
+        now, link = self._root.scheduler.now, self.link
         self._last = max(now + link.latency(), self._last) + len(data) / link.bandwidth
         self._queue.append((self._last, data))
         self.under_way += len(data)
@@ -67,7 +67,7 @@ class Pipe:
         """Deliver what has arrived, as far as the link and the receiver's buffer let it."""
         if self.over or self.link.blocked:
             return
-        now, target = self._root.time(), self.target
+        now, target = self._root.scheduler.now, self.target
         while self._queue and self._queue[0][0] <= now:
             if target.host.down:
                 self._undeliverable()
@@ -132,6 +132,8 @@ class Pipe:
             self.connection.reset_both()
 
     def _wake(self, error: Exception | None) -> None:
+        if not self._drained:
+            return
         waiting, self._drained = self._drained, []
         for future in waiting:
             if not future.done():
@@ -139,10 +141,6 @@ class Pipe:
                     future.set_result(None)
                 else:
                     future.set_exception(error)
-
-    @property
-    def _root(self) -> NodeLoop:
-        return self.connection.wire.root
 
     def _plan(self, when: float) -> None:
         if not self._planned:
