@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.http.conftest import Api
+from tests.http.endpoints.test_acl_moments import Behind
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, served, waiting, with_token
 from volstore.core.attach.commands import PutManagedNode
 from volstore.core.model import Node
@@ -261,3 +262,8 @@ async def test_a_number_that_no_command_holds_is_refused(api: Api, path: str, bo
     """Beyond 64 bits it was answered with 500."""
     status, _, text = await api.do("PUT", path, data=(body % number).encode())
     assert (status, "int" in text) == (400, True), text
+
+
+async def test_work_waits_at_a_server_that_gets_the_index_of_the_query_a_moment_later(fleet: Api) -> None:
+    Behind(fleet, lambda: client(fleet, 9, 'node { policy = "read" }'))
+    assert (await work(fleet, index=fleet.registry.state.index + 1, wait="500ms"))["HeldNs"] > 0.49e9

@@ -128,7 +128,8 @@ async def test_a_query_passes_one_barrier_and_that_before_its_answer(api: Api) -
     api.registry.apply(SetNodeStatus("node-1", "down"))
     assert (await task)[0] == 200
     assert api.registry.barriers == before + 1
-    for query in (f"index={index}", f"index={index + 9}&wait=1ms", f"index={index + 9}&wait=1ns"):
+    newest = api.registry.state.index
+    for query in (f"index={index}", f"index={newest}&wait=1ms", f"index={newest}&wait=1ns"):
         before = api.registry.barriers
         assert (await api.get(f"{READ}?{query}"))[0] == 200
         assert api.registry.barriers == before + 1, query

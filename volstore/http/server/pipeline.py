@@ -136,8 +136,8 @@ class Pipeline:
 
     async def _may_wait_at_once(self, endpoint: Read, call: Call) -> bool:
         """Whether a blocking query may wait without a barrier: only its answer needs one. A node that lags passes a
-        barrier first, so that it refuses soon if it has no leader."""
-        if not await _is_in_step(call):
+        barrier first, so that it refuses soon if it has no leader. It also lags if the caller has a later index."""
+        if call.query.index > call.service.registry.state.index or not await _is_in_step(call):
             return False
         if endpoint.is_costly or call.is_in_a_crowd():
             await call.turn()
