@@ -86,3 +86,46 @@ def test_a_process_that_dies_fails_the_run(tmp_path: Path) -> None:
     ran = _run(tmp_path, "import os\ndef test_dies(): os._exit(0)\ndef test_passes(): pass")
     assert ran.returncode == 1
     assert "a process died in test_them.py::test_dies" in ran.stdout
+
+
+def test_an_error_as_a_process_ends_fails_the_run(tmp_path: Path) -> None:
+    (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error")
+    ran = _run(tmp_path, "def test_leaks():\n    cycle = [open('/dev/null')]\n    cycle.append(cycle)")
+    assert ran.returncode == 1
+    assert "a process ended with code 1 after its tests" in ran.stdout
+    assert "ResourceWarning: unclosed file" in ran.stderr
+
+
+_LEAVES_A_THREAD = """
+import threading, time, tests.workers
+tests.workers._END_WITHIN = 0.5
+
+def test_fails():
+    threading.Thread(target=time.sleep, args=[20]).start()
+    assert 1 == 2
+"""
+
+
+def test_a_process_that_does_not_end_is_killed_and_its_failures_are_reported(tmp_path: Path) -> None:
+    ran = _run(tmp_path, _LEAVES_A_THREAD)
+    assert "a process ended with code -9 after its tests" in ran.stdout
+    assert "assert 1 == 2" in ran.stdout
+
+
+_LEAVES_A_CHILD = """
+import os, select
+
+def test_dies():
+    run = os.getppid()
+    if not os.fork():
+        os.closerange(0, 3)
+        from volstore.node.children import pidfd_open
+        if not select.select([pidfd_open(run)], [], [], 20)[0]:
+            open("waited", "w").close()
+    os._exit(0)
+"""
+
+
+def test_the_run_does_not_wait_for_the_child_of_a_process_that_died(tmp_path: Path) -> None:
+    assert "a process died in test_them.py::test_dies" in _run(tmp_path, _LEAVES_A_CHILD).stdout
+    assert not (tmp_path / "waited").exists()

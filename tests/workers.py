@@ -11,6 +11,7 @@ import os
 import signal
 import tempfile
 import threading
+import time
 import warnings
 from collections import deque
 from collections.abc import Iterator
@@ -24,6 +25,8 @@ from tests.lanes import CORES, Lanes
 
 _Calls = list[tuple[str, dict[str, Any]]]
 """Calls of pytest's hooks: names and arguments."""
+_END_WITHIN = 600.0
+"""Seconds for the workers to end, as for a test. A thread that a test has left would keep one for ever."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -77,6 +80,7 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
         if not (pid := os.fork()):
             for connection in (mine, *workers):
                 connection.close()
+            os.register_at_fork(after_in_child=theirs.close)  # A test's child would hide this worker's death.
             _part_ways(session, number)
             _work(session, theirs)
             return True
@@ -87,9 +91,21 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
     finally:
         for connection in workers:
             connection.close()  # a worker that still runs ends after its present test
-        for worker in workers.values():
-            os.waitpid(worker.pid, 0)
+        until = time.monotonic() + _END_WITHIN
+        codes = {_exit_code(worker.pid, until) for worker in workers.values()}
+    if wrong := codes - ({0, 1} if session.testsfailed else {0}):
+        session.shouldfail = f"a process ended with code {min(wrong)} after its tests"
+        raise session.Failed(session.shouldfail)
     return True
+
+
+def _exit_code(pid: int, until: float) -> int:
+    """Wait for a worker's end. It is killed at `until`."""
+    while not (ended := os.waitpid(pid, os.WNOHANG))[0]:
+        if time.monotonic() > until:
+            os.kill(pid, signal.SIGKILL)
+        time.sleep(0.02)
+    return os.waitstatus_to_exitcode(ended[1])
 
 
 def _lead(session: pytest.Session, workers: dict[Connection, _Worker]) -> None:
