@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from volstore.core import claim_counts
 from volstore.core.errors import Overloaded
-from volstore.core.events import Event, HostChanged, VolumeChanged
+from volstore.core.events import Event, HostChanged, PluginChanged, VolumeChanged
 from volstore.core.model import Plugin
 from volstore.core.state import State
 from volstore.http.stream.sleepers import Place, Sleepers, Subject
@@ -32,6 +32,8 @@ _ENTRY_BYTES = 1_024
 """Bytes of an entry with a small row, before it is rendered."""
 _CLAIM_BYTES = 100
 """Bytes that each claim of a volume adds to its row."""
+_PLUGIN_BYTES = 200
+"""Bytes of a plugin's change. A short command about a node changes all its plugins."""
 
 
 class Rendered(NamedTuple):
@@ -128,6 +130,8 @@ class EventBuffer:
                 if volume.plugin_id not in plugins:
                     plugins[volume.plugin_id] = state.plugin_row(volume.plugin_id)
                 size += _ENTRY_BYTES + (claim_counts.size(volume) * _CLAIM_BYTES if event.old else 0)
+            elif type(event) is PluginChanged:
+                size += _PLUGIN_BYTES
         if not plugins and all(type(event) is HostChanged for event in events):
             return
         self._date = state.stamp or self._date  # changes by the passing of log time have no date
