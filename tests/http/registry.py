@@ -54,6 +54,8 @@ class InProcessRegistry:
         self.clock = LogClock(time.monotonic, time.time_ns)
         self.cut_off = False
         self.barriers = 0
+        self.new_rounds = 0
+        """The barriers that no earlier round could serve."""
 
     @property
     def state(self) -> State:
@@ -106,6 +108,7 @@ class InProcessRegistry:
 
     async def barrier(self, *, stale: bool, deadline: float, began: float = math.inf) -> Contact:
         self.barriers += not stale
+        self.new_rounds += not stale and began == math.inf
         if not self.cut_off:
             # A barrier is a network round: code that relies on no changes during it must fail here.
             await asyncio.sleep(0)

@@ -11,6 +11,7 @@ import pytest
 from tests.http.conftest import Api
 from tests.http.endpoints.test_acl_moments import Behind
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, served, waiting, with_token
+from tests.process.agents import until
 from volstore.core.attach.commands import PutManagedNode
 from volstore.core.model import Node
 
@@ -267,3 +268,13 @@ async def test_a_number_that_no_command_holds_is_refused(api: Api, path: str, bo
 async def test_work_waits_at_a_server_that_gets_the_index_of_the_query_a_moment_later(fleet: Api) -> None:
     Behind(fleet, lambda: client(fleet, 9, 'node { policy = "read" }'))
     assert (await work(fleet, index=fleet.registry.state.index + 1, wait="500ms"))["HeldNs"] > 0.49e9
+
+
+async def test_work_that_was_woken_asks_the_leader_again_as_its_leases_count_from_the_answer(fleet: Api) -> None:
+    task = asyncio.create_task(work(fleet, index=fleet.registry.state.index, wait="1m"))
+    await until(lambda: len(fleet.registry.watch) == 1)
+    rounds = fleet.registry.new_rounds
+    fleet.registry.restore()
+    await until(lambda: fleet.registry.new_rounds == rounds + 1, 20)
+    fleet.registry.watch.close()
+    await task

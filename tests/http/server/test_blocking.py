@@ -122,17 +122,26 @@ async def test_a_restored_snapshot_wakes_nobody_for_nothing_and_misses_nothing(a
 async def test_a_query_passes_one_barrier_and_that_before_its_answer(api: Api) -> None:
     await api.report_node()
     index = await api.register("v")
-    before = api.registry.barriers
+    before, rounds = api.registry.barriers, api.registry.new_rounds
     task = await waiting(api, READ)
     assert api.registry.barriers == before
     api.registry.apply(SetNodeStatus("node-1", "down"))
     assert (await task)[0] == 200
-    assert api.registry.barriers == before + 1
+    assert (api.registry.barriers, api.registry.new_rounds) == (before + 1, rounds)
     newest = api.registry.state.index
     for query in (f"index={index}", f"index={newest}&wait=1ms", f"index={newest}&wait=1ns"):
         before = api.registry.barriers
         assert (await api.get(f"{READ}?{query}"))[0] == 200
         assert api.registry.barriers == before + 1, query
+
+
+async def test_a_woken_query_with_a_limit_for_its_age_takes_no_earlier_round(api: Api) -> None:
+    await api.report_node()
+    await api.register("v")
+    task, rounds = await waiting(api, f"{READ}?max_stale=1ms"), api.registry.new_rounds
+    api.registry.apply(SetNodeStatus("node-1", "down"))
+    assert (await task)[0] == 200
+    assert api.registry.new_rounds == rounds + 1
 
 
 async def test_an_index_of_the_future_waits_out_its_time(api: Api) -> None:

@@ -160,6 +160,7 @@ WORK = Read(
     parameters=BLOCKING,
     statuses=(404,),
     ask=_work,
+    gives_leases=True,
 )
 STATUS = Read(
     name="readNodeVolumes",

@@ -106,6 +106,8 @@ class Read(Endpoint):
 
     ask: Callable[[Call], Question | Reply]
     blocking: bool = True
+    gives_leases: bool = False
+    """Its answer must be current when it leaves: to be linearizable isn't enough after a long wait."""
     is_costly: bool = field(init=False)
     """A list or a search: its cost grows with the state, so it takes turns (slices.py)."""
 

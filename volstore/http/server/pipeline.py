@@ -154,6 +154,8 @@ class Pipeline:
         """
         registry, loop, caller = call.service.registry, asyncio.get_running_loop(), call.caller
         began, contact = loop.time(), None
+        if endpoint.gives_leases or call.query.max_stale is not None:
+            began = math.inf  # These answers promise an age.
         while registry.state.unbroken_since <= index and not caller.rights_moved_since(registry.state, index):
             if loop.time() >= until or registry.watch.closed:
                 break
