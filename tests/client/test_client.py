@@ -250,3 +250,12 @@ async def test_a_caller_without_a_token_writes_what_the_anonymous_policy_allows(
         async with Client(Connection(api.url)) as client:
             await client.deregister("of-default")
             assert await client.find(Volume) == []
+
+
+async def test_an_endless_answer_is_closed_when_its_reader_leaves(api: Api) -> None:
+    def leave() -> bool:
+        with SyncClient(Connection(api.url)).endless("/v1/event/stream", []) as answer:
+            assert answer.readline()
+        return answer.isclosed()
+
+    assert await asyncio.to_thread(leave)

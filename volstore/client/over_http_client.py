@@ -34,8 +34,7 @@ class OverHttpClient:
     async def send(self, server: str, request: Request) -> Answer:
         connection = self._connection(server, request)
         try:
-            response = _ask(connection, server, request)
-            with _translated(server, request, sent=True):
+            with _ask(connection, server, request) as response, _translated(server, request, sent=True):
                 return Answer(server, response.status, response.headers, response.read())
         finally:
             connection.close()
@@ -51,7 +50,8 @@ class OverHttpClient:
         """An answer that has no end, to be read line by line. Raises as `send` does."""
         connection = self._connection(server, request)
         try:
-            yield _ask(connection, server, request)
+            with _ask(connection, server, request) as response:  # It owns the socket if it ends with the connection.
+                yield response
         finally:
             connection.close()
 
