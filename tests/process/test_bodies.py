@@ -81,7 +81,7 @@ async def beside(session: aiohttp.ClientSession, agent: Agent, work: Sequence[as
 
 @pytest.mark.parametrize("shape", HOSTILE)
 async def test_no_shape_of_body_sent_200_times_at_once_stops_or_swells_a_node(tmp_path: Path, shape: str) -> None:
-    with agents(tmp_path, 1) as (agent,):
+    with agents(tmp_path, 1, "--http-body-timeout=120s") as (agent,):
         agent.start()
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=120)) as session:
             await leader(session, [agent])

@@ -16,7 +16,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.process.agents import Agent, agents, get, leader, until
+from tests.process.agents import START_LIMIT, Agent, agents, get, leader, until
 
 _FAILS = """
 import pathlib, sys
@@ -99,7 +99,7 @@ async def write(session: aiohttp.ClientSession, node: Agent, name: str) -> int:
     return 0
 
 
-async def acknowledged(session: aiohttp.ClientSession, node: Agent, name: str, seconds: float = 20.0) -> None:
+async def acknowledged(session: aiohttp.ClientSession, node: Agent, name: str, seconds: float = START_LIMIT) -> None:
     async def done() -> bool:
         return await write(session, node, name) == 200
 

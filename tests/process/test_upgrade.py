@@ -46,7 +46,7 @@ async def turned(session: aiohttp.ClientSession, nodes: list[Agent], node: Agent
 
 async def started(session: aiohttp.ClientSession, nodes: list[Agent], node: Agent, tree: Path) -> None:
     node.tree = tree
-    node.start()
+    await asyncio.to_thread(node.start)  # The first start of a build waits for its imports. The writers must go on.
     await formed(session, nodes)
 
 
@@ -56,7 +56,7 @@ async def joined(session: aiohttp.ClientSession, nodes: list[Agent], tree: Path,
     node.flags += OFTEN
     node.tree = tree
     nodes.append(node)
-    node.start()
+    await asyncio.to_thread(node.start)
     return node
 
 
