@@ -11,6 +11,7 @@ import signal
 import socket
 import subprocess
 import sys
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -26,6 +27,9 @@ START_LIMIT = 120.0
 """Seconds: a process that starts in one may take forty on a machine that has much else to do."""
 PLUGIN = "plugin-id1"
 _ports = random.SystemRandom()
+_claims: deque[int] = deque()
+"""Descriptors of abstract sockets, named after the last `_CLAIMED` ports that this process gave out."""
+_CLAIMED = 64
 
 
 def server(name: str) -> forked.Program:
@@ -35,14 +39,16 @@ def server(name: str) -> forked.Program:
 
 def free_ports(count: int) -> list[int]:
     """Ports that nobody listens on now, all different, and below those that the kernel gives to outgoing connections:
-    one of these could take a port before it is used."""
-    held: list[socket.socket] = []
-    while len(held) < count:
-        with suppress(OSError):
-            held.append(socket.create_server(("127.0.0.1", _ports.randrange(10_000, 32_000))))
-    ports = [one.getsockname()[1] for one in held]
-    for one in held:
-        one.close()
+    one of these could take a port before it is used. No other test gets them, not even while their node is down."""
+    ports: list[int] = []
+    while len(ports) < count:
+        port = _ports.randrange(10_000, 32_000)
+        with suppress(OSError), socket.socket(socket.AF_UNIX) as claim, socket.create_server(("127.0.0.1", port)):
+            claim.bind(f"\0volstore-test-port-{port}")
+            _claims.append(claim.detach())
+            ports.append(port)
+    while len(_claims) > max(_CLAIMED, count):
+        os.close(_claims.popleft())
     return ports
 
 
