@@ -167,7 +167,7 @@ def _part_ways(session: pytest.Session, number: int) -> None:
         for capture in (capturing.out, capturing.err):
             with tempfile.TemporaryFile() as own:
                 os.dup2(own.fileno(), capture.tmpfile.fileno(), inheritable=False)
-    nowhere = open(os.devnull, "w")  # noqa: PTH123, SIM115
+    nowhere = open(os.devnull, "w")  # noqa: PTH123, SIM115  # pytest closes it at its end
     config.add_cleanup(nowhere.close)
     plugins.get_plugin("terminalreporter")._tw._file = nowhere
 

@@ -288,7 +288,7 @@ class Node:
 
     def _tick(self) -> None:
         if self.running:
-            # Most of an idle node's work is its ticks. A node alone owes nobody a punctual heartbeat.
+            # Most of an idle node's work is its ticks. A node alone sends no heartbeats, so it ticks rarely.
             ticks = 0.5 if len(self.engine.configuration.members) == 1 else 3
             self._timer = self.loop.call_later(self.options.timing.heartbeat / ticks, self._tick)
             self.step(self._on_tick)

@@ -41,7 +41,7 @@ class Configuration:
     removed: tuple[tuple[str, bytes], ...] = field(default=(), compare=False)
 
     def member(self, name: str) -> Member | None:
-        for member in self.members:  # a generator would take three times as long, for each message
+        for member in self.members:  # Each message asks, and a generator is slower.
             if member.name == name:
                 return member
         return None

@@ -2,7 +2,7 @@
 
 import volstore.agent.process
 import volstore.agent.tls_files
-import volstore.cli.agent  # noqa: F401
+import volstore.cli.agent  # noqa: F401  # the import is the purpose
 from volstore.core.state import State
 
 State()  # The first one has msgspec read the types of all rows.
