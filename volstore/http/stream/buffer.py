@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import builtins
-from collections import deque
+from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
@@ -67,6 +67,8 @@ class Entry(Struct, gc=False):
     """The rest of a rendering that has begun. It `rests` until the next turn of the loop. It refers to this entry, so
     the buffer must drop it with the entry."""
     rests: bool = False
+    marks: tuple[str, ...] | None = None
+    """Its topics and keys, once a stream has looked at it: other streams pass it quickly (`topics.marks_of`)."""
 
 
 class EventBuffer:
@@ -84,8 +86,9 @@ class EventBuffer:
         """How often a snapshot replaced the state: listeners missed the changes in between."""
         self.closed = False
         self.streams = 0
-        self._entries: deque[Entry] = deque()
+        self._entries: dict[int, Entry] = {}
         self._date = 0
+        self._plugins: dict[str, Plugin | None] = {}
         self._bytes = 0
         self._sleepers = Sleepers()
         self._subjects_of: Callable[[Entry], Iterable[Subject] | None] | None = None
@@ -104,25 +107,19 @@ class EventBuffer:
         return self.first + len(self._entries)
 
     def entry(self, number: int) -> Entry:
-        return self._entries[number - self.first]
+        return self._entries[number]
 
     def place_of(self, index: int) -> int:
         """The number of the first entry at FSM index `index` or later."""
-        low, high = 0, len(self._entries)
-        while low < high:
-            middle = (low + high) // 2
-            if self._entries[middle].index < index:
-                low = middle + 1
-            else:
-                high = middle
-        return self.first + low
+        return bisect_left(range(self.end), index, lo=self.first, key=lambda number: self._entries[number].index)
 
     # Called by the state machine.
 
     def add(self, state: State, events: Sequence[Event], command_bytes: int) -> None:
         """Add the changes of the command of `state.index`. `command_bytes`: its length, for estimating the size of new
         rows."""
-        size, plugins = _ENTRY_BYTES + 3 * command_bytes, {}
+        size = _ENTRY_BYTES + 3 * command_bytes
+        plugins: dict[str, Plugin | None] = {}
         for event in events:
             if type(event) is VolumeChanged:
                 volume = event.new or event.old
@@ -134,8 +131,11 @@ class EventBuffer:
                 size += _PLUGIN_BYTES
         if not plugins and all(type(event) is HostChanged for event in events):
             return
+        if plugins and plugins == self._plugins:
+            plugins = self._plugins  # A dictionary for each entry would be a sixth of the buffer.
+        self._plugins = plugins or self._plugins
         self._date = state.stamp or self._date  # changes by the passing of log time have no date
-        self._entries.append(Entry(state.index, self._date, tuple(events), plugins, size))
+        self._entries[self.end] = Entry(state.index, self._date, tuple(events), plugins, size)
         self._bytes += size
         if len(self._entries) > self.most_indexes or self._bytes > self.most_bytes:
             self._trim()
@@ -151,7 +151,7 @@ class EventBuffer:
     def install(self, index: int) -> None:
         """A snapshot of FSM index `index` replaced the state: the changes before it are unknown here."""
         self.first = self.end
-        for entry in self._entries:
+        for entry in self._entries.values():
             entry.slices = None
         self._entries.clear()
         self._bytes = 0
@@ -161,7 +161,7 @@ class EventBuffer:
 
     def _trim(self) -> None:
         while len(self._entries) > self.most_indexes or (self._bytes > self.most_bytes and len(self._entries) > 1):
-            gone = self._entries.popleft()
+            gone = self._entries.pop(self.first)
             gone.slices = None
             self._bytes -= gone.bytes
             self.first += 1

@@ -13,10 +13,12 @@ from volstore.http.server.caller import Denied, HttpCaller
 from volstore.http.stream.buffer import ENTRIES_AT_ONCE, PIECE_BYTES, Entry, EventBuffer
 from volstore.http.stream.lines import HEARTBEAT, line_of, missed_line, render
 from volstore.http.stream.sleepers import Subject
-from volstore.http.stream.topics import Topics, sees, subjects_at_a_glance, subjects_of
+from volstore.http.stream.topics import Topics, marks_at_a_glance, marks_of, sees, subjects_at_a_glance, subjects_of
 
 HEARTBEAT_EVERY = 10.0
 """Seconds without an event after which a stream sends a heartbeat."""
+_PASSED_AT_ONCE = 4096
+"""Entries that a stream passes in one turn of the loop, by their marks: about a millisecond."""
 
 _log = structlog.get_logger("volstore.http")
 
@@ -40,6 +42,7 @@ class EventStream:
         "_seen",
         "_sending",
         "_state",
+        "_told",
         "_topics",
         "_turn",
     )
@@ -70,7 +73,7 @@ class EventStream:
         self._seen = start - 1 if start else buffer.floor
         """Everything up to this index was sent or skipped."""
         self._acl: Acl | None = None
-        self._greeted = self._opened = self._sending = False
+        self._greeted = self._opened = self._sending = self._told = False
 
     async def read(self) -> bytes:
         """The next piece, in whole lines. Empty at the end of the stream."""
@@ -87,8 +90,9 @@ class EventStream:
             return self._frame(HEARTBEAT) + self._missed()
         loop = asyncio.get_running_loop()
         until = loop.time() + HEARTBEAT_EVERY
+        reader_kept_up, lags = self._next >= buffer.first, False
         while True:
-            if self._next < self._news or (self._next < buffer.end and self._is_in_a_crowd()):
+            if self._next < self._news or (self._next < buffer.end and (lags or self._is_in_a_crowd())):
                 await self._turn()
             if buffer.closed or not self._may_go_on():
                 return b""
@@ -96,12 +100,16 @@ class EventStream:
                 self._installed, self._next = buffer.installed, buffer.first
                 if missed := self._missed():
                     return missed
+            missed = b""
             if self._next < buffer.first:
-                self._say(_log.warning, "its reader is too slow: the next events left the buffer")
-                return b""
-            if piece := self._piece():
+                if self._told or not reader_kept_up or self._next >= self._news:
+                    self._say(_log.warning, "its reader is too slow: the next events left the buffer")
+                    return b""
+                # A full buffer moved on while this new stream waited for its turn. It begins as a later one would.
+                self._next, missed = buffer.first, self._missed()
+            if piece := missed + self._piece():
                 return piece
-            if self._next < buffer.end:
+            if lags := self._next < buffer.end:
                 await asyncio.sleep(0)
             elif loop.time() >= until:
                 return self._frame(HEARTBEAT)
@@ -150,16 +158,17 @@ class EventStream:
         buffer, topics, acl, state = self._buffer, self._topics, self._acl, self._state()
         assert acl is not None
         lines: list[bytes] = []
-        size = rendered = 0  # counts the bytes to send, and those rendered for the first time
-        last = min(buffer.end, self._next + ENTRIES_AT_ONCE)
-        while self._next < last and max(size, rendered) < PIECE_BYTES:
-            entry = buffer.entry(self._next)
-            if entry.index <= self._seen:
-                self._next += 1
-                continue  # this node lags behind the reader's previous one
-            new = entry.rendered is None
+        size = rendered = looked = 0  # the bytes to send, those rendered for the first time, and entries
+        last = min(buffer.end, self._next + _PASSED_AT_ONCE)
+        while looked < ENTRIES_AT_ONCE and max(size, rendered) < PIECE_BYTES and (entry := self._pass(last)):
+            if entry.marks is None and (marks := marks_at_a_glance(entry)) is not None:
+                entry.marks, looked = marks, looked + 1 + len(entry.events) // 16  # A glance at a change is that quick.
+                continue
+            new, looked = entry.rendered is None, looked + 1
             if (events := render(buffer, entry, state)) is None:
                 break
+            if entry.marks is None:
+                entry.marks = marks_of(events)
             self._next, self._seen = self._next + 1, entry.index
             shown = [event for event in events if topics.match(event) and sees(acl, event)]
             if new:
@@ -168,7 +177,21 @@ class EventStream:
                 line = self._frame(line_of(entry, shown), entry.index)
                 lines.append(line)
                 size += len(line)
+                self._told = True
         return lines[0] if len(lines) == 1 else b"".join(lines)
+
+    def _pass(self, last: int) -> Entry | None:
+        """Move on to the next entry before the place `last` that may concern this stream, and return it."""
+        entry_at, lacks = self._buffer.entry, self._topics.marks.isdisjoint
+        for number in range(self._next, last):
+            entry = entry_at(number)
+            if entry.index > self._seen:  # Otherwise this node lags behind the reader's previous one.
+                if entry.marks is None or not lacks(entry.marks):
+                    self._next = number
+                    return entry
+                self._seen = entry.index
+        self._next = last
+        return None
 
     def _frame(self, line: bytes, index: int = 0) -> bytes:
         if not self._framed:

@@ -31,14 +31,16 @@ _RIGHTS = frozenset(("ACLToken", "ACLPolicy", "ACLRole", "ACLAuthMethod", "Names
 """Topics whose events may take a reader's rights away."""
 _MOST_KEYS = 16
 """A stream with more keys for a topic wakes for all of its events: each key costs time whenever the stream waits."""
-_AT_A_GLANCE = 8
+_SUBJECTS_AT_A_GLANCE = 8
+_MARKS_AT_A_GLANCE = 1024
+"""The most changes in an entry that is judged without rendering it."""
 _IN_NAMESPACES = {"Allocation": READ_JOB, "CSIVolume": READ_VOLUME, "HostVolume": (HOST_VOLUME_READ,)}
 
 
 class Topics:
     """The topics and keys of a stream, in one namespace or (EVERY) in all visible ones."""
 
-    __slots__ = ("_keys", "_namespace", "subjects")
+    __slots__ = ("_keys", "_namespace", "marks", "subjects")
 
     def __init__(self, asked: Iterable[str], namespace: str) -> None:
         """Each of `asked` is `Topic`, `Topic:key`, `Topic:*`, `*` or `*:key`; none is everything. Raises ApiError."""
@@ -63,6 +65,8 @@ class Topics:
         few = {topic: keys if len(keys) <= _MOST_KEYS else (ANY,) for topic, keys in self._keys.items()}
         self.subjects = frozenset((_EVERYBODY, *((topic, key) for topic, keys in few.items() for key in keys)))
         """Each event that `match` takes has one of these."""
+        self.marks = frozenset(topic if key == ANY else key for topic, key in self.subjects)
+        """And its entry has one of these among its `marks_of`."""
 
     def match(self, event: Rendered) -> bool:
         """Whether the stream includes this event. Keys for `*` count for every topic."""
@@ -99,23 +103,36 @@ def keys_of(volume: Volume | HostVolume) -> tuple[str, ...]:
     return tuple(dict.fromkeys((volume.id, volume.name, volume.plugin_id)))
 
 
-def subjects_at_a_glance(entry: Entry) -> list[Subject] | None:
-    """At least the subjects of an entry's events, without rendering it: most changes concern no stream. None unless the
-    entry is short, and has only the kinds of changes that a fleet makes all the time."""
-    if entry.rendered is not None or len(entry.events) > _AT_A_GLANCE:
+def _glance(entry: Entry, most: int) -> list[tuple[str, tuple[str, ...]]] | None:
+    """The topic and the keys of each change, without rendering it: most changes concern no stream. None unless the
+    entry has at most `most` changes, all of the kinds that a fleet makes all the time."""
+    if entry.rendered is not None or len(entry.events) > most:
         return None
-    subjects: list[Subject] = []
+    found = []
     for event in entry.events:
         if type(event) is VolumeChanged and (volume := event.new or event.old):
-            topic, keys = "CSIVolume", keys_of(volume)
+            found.append(("CSIVolume", keys_of(volume)))
         elif type(event) is NodeChanged and (node := event.new or event.old):
-            topic, keys = "Node", (node.id,)
+            found.append(("Node", (node.id,)))
         elif type(event) is PluginChanged and (plugin := event.new or event.old):
-            topic, keys = "CSIPlugin", (plugin.id,)
+            found.append(("CSIPlugin", (plugin.id,)))
         else:
             return None
-        subjects += [(name, key) for key in (ANY, *keys) for name in (topic, ANY)]
-    return subjects
+    return found
+
+
+def subjects_at_a_glance(entry: Entry) -> list[Subject] | None:
+    """At least the subjects of a short entry's events; None if only its rendering can tell."""
+    if (found := _glance(entry, _SUBJECTS_AT_A_GLANCE)) is None:
+        return None
+    return [(name, key) for topic, keys in found for key in (ANY, *keys) for name in (topic, ANY)]
+
+
+def marks_at_a_glance(entry: Entry) -> tuple[str, ...] | None:
+    """At least the `marks_of` an entry's events; None if only its rendering can tell."""
+    if (found := _glance(entry, _MARKS_AT_A_GLANCE)) is None:
+        return None
+    return tuple({name for topic, keys in found for name in (ANY, topic, *keys)})
 
 
 def subjects_of(events: Iterable[Rendered]) -> Iterator[Subject]:
@@ -126,6 +143,11 @@ def subjects_of(events: Iterable[Rendered]) -> Iterator[Subject]:
         for key in (ANY, event.key, *event.filter_keys):
             yield event.topic, key
             yield ANY, key
+
+
+def marks_of(events: Iterable[Rendered]) -> tuple[str, ...]:
+    """The topics and keys of these events. They are less exact than subjects, but cheap to keep and to compare."""
+    return tuple({name for subject in subjects_of(events) for name in subject})
 
 
 def sees(acl: Acl, event: Rendered) -> bool:
