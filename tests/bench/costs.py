@@ -40,6 +40,7 @@ from tests.http.guarded import MANAGEMENT
 from tests.http.json.hostile_bodies import FULL, SHAPES, VALID, stored_batches, unforeseen
 from tests.http.json.stuffed_bodies import stuffed
 from tests.http.registry import InProcessRegistry
+from volstore.agent import collector
 from volstore.core.acl.commands import PutAclToken
 from volstore.core.attach.commands import PutManagedNode
 from volstore.core.log_format import Outcome
@@ -123,8 +124,7 @@ def settled(loop: TimedLoop) -> None:
 def as_agents_do() -> None:
     """Otherwise the collector's walk through all that was imported is the worst turn."""
     gc.collect()
-    gc.freeze()
-    gc.set_threshold(10_000, 100, 100)
+    collector.set_thresholds()
     structlog.configure(processors=[], logger_factory=structlog.ReturnLoggerFactory())
 
 

@@ -32,6 +32,7 @@ import uvloop
 from tests.bench.bodies import as_go_sends_it
 from tests.bench.connections import request
 from tests.process.agents import free_ports, volume
+from volstore.agent import collector
 from volstore.agent.agent import Agent
 from volstore.agent.config import load
 from volstore.agent.sample import sample_nodes
@@ -176,8 +177,7 @@ async def _serve(count: int, folder: Path) -> None:
         await agent.submit(command, asyncio.get_running_loop().time() + _PATIENCE)
     bodies = ({"Volumes": [volume(f"bulk-{one}-{n:04}") for n in range(_BATCH)]} for one in range(_BATCHES))
     batches, kinds = [_put("/v1/volume/csi/bulk", body) for body in bodies], _kinds("volume", _EACH)
-    gc.freeze()  # as in the agent's process
-    gc.set_threshold(10_000, 100, 100)
+    collector.set_thresholds()
     if "vgpreload" in os.environ.get("LD_PRELOAD", ""):  # Up to here valgrind is ten times as fast.
         begin = ["vgdb", f"--pid={os.getpid()}", "instrumentation", "on"]
         await asyncio.to_thread(subprocess.run, begin, check=True, capture_output=True)

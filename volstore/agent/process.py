@@ -20,7 +20,7 @@ import structlog
 import uvloop
 
 from cluster.api import LogError
-from volstore.agent import logs
+from volstore.agent import collector, logs
 from volstore.agent.agent import Agent
 from volstore.agent.cluster_admin import cluster_to_serve
 from volstore.agent.config import AgentConfig, ConfigError
@@ -86,11 +86,7 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
             settings=exposed,
             risk="everybody who reaches these ports can do everything",
         )
-    # A full collection of a large state would pause the node for tens of milliseconds. So objects from the start are
-    # frozen, rows are mostly untracked (frozen.py), young objects are collected while they are few (1 to 2 ms), and old
-    # ones rarely.
-    gc.freeze()
-    gc.set_threshold(10_000, 100, 100)
+    collector.start()
     stopping = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stopping.set)

@@ -46,6 +46,8 @@ class Deadlines:
         members = self._buckets.get(_bucket(until))
         if members is not None:
             members.pop(waiter, None)
+            if not members:
+                members.clear()  # This frees its table.
 
     def close(self) -> None:
         """Wake nobody any more."""

@@ -1,0 +1,69 @@
+"""Decides when Python's collector looks for cycles. The node pauses meanwhile, for some 0.5 µs an object.
+
+By default, young objects are collected once they have *grown* by a threshold. A node in balance frees as many as it
+makes, so that takes long. By then all its thousands of waiting queries are young, and the pause exceeds 100 ms. So a
+clock collects them, while they are few.
+
+Old objects are collected only if there may be much garbage among them. Those from the start are frozen, and rows are
+mostly unknown to the collector (frozen.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import sys
+
+EVERY = 0.25
+"""Seconds between two collections of young objects."""
+MOST_YOUNG = 10_000
+"""Their growth at which they are collected at once."""
+OLD_AFTER = 1_000_000
+"""Their growth, added up over collections, after which the old ones may be collected."""
+GROWTH = 1.25
+"""They are, if the process has so many times the blocks of memory that it had after the last such collection."""
+_NEVER = 1 << 30
+
+
+def set_thresholds() -> None:
+    """Freeze all present objects, and leave the old ones of the future to a `Collector`."""
+    gc.freeze()
+    gc.set_threshold(MOST_YOUNG, _NEVER, _NEVER)
+
+
+class Collector:
+    """Call `step` every EVERY seconds."""
+
+    def __init__(self) -> None:
+        self._grown = 0
+        self._blocks = sys.getallocatedblocks()
+        self._collections = _young_collections()
+
+    def step(self) -> None:
+        if unasked := _young_collections() - self._collections:
+            self._grown += unasked * MOST_YOUNG
+        else:
+            self._grown += gc.get_count()[0]
+            gc.collect(0)
+        if self._grown >= OLD_AFTER:
+            self._grown = 0
+            if sys.getallocatedblocks() >= GROWTH * self._blocks:
+                gc.collect()
+                self._blocks = sys.getallocatedblocks()
+        self._collections = _young_collections()
+
+
+def _young_collections() -> int:
+    return int(gc.get_stats()[0]["collections"])
+
+
+def start() -> None:
+    """Collect garbage for as long as the running loop runs."""
+    loop, collector = asyncio.get_running_loop(), Collector()
+
+    def step() -> None:
+        loop.call_later(EVERY, step)
+        collector.step()
+
+    set_thresholds()
+    step()
