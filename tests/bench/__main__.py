@@ -12,42 +12,20 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
-import os
-import platform
-import subprocess
 import sys
 from collections.abc import Iterator
-from importlib.metadata import version
 from pathlib import Path
+from statistics import median
 from typing import Any
 
-from tests.bench import bulk, failover, growth, peers, streams, waiters
-from tests.bench.budgets import BUDGETS
+from tests.bench import bulk, catch_up, failover, growth, peers, streams, waiters
+from tests.bench.budgets import BUDGETS, OF_THE_FLEET
 from tests.bench.programs import ensure
-from tests.bench.report import Row, markdown
+from tests.bench.report import Row, machine, publish
 
 VOLUMES = 100_000
 WAITERS = 5000
-README = Path(__file__).with_name("README.md")
-_MARK = "<!-- written by make bench ARGS=--write -->\n"
-"""Stands before and after the table in README."""
-
-
-def machine() -> dict[str, Any]:
-    """The machine and the versions of the figures."""
-    names = Path("/proc/cpuinfo").read_text() if Path("/proc/cpuinfo").exists() else ""
-    models = [line.partition(":")[2].strip() for line in names.splitlines() if line.startswith("model name")]
-    described = ["git", "-C", str(README.parent), "describe", "--always", "--dirty"]
-    return {
-        "commit": subprocess.run(described, capture_output=True, text=True).stdout.strip() or "unknown",
-        "cores": os.cpu_count(),
-        "processor": models[0] if models else platform.machine(),
-        "kernel": platform.release(),
-        "load_before": round(os.getloadavg()[0], 2),
-        # How it was built matters by up to a sixth (NOTES.md), and its version alone doesn't tell.
-        "python": f"{platform.python_version()}, built {platform.python_build()[1]} with {platform.python_compiler()}",
-        **{name: version(name) for name in ("volstore", "aiohttp", "pysyncobj", "uvloop", "msgspec")},
-    }
+MISSED = 200_000
 
 
 def against_etcd(found: dict[str, Any]) -> Iterator[Row]:
@@ -56,13 +34,22 @@ def against_etcd(found: dict[str, Any]) -> Iterator[Row]:
         yield Row(case, figures, found["etcd"].get(peer, {}), peer.partition(": ")[2])
 
 
-def with_many_volumes(three: dict[str, Any], one: dict[str, Any]) -> Iterator[Row]:
-    yield Row(f"bulk load of {VOLUMES:,} volumes", {"seconds": three["bulk_load_s"]})
-    yield Row(f"list {VOLUMES:,} volumes, cold", {"seconds": three["list_cold_s"]})
-    yield Row(f"list {VOLUMES:,} volumes, again", {"seconds": three["list_again_s"]})
-    yield Row(f"memory with {VOLUMES:,} volumes, largest of three nodes", {"rss_mib": three["rss_mib"]})
-    restart = {"seconds": one["restart_to_first_answer_s"], "rss_mib": one["rss_after_restart_mib"]}
-    yield Row(f"restart with {VOLUMES:,} volumes, to the first answer", restart)
+def timed(case: str, runs: list[dict[str, Any]], figure: str) -> Row:
+    """The median of a figure in seconds, and its spread."""
+    seconds = [run[figure] for run in runs]
+    return Row(case, {"seconds": median(seconds), "least_s": min(seconds), "most_s": max(seconds)})
+
+
+def with_many_volumes(rounds: int) -> Iterator[Row]:
+    three, one = ([asyncio.run(bulk.run(VOLUMES, nodes)) for _ in range(rounds)] for nodes in (3, 1))
+    yield timed(f"bulk load of {VOLUMES:,} volumes", three, "bulk_load_s")
+    yield timed(f"list {VOLUMES:,} volumes, cold", three, "list_cold_s")
+    yield timed(f"list {VOLUMES:,} volumes, again", three, "list_again_s")
+    most = max(run["rss_mib"] for run in three)
+    yield Row(f"memory with {VOLUMES:,} volumes, largest of three nodes", {"rss_mib": most})
+    restart = timed(f"restart with {VOLUMES:,} volumes, to the first answer", one, "restart_to_first_answer_s")
+    restart.figures["rss_mib"] = max(run["rss_after_restart_mib"] for run in one)
+    yield restart
 
 
 def waiting(found: dict[str, float], last: str, who: str) -> Iterator[Row]:
@@ -110,17 +97,16 @@ def main() -> int:
     peer = peers.run(given.rounds, given.seconds)
     found["etcd"] = peer["etcd"]
     rows = [*against_etcd(peer)]
-    rows += with_many_volumes(asyncio.run(bulk.run(VOLUMES, 3)), asyncio.run(bulk.run(VOLUMES, 1)))
+    rows += with_many_volumes(given.rounds)
     rows += waiting(waiters.run(WAITERS, given.rounds), "waiters on one volume, the last one woken", "waiters")
     rows += waiting(streams.run(WAITERS), "event streams, the last one told", "event streams")
     rows += growing(growth.run(tuple(size for size in growth.SIZES if size <= given.largest)))
+    for source in ("the log", "a snapshot"):
+        runs = [asyncio.run(catch_up.run(MISSED, by_snapshot=source != "the log")) for _ in range(given.rounds)]
+        rows.append(timed(f"catching up {MISSED:,} writes from {source}, beside full load", runs, "seconds"))
     rows.append(outages(asyncio.run(failover.run(given.kills, "KILL", 2))))
-    table = "; ".join(f"{name} {value}" for name, value in found["machine"].items()) + f"\n\n{markdown(rows)}\n\n"
-    print(table, end="", flush=True)
-    if given.write:
-        before, _, after = README.read_text().split(_MARK)
-        README.write_text(_MARK.join((before, table, after)))
-    if unmeasured := BUDGETS.keys() - {row.case for row in rows}:
+    publish(found["machine"], rows, "make bench ARGS=--write", write=given.write)
+    if unmeasured := BUDGETS.keys() - OF_THE_FLEET.keys() - {row.case for row in rows}:
         print(f"budgets that nothing was held against: {', '.join(sorted(unmeasured))}", file=sys.stderr)
     text = json.dumps({**found, "rounds": given.rounds, "cases": [row.json() for row in rows]}, indent=2)
     if given.json is None:

@@ -19,6 +19,10 @@ UNITS = {
     "worst_s": "{:.2f} s worst",
     "failed": "{:g} failed",
     "lost": "{:g} lost",
+    "p50_ms": "{:g} ms p50",
+    "p99_ms": "{:g} ms p99",
+    "p999_ms": "{:g} ms p99.9",
+    "core": "{:g}% of a core",
 }
 """How a figure is written."""
 
@@ -51,7 +55,16 @@ _FLAT = (Budget("growth", 1.5),)
 _LINEAR = (Budget("growth", 3),)
 """By volume. A list reads every row's strings and writes tens of megabytes twice, all of it beyond the caches."""
 
+OF_THE_FLEET: dict[str, tuple[Budget, ...]] = {
+    "claims": (Budget("p50_ms", 8), Budget("p99_ms", 40), Budget("p999_ms", 150)),
+    "wake-ups": (Budget("p99_ms", 60),),
+    "the busiest node": (Budget("core", 60),),
+    "the largest node": (Budget("rss_mib", 350),),
+    "refusals": (Budget("failed", 0),),
+}
+
 BUDGETS: dict[str, tuple[Budget, ...]] = {
+    **OF_THE_FLEET,
     "register, 1 client": _against_etcd(1.3, p50=1, p99=1),
     "register, 32 clients": _against_etcd(2, p99=0.5),
     "register, 256 clients": _against_etcd(1.6, p99=0.5),
@@ -76,6 +89,8 @@ BUDGETS: dict[str, tuple[Budget, ...]] = {
     "a million volumes: release": _FLAT,
     "a million volumes: list, each volume": _LINEAR,
     "a million volumes: memory": (Budget("rss_mib", 1.1e9 / 2**20),),
+    "catching up 200,000 writes from the log, beside full load": (Budget("seconds", 5),),
+    "catching up 200,000 writes from a snapshot, beside full load": (Budget("seconds", 4),),
     "kill -9 of the leader under load, outage of writers": (
         Budget("worst_s", 0.25),
         Budget("failed", 0),

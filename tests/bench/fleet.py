@@ -1,6 +1,6 @@
 """A whole fleet's load on three real nodes, in an open loop.
 
-    python -m tests.bench.fleet [--seconds 300] [--scale 1]
+    python -m tests.bench.fleet [--seconds 300] [--scale 1] [--write]
 
 10,000 hosts send heartbeats, at the 50 a second that their TTLs allow. A plugin update rolls through all of them within
 the run: each host reports its plugin as unhealthy, then as healthy at a new version. Of 100,000 volumes 5,000 have a
@@ -8,6 +8,7 @@ blocking query each, and 500 an event stream. These volumes get 300 claims and r
 for a host's volumes or for a page of 100. After a third of the run 100 hosts are drained at once. After two thirds the
 leader is killed and started again. Latencies leave out the time from a second before the kill until it is ready again.
 A wake-up counts from the moment at which its claim was sent. --scale multiplies all numbers and rates.
+--write puts the figures into tests/bench/README.md.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ import resource
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -33,6 +35,7 @@ from tests.bench.certificates import secured_agents
 from tests.bench.connections import request, send_all
 from tests.bench.open_loop import LOST, Client, Refused, percentiles
 from tests.bench.processes import processor_seconds, resident_mib
+from tests.bench.report import Row, machine, publish
 from tests.process.agents import PLUGIN, Agent, digests_agree, leader, ready, until
 
 
@@ -197,15 +200,29 @@ async def run(seconds: float, scale: float) -> dict[str, Any]:
             return await Fleet(nodes, session, scale).run(seconds)
 
 
+def rows(found: dict[str, Any]) -> Iterator[Row]:
+    for kind in ("claims", "wake-ups", "heartbeats", "lists", "plugin updates", "drains"):
+        yield Row(kind, {name.replace(".", ""): figure for name, figure in found[kind].items()})
+    cores = [share for name, share in found["percent of a core"].items() if name != "generator"]
+    yield Row("the busiest node", {"core": max(cores)})
+    memory = found["MiB of the largest node, by tenths of the run"]
+    yield Row("the largest node", {"rss_mib": max(memory)} | {f"mib_after_{n}": mib for n, mib in enumerate(memory)})
+    yield Row("refusals", {"failed": found["refusals"]})
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=300)
     parser.add_argument("--scale", type=float, default=1)
+    parser.add_argument("--write", action="store_true")
     given = parser.parse_args()
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    for name, figures in uvloop.run(run(given.seconds, given.scale)).items():
+    setting = {"seconds": f"{given.seconds:g}", "scale": f"{given.scale:g}", **machine()}
+    found = uvloop.run(run(given.seconds, given.scale))
+    for name, figures in found.items():
         print(f"{name}: {json.dumps(figures)}")
+    publish(setting, list(rows(found)), "python -m tests.bench.fleet --write", write=given.write)
 
 
 if __name__ == "__main__":

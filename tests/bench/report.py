@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import os
+import platform
+import subprocess
 from dataclasses import dataclass, field
+from importlib.metadata import version
+from pathlib import Path
 from typing import Any
 
 from tests.bench.budgets import BUDGETS, UNITS, Figures
 
+README = Path(__file__).with_name("README.md")
 _HEAD = (
     "case",
     "volstore",
@@ -20,7 +26,7 @@ _HEAD = (
     "budget",
     "",
 )
-_RESULTS = ("per_s", "seconds", "last_ms", "kib_each", "growth", "worst_s", "failed", "lost")
+_RESULTS = ("per_s", "seconds", "last_ms", "kib_each", "growth", "worst_s", "failed", "lost", "p999_ms", "core")
 _RATIOS = ("ratio_per_s", "ratio_p50_ms", "ratio_p99_ms")
 
 
@@ -51,10 +57,14 @@ class Row:
         results = [UNITS[name].format(mine[name]) for name in _RESULTS if name in mine]
         if "least_per_s" in mine:
             results.append(f"rounds from {mine['least_per_s']:,.0f} to {mine['most_per_s']:,.0f}")
+        if "least_s" in mine:
+            results.append(f"rounds from {mine['least_s']:.2f} to {mine['most_s']:.2f}")
         if "delay_ms" in mine:
             results.append(f"loop ≤ {mine['delay_ms']:g} ms late")
         if costs := [f"{cost:.3g}" for name, cost in mine.items() if name.startswith("cpu_us_with_")]:
             results.append(f"µs by size: {', '.join(costs)}")
+        if course := [f"{mib:.0f}" for name, mib in mine.items() if name.startswith("mib_after_")]:
+            results.append(f"MiB by tenths of the run: {', '.join(course)}")
         memory = _number(mine, "rss_mib")
         return _line(
             self.case,
@@ -71,8 +81,32 @@ class Row:
         )
 
 
-def markdown(rows: list[Row]) -> str:
-    return "\n".join([_line(*_HEAD), "|---" * len(_HEAD) + "|", *(row.markdown() for row in rows)])
+def machine() -> dict[str, Any]:
+    """The machine and the versions of the figures."""
+    names = Path("/proc/cpuinfo").read_text() if Path("/proc/cpuinfo").exists() else ""
+    models = [line.partition(":")[2].strip() for line in names.splitlines() if line.startswith("model name")]
+    described = ["git", "-C", str(README.parent), "describe", "--always", "--dirty"]
+    return {
+        "commit": subprocess.run(described, capture_output=True, text=True).stdout.strip() or "unknown",
+        "cores": os.cpu_count(),
+        "processor": models[0] if models else platform.machine(),
+        "kernel": platform.release(),
+        "load_before": round(os.getloadavg()[0], 2),
+        # How it was built matters by up to a sixth (NOTES.md), and its version alone doesn't tell.
+        "python": f"{platform.python_version()}, built {platform.python_build()[1]} with {platform.python_compiler()}",
+        **{name: version(name) for name in ("volstore", "aiohttp", "pysyncobj", "uvloop", "msgspec")},
+    }
+
+
+def publish(setting: dict[str, Any], rows: list[Row], command: str, *, write: bool) -> None:
+    """Print the rows as a table. `write`: also put it into README, between the two marks that name `command`."""
+    lines = [_line(*_HEAD), "|---" * len(_HEAD) + "|", *(row.markdown() for row in rows)]
+    table = "; ".join(f"{name} {value}" for name, value in setting.items()) + "\n\n" + "\n".join(lines) + "\n\n"
+    print(table, end="", flush=True)
+    if write:
+        mark = f"<!-- written by {command} -->\n"
+        before, _, after = README.read_text().split(mark)
+        README.write_text(mark.join((before, table, after)))
 
 
 def _line(*cells: str) -> str:
