@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from volstore.core.attach import claiming
 from volstore.core.attach.rows import AttachmentKey
 from volstore.core.holders import claims_of
-from volstore.core.model import RELEASE, UNPUBLISHING, Claim, Key, Volume
+from volstore.core.model import NOTHING, RELEASE, UNPUBLISHING, Claim, Key, Volume
 from volstore.core.state import State
 
 
@@ -69,9 +69,9 @@ class ClaimChanges:
             if draft.released:
                 volume = replace(
                     volume,
-                    read_claims=draft.claims[0],
-                    write_claims=draft.claims[1],
-                    past_claims=draft.claims[2],
+                    read_claims=draft.claims[0] or NOTHING,
+                    write_claims=draft.claims[1] or NOTHING,
+                    past_claims=draft.claims[2] or NOTHING,
                     modify_index=state.index,
                 )
             if draft.released or draft.shown:

@@ -22,7 +22,7 @@ class _Kept(NamedTuple):
     volume: Volume
     plugin: Plugin | None
     json: bytes
-    namespaces: frozenset[str]
+    namespaces: tuple[str, ...]
 
 
 class VolumeRenderer:
@@ -52,7 +52,7 @@ class VolumeRenderer:
                 return True
 
             json = encode(volume_view(state, volume, plugin, everything))
-            kept = _Kept(volume, plugin, json, frozenset(namespaces))
+            kept = _Kept(volume, plugin, json, tuple(namespaces))
             self._keep(key, kept)
             self._prune(state)
         if rights.acl.management or all(rights.acl.allows_one(READ_JOB, name) for name in kept.namespaces):
