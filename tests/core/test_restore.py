@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import weakref
 from hashlib import sha256
 
 import pytest
@@ -187,3 +189,19 @@ def test_a_damaged_row_in_the_middle_is_told_at_the_commit_alike_on_all_members(
     assert len(outcomes) == 1
     assert "the backup can't be restored: " in outcomes.pop()
     assert machine.fsm.digest() == other.fsm.digest()
+
+
+@pytest.mark.parametrize("by_a_snapshot", [False, True])
+def test_a_replaced_state_is_freed_without_the_garbage_collector(by_a_snapshot: bool) -> None:
+    """A node hardly ever collects old objects, and never those from its start."""
+    machine = filled(3)
+    backup, replaced = backup_of(machine), weakref.ref(machine.state)
+    gc.disable()
+    try:
+        if by_a_snapshot:
+            machine.fsm.restore([backup])
+        else:
+            restore(machine, backup)
+        assert replaced() is None
+    finally:
+        gc.enable()

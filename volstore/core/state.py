@@ -59,7 +59,8 @@ class State(StateReads):
 
     def take_events(self) -> list[Event]:
         """The events since the last call. Call it regularly: the list grows."""
-        events, self._events = self._events, []
+        events = self._events.copy()
+        self._events.clear()
         return events
 
     def put_volume(self, volume: Volume, changed: Collection[str] | None = None, *, noted: bool = False) -> None:

@@ -69,15 +69,14 @@ class StateReads:
         self.volume_sizes, self.allocation_sizes = self._volumes.sizes, self._allocations.sizes
         self._nodes = Nodes(self.departures, self._volumes.draining)
         self._events: list[Event] = []
+        self.note = self._events.append
+        """No method of the state: with such a cycle through its tables, a replaced state would stay in memory."""
         self.recorder = Recorder()
         self.access = Access(self.departures, self.timers, self.note)
         self.attachments = Attachments(self.note)
         self.pools = self._nodes.pools
         self.host_volumes = HostVolumes(self.departures, self.note)
         self._namespaces.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
-
-    def note(self, event: Event) -> None:
-        self._events.append(event)
 
     def _tables(self) -> tuple[Framed, ...]:
         """All tables, in the order of snapshots."""
