@@ -147,3 +147,12 @@ async def test_a_stream_that_lags_behind_new_changes_takes_turns(api: Api, monke
         turns.clear()
         assert await told_until(stream, "mine") == []
     assert len(turns) == 4
+
+
+async def test_a_volume_without_a_name_does_not_concern_every_replay(api: Api) -> None:
+    await api.report_node()
+    await api.register("other", Name="")
+    index = await api.register("mine")
+    with stream_of(api, "CSIVolume:mine") as stream:
+        assert await told_until(stream, "mine") == []
+    assert [entry.index for entry in entries(api) if entry.rendered is not None] == [index]

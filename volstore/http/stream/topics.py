@@ -25,8 +25,8 @@ _NEVER_HERE = (
     "Service",
 )
 """Topics that only Nomad has. Clients may ask for them, and get no events."""
-_EVERYBODY = ("", "")
-"""The subject that wakes all streams."""
+_EVERYBODY = (":", ":")
+"""The subject that wakes all streams. Not empty: as a mark, it would equal the name of each volume that has none."""
 _RIGHTS = frozenset(("ACLToken", "ACLPolicy", "ACLRole", "ACLAuthMethod", "Namespace"))
 """Topics whose events may take a reader's rights away."""
 _MOST_KEYS = 16
