@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from contextlib import suppress
 from typing import Any
 
 from aiohttp import web
-from aiohttp.http_exceptions import BadHttpMessage, LineTooLong
+from aiohttp.http_exceptions import BadHttpMessage, HttpProcessingError, LineTooLong
 from aiohttp.web_request import BaseRequest
 
 from volstore.http.server.admission import Ticket
@@ -22,6 +23,13 @@ FAREWELL = 1.0
 
 def _has_many_lines(data: bytes) -> bool:
     return data.count(b"\n") > MANY_LINES
+
+
+def _drop_cancellation(task: asyncio.Task[None]) -> None:
+    """A task keeps its CancelledError, with the frames, until somebody asks for it."""
+    if task.cancelled():
+        with suppress(asyncio.CancelledError):
+            task.result()
 
 
 class _Handler(web.RequestHandler):
@@ -53,6 +61,16 @@ class _Handler(web.RequestHandler):
     def pauses_reading(self) -> bool:
         """Whether aiohttp has paused reading (`_reading_paused`: by a body, `_buffer_paused`: by requests)."""
         return self._reading_paused or self._buffer_paused
+
+    def break_cycles(self) -> None:
+        """For a lost connection. What its client sent would wait for the garbage collector (agent/collector.py), in
+        requests that nobody has begun (`_messages`), and in the frame of the handler's task (`_task_handler`)."""
+        for message, _ in self._messages:
+            if (fault := getattr(message, "exc", None)) is not None:
+                fault.__traceback__ = None
+        self._messages.clear()
+        if self._task_handler is not None and not self.waits_for_head:
+            self._task_handler.add_done_callback(_drop_cancellation)
 
 
 class Connection(_Handler):
@@ -97,6 +115,7 @@ class Connection(_Handler):
             self._taking = None
         self._head_done()
         self._sent()
+        self.break_cycles()
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
@@ -163,6 +182,8 @@ class Connection(_Handler):
     ) -> web.StreamResponse:
         """Answer bytes that aiohttp can't parse with our own status and a text of one line."""
         response = super().handle_error(request, status, exc, message)
+        if isinstance(exc, HttpProcessingError):
+            exc.__traceback__ = None  # It is a cycle, with the bytes.
         if isinstance(exc, LineTooLong) and exc.args[1] == self.max_line_size:
             status, text = 414, url_too_long(self._limits)
         elif isinstance(exc, LineTooLong) or (isinstance(exc, BadHttpMessage) and "many headers" in exc.message):
