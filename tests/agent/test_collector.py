@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import sys
 import weakref
 from collections.abc import Iterator
 
@@ -78,3 +79,15 @@ def test_old_garbage_goes_once_there_may_be_much_of_it(monkeypatch: pytest.Monke
         kept += [[] for _ in range(at_a_time)]
         steps.step()
     assert garbage() is None
+
+
+def test_a_node_that_has_grown_collects_old_objects_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(collector, "OLD_AFTER", 0)
+    monkeypatch.setattr(sys, "getallocatedblocks", lambda: 100)
+    steps, garbage = Collector(), old_garbage()
+    monkeypatch.setattr(sys, "getallocatedblocks", lambda: 200)
+    steps.step()
+    assert garbage() is None
+    garbage = old_garbage()
+    steps.step()
+    assert garbage() is not None

@@ -21,10 +21,12 @@ async def at_once() -> None:
     pass
 
 
-def stream_of(api: Api, *topics: str, turn: Callable[[], Awaitable[None]] = at_once) -> closing[EventStream]:
+def stream_of(
+    api: Api, *topics: str, turn: Callable[[], Awaitable[None]] = at_once, crowd: bool = False
+) -> closing[EventStream]:
     registry, asked = api.registry, Topics(topics, "*")
     return closing(
-        EventStream(registry.events, lambda: registry.state, ANYBODY, asked, 0, turn, lambda: False, framed=False)
+        EventStream(registry.events, lambda: registry.state, ANYBODY, asked, 0, turn, lambda: crowd, framed=False)
     )
 
 
@@ -136,7 +138,8 @@ async def test_a_stream_that_lags_behind_new_changes_takes_turns(api: Api, monke
     turns: list[None] = []
 
     async def counted() -> None:
-        turns.append(await asyncio.sleep(0))
+        turns.append(None)
+        await asyncio.sleep(0)
 
     await api.register("first")
     with stream_of(api, "CSIVolume:first", "CSIVolume:mine", turn=counted) as stream:
@@ -156,3 +159,26 @@ async def test_a_volume_without_a_name_does_not_concern_every_replay(api: Api) -
     with stream_of(api, "CSIVolume:mine") as stream:
         assert await told_until(stream, "mine") == []
     assert [entry.index for entry in entries(api) if entry.rendered is not None] == [index]
+
+
+async def test_a_stream_that_has_caught_up_leaves_no_gap_though_it_has_told_nothing(api: Api) -> None:
+    api.registry.events.most_indexes = 2
+
+    async def after_writes() -> None:
+        for number in range(3):
+            await api.register(f"v{number}")
+
+    with stream_of(api, "CSIVolume:v0", turn=after_writes, crowd=True) as stream:
+        assert await stream.read() == b"{}\n"
+        await api.report_node()
+        assert await stream.read() == b""
+
+
+async def test_a_replay_shows_each_volume_with_its_plugin_of_that_time(api: Api) -> None:
+    for node in ("node-1", "node-2"):
+        await api.report_node(node)
+        await api.register(f"after-{node}")
+    with stream_of(api, "CSIVolume") as stream:
+        assert await stream.read() == b"{}\n"
+        lines = map(json.loads, (await stream.read()).splitlines())
+    assert [line["Events"][0]["Payload"]["Volume"]["NodesHealthy"] for line in lines] == [1, 2]
