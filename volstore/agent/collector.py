@@ -5,7 +5,8 @@ makes, so that takes long. By then all its thousands of waiting queries are youn
 clock collects them, while they are few.
 
 Old objects are collected only if there may be much garbage among them. Those from the start are frozen, and rows are
-mostly unknown to the collector (frozen.py).
+mostly unknown to the collector (frozen.py). This counts objects, not bytes. So nothing large may ever hang on a cycle:
+it could stay for hours.
 """
 
 from __future__ import annotations
