@@ -1,4 +1,4 @@
-"""Decides when Python's collector looks for cycles. The node pauses meanwhile, for some 0.5 µs an object.
+"""Decides when Python's collector looks for cycles. The node pauses meanwhile.
 
 By default, young objects are collected once they have *grown* by a threshold. A node in balance frees as many as it
 makes, so that takes long. By then all its thousands of waiting queries are young, and the pause exceeds 100 ms. So a

@@ -18,7 +18,7 @@ from volstore.http.stream.topics import Topics, marks_at_a_glance, marks_of, see
 HEARTBEAT_EVERY = 10.0
 """Seconds without an event after which a stream sends a heartbeat."""
 _PASSED_AT_ONCE = 4096
-"""Entries that a stream passes in one turn of the loop, by their marks: about a millisecond."""
+"""Entries that a stream passes in one turn of the loop, by their marks."""
 
 _log = structlog.get_logger("volstore.http")
 
@@ -162,7 +162,7 @@ class EventStream:
         last = min(buffer.end, self._next + _PASSED_AT_ONCE)
         while looked < ENTRIES_AT_ONCE and max(size, rendered) < PIECE_BYTES and (entry := self._pass(last)):
             if entry.marks is None and (marks := marks_at_a_glance(entry)) is not None:
-                entry.marks, looked = marks, looked + 1 + len(entry.events) // 16  # A glance at a change is that quick.
+                entry.marks, looked = marks, looked + 1 + len(entry.events) // 16  # A batch counts for more.
                 continue
             new, looked = entry.rendered is None, looked + 1
             if (events := render(buffer, entry, state)) is None:
