@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-LEVEL = 8
+LEVEL = 9
 """The level of this build."""
 
 META = "level"
