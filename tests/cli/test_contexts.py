@@ -119,3 +119,25 @@ async def test_contexts_are_filtered_and_sorted(cli: Cli) -> None:
         await cli("context", "set", name, f"-address=https://{host}:4646")
     shown = await cli("context", "list", "-filter=InUse == false", "-sort=address", "-t", "{{range .}}{{.Name}}{{end}}")
     assert shown.stdout == "cb\n"
+
+
+async def test_a_new_file_names_its_version_and_a_newer_one_is_left_alone(cli: Cli) -> None:
+    await cli("context", "set", "prod", "-address=https://s1:4646")
+    assert json.loads(contents(FILE))["version"] == 1
+    newer = '{"version": 2, "clusters": []}'
+    write(str(FILE), newer)
+    refused = await cli("context", "set", "dev", "-address=https://s2:4646")
+    assert (refused.code, "is of version 2" in refused.stderr, "remove it" in refused.stderr) == (1, True, False)
+    assert contents(FILE) == newer
+
+
+async def test_a_file_without_a_version_stays_readable_for_the_program_that_wrote_it(cli: Cli) -> None:
+    await cli("context", "set", "prod", "-address=https://s1:4646")
+    write(str(FILE), '{"current": "a", "contexts": {"a": {"address": "https://s1:4646"}}}')
+    assert (await cli("context", "set", "b", "-address=https://s2:4646")).code == 0
+    saved = json.loads(contents(FILE))
+    assert (list(saved), list(saved["contexts"])) == (["current", "contexts"], ["a", "b"])
+
+
+def contents(file: Path) -> str:
+    return file.read_text()

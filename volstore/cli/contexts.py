@@ -13,6 +13,8 @@ from volstore.cli.output import Failed, write_private
 from volstore.client import Connection
 
 FIELDS = tuple(Connection.__dataclass_fields__)
+VERSION = 1
+"""Of the file's layout. A file that names none is of version 1."""
 
 
 @dataclass(slots=True)
@@ -21,6 +23,8 @@ class Contexts:
 
     current: str = ""
     named: dict[str, dict[str, str]] = field(default_factory=dict)
+    names_version: bool = True
+    """A file without a version stays so: the command line that wrote it may still be in use, and refuses the key."""
 
     def find(self, name: str) -> dict[str, str]:
         """Raises Failed."""
@@ -59,14 +63,22 @@ def load() -> Contexts:
         raise Failed(f"Can't read the contexts in {file}: {error.strerror}") from None
     except ValueError as error:
         raise Failed(f"{file} is not JSON: {error}; mend it, or remove it and set the contexts again") from None
+    version = found.get("version") if isinstance(found, dict) else None
+    if type(version) is int and version > VERSION:
+        raise Failed(
+            f"{file} is of version {version}, and this volstore reads up to version {VERSION}: a newer one wrote it; "
+            "upgrade this one"
+        )
     if problem := _problem(found):
         raise Failed(f"{file}: {problem}; mend it, or remove it and set the contexts again")
-    return Contexts(found["current"], found["contexts"])
+    return Contexts(found["current"], found["contexts"], names_version="version" in found)
 
 
 def _problem(found: Any) -> str:
-    if not isinstance(found, dict) or found.keys() != {"current", "contexts"}:
+    if not isinstance(found, dict) or found.keys() - {"version"} != {"current", "contexts"}:
         return 'it has to be an object of "current" and "contexts"'
+    if type(version := found.get("version", 1)) is not int or version < 1:
+        return '"version" has to be a whole number, from 1'
     if not isinstance(found["current"], str) or not isinstance(found["contexts"], dict):
         return '"current" has to be a name, and "contexts" an object'
     for name, context in found["contexts"].items():
@@ -89,5 +101,8 @@ def save(contexts: Contexts) -> None:
         file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
         raise Failed(f"Error making {file.parent}: {error.strerror}") from None
-    text = json.dumps({"current": contexts.current, "contexts": contexts.named}, indent=4, ensure_ascii=False)
+    version = {"version": VERSION} if contexts.names_version else {}
+    text = json.dumps(
+        {**version, "current": contexts.current, "contexts": contexts.named}, indent=4, ensure_ascii=False
+    )
     write_private(file, f"{text}\n".encode())

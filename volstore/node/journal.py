@@ -1,7 +1,7 @@
 """The agent's records on disk: one small file for each volume, written atomically and without secrets.
 
 `HASH.json`, 0600, written beside it, synced, renamed, and the directory synced: a record written before a call survives
-a power cut.
+a power cut. The file's `version` is that of its layout; a file without one is of version 1.
 """
 
 from __future__ import annotations
@@ -15,7 +15,14 @@ from volstore.node.paths import VolumeKey
 from volstore.node.record import Record
 from volstore.private_files import UNFINISHED, replace_private
 
+VERSION = 1
+"""Of the records that this build writes. Raise it when an earlier build would misread them."""
+
 _SUFFIX = ".json"
+
+
+class _Versioned(msgspec.Struct):
+    version: int = 1
 
 
 class JournalError(Exception):
@@ -38,9 +45,16 @@ class Journal:
             raise JournalError(f"{directory} can't be used for the agent's records: {error.strerror}") from None
 
     def load(self) -> dict[VolumeKey, Record]:
-        """All records. A file that can't be read is renamed to `*.damaged` and named in `damaged`."""
+        """All records. A file that can't be read is renamed to `*.damaged` and named in `damaged`.
+
+        Raises JournalError, and changes nothing, if a newer build wrote one: it may stand for a mount.
+        """
         records: dict[VolumeKey, Record] = {}
-        for file in sorted(self._directory.iterdir()):
+        files = sorted(self._directory.iterdir())
+        for file in files:
+            if file.suffix == _SUFFIX:
+                _refuse_newer(file)
+        for file in files:
             if file.suffix == UNFINISHED:  # a crash came before the rename: the file beside it counts
                 file.unlink()
             if file.suffix != _SUFFIX:
@@ -62,7 +76,8 @@ class Journal:
         if self._written.get(record.key) == record:
             return
         self._written.pop(record.key, None)  # after a failure the disk may have either
-        replace_private(self._directory / (record.key.hash + _SUFFIX), msgspec.json.encode(record))
+        content = msgspec.json.encode({"version": VERSION, **msgspec.structs.asdict(record)})
+        replace_private(self._directory / (record.key.hash + _SUFFIX), content)
         self._written[record.key] = record
 
     def remove(self, key: VolumeKey) -> None:
@@ -73,3 +88,15 @@ class Journal:
 
     def close(self) -> None:
         os.close(self._descriptor)
+
+
+def _refuse_newer(file: Path) -> None:
+    try:
+        version = msgspec.json.decode(file.read_bytes(), type=_Versioned).version
+    except msgspec.DecodeError:
+        return  # `load` sets it aside as damaged
+    if version > VERSION:
+        raise JournalError(
+            f"{file} is a record of version {version}, and this volstore reads up to version {VERSION}: a newer node "
+            "agent wrote it; run that one"
+        )

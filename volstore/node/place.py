@@ -14,6 +14,9 @@ from volstore.node.identity import NODE_ID
 from volstore.node.mountinfo import MountTable
 from volstore.private_files import replace_private
 
+VERSION = 1
+"""Of the state directory's layout: `place.json`, which holds this number, and the files with the ID and the secret."""
+
 _MACHINE = (Path("/sys/class/dmi/id/product_uuid"), Path("/etc/machine-id"))
 """The first of these that can be read: clones often keep the second."""
 
@@ -27,6 +30,10 @@ class Place(msgspec.Struct, frozen=True, kw_only=True):
 
     machine: str
     base_dir: str
+
+
+class _Versioned(msgspec.Struct):
+    version: int = 1
 
 
 def machine() -> str:
@@ -43,6 +50,7 @@ def check(state_dir: Path, here: Place, table: MountTable) -> None:
     """Compare the directory with this host, and store the host in it. Call this before an identity is drawn. Raises
     WrongPlace and OSError."""
     file = state_dir / "place.json"
+    _refuse_newer(file)
     if not (state_dir / NODE_ID).exists():
         if left := [point for part in ("s", "p") for point in table.below(f"{here.base_dir}/{part}")]:
             raise WrongPlace(
@@ -57,7 +65,19 @@ def check(state_dir: Path, here: Place, table: MountTable) -> None:
             raise WrongPlace(f"{file} can't be read ({error}): remove it if {state_dir} is this host's own") from None
         _compare(state_dir, before, here)
     state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    replace_private(file, msgspec.json.encode(here) + b"\n")
+    replace_private(file, msgspec.json.encode({"version": VERSION, **msgspec.structs.asdict(here)}) + b"\n")
+
+
+def _refuse_newer(file: Path) -> None:
+    try:
+        version = msgspec.json.decode(file.read_bytes(), type=_Versioned).version
+    except (FileNotFoundError, msgspec.DecodeError):
+        return  # `check` deals with both
+    if version > VERSION:
+        raise WrongPlace(
+            f"{file.parent} is a state directory of version {version}, and this volstore reads up to version "
+            f"{VERSION}: a newer node agent wrote it; run that one"
+        )
 
 
 def _compare(state_dir: Path, before: Place, here: Place) -> None:
