@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from cluster.api import Member
@@ -20,7 +20,7 @@ class Options:
     snapshot's size: so snapshots cost no more than the log itself. At most `trailing_entries` and `trailing_bytes` of
     the log stay behind a snapshot, so that a member that was briefly away needs none. While a connected member still
     needs more, up to `snapshot_bytes` stay. Entries and snapshots are encrypted on this disk if `keys` has a current
-    key.
+    key. `refuses` gets a peer's name and `meta` in each handshake, and returns the reason to refuse it, or None.
     """
 
     cluster_id: str
@@ -39,3 +39,4 @@ class Options:
     reserve_bytes: int = 4 << 20
     queue_bytes: int = 64 << 20
     keys: Keyring = field(default_factory=Keyring)
+    refuses: Callable[[str, Mapping[str, str]], str | None] | None = None

@@ -178,6 +178,9 @@ class Peers:
 
         It may be the member that the log names (hole 23), or an outsider (`outsiders.py`).
         """
+        refuses = self._host.options.refuses
+        if refuses is not None and (unfit := refuses(name, meta)):
+            return unfit
         engine = self._host.engine
         configuration = engine.configuration
         member = configuration.member(name)

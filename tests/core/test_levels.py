@@ -28,6 +28,7 @@ from volstore.core.acl.rows import MethodConfig
 from volstore.core.attach.commands import DrainNode, FenceNode, PutManagedNode
 from volstore.core.command_levels import CAME_AT, level_of
 from volstore.core.commands import (
+    AdoptLevel,
     AdoptRestore,
     BeginRestore,
     BoundHistory,
@@ -50,7 +51,7 @@ from volstore.core.commands import (
 from volstore.core.history.bounds import HistoryBounds
 from volstore.core.host_volumes.commands import PutHostVolume
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.levels import LEVEL, Known, lacking
+from volstore.core.levels import LEVEL, Known, lacking, too_old
 from volstore.core.log_format import Stamped, UnknownCommand
 from volstore.core.model import NodeInfo
 from volstore.core.nodes.commands import PutNodePool, ReportNode, SetEligibility, UpdateDrain
@@ -58,8 +59,8 @@ from volstore.core.nodes.rows import Drain, FullFingerprint, NodePool, ReportedN
 from volstore.core.snapshot import MAGIC
 from volstore.core.state import State
 
-OLD = Known("s1", {"version": "0.1.0", "level": "1"})
-NEW = Known("s2", {"version": "0.2.0", "level": "2"})
+OLD = Known("s1", {"version": "0.1.0", "level": "8"})
+NEW = Known("s2", {"version": "0.2.0", "level": "9"})
 
 FIRST_LEVEL = {
     "AbandonRestore": "id",
@@ -249,14 +250,13 @@ def test_a_row_that_earlier_levels_bring_about_keeps_its_bytes() -> None:
 @pytest.mark.parametrize(
     ("level", "members", "lacks"),
     [
-        (1, [Known("s3", {})], None),
-        (1, [OLD, NEW], None),
-        (2, [NEW], None),
-        (2, [NEW, OLD], "'s1' (volstore 0.1.0) is at 1: upgrade it"),
-        (2, [NEW, Known("s3", {})], "hasn't seen 's3' since it started"),
-        (2, [NEW, Known("s3", {"version": "0.0.9"})], "'s3' (volstore 0.0.9) is at 1: upgrade it"),
-        (2, [Known("s3", {"level": "two"})], "'s3'"),
-        (3, [NEW], "'s2' (volstore 0.2.0) is at 2: upgrade it"),
+        (8, [Known("s3", {})], None),
+        (8, [OLD, NEW], None),
+        (9, [NEW], None),
+        (9, [NEW, OLD], "'s1' (volstore 0.1.0) is at 8: upgrade it"),
+        (9, [NEW, Known("s3", {})], "hasn't seen 's3' since it started"),
+        (9, [Known("s3", {"level": "two"})], "'s3'"),
+        (10, [NEW], "'s2' (volstore 0.2.0) is at 9: upgrade it"),
     ],
 )
 def test_a_level_is_used_once_every_member_is_known_to_have_it(
@@ -264,6 +264,19 @@ def test_a_level_is_used_once_every_member_is_known_to_have_it(
 ) -> None:
     why = lacking(level, members)
     assert (why is None) if lacks is None else (why is not None and lacks in why), why
+
+
+@pytest.mark.parametrize("meta", [{"level": "7"}, {"level": "1"}, {"version": "0.0.9"}, {"level": "two"}])
+def test_a_member_below_the_floor_is_told_to_upgrade(meta) -> None:
+    assert "stop 's3', upgrade it" in too_old("s3", meta)
+    assert too_old("s1", OLD.meta) is None
+
+
+def test_an_adopted_level_stays_in_the_state() -> None:
+    machine = machine_with_plugin()
+    machine.done(AdoptLevel(LEVEL))
+    assert machine.restored().state.level == LEVEL
+    assert level_of(AdoptLevel(LEVEL + 1)) == LEVEL + 1
 
 
 def test_an_older_build_stops_at_a_command_of_a_higher_level(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,6 @@ import msgspec
 import pytest
 
 from tests.core.machine import Machine, allocation, fingerprint, machine_with_plugin, node, volume
-from volstore.core.command_levels import older_form
 from volstore.core.commands import (
     MergeVolumes,
     PutAllocations,
@@ -316,11 +315,6 @@ def test_every_refusal_but_a_missing_plugin_tells_terraform_to_give_up() -> None
         assert any(word in refusal.text for word in words), refusal
 
 
-def test_while_a_member_is_at_level_one_volumes_of_one_namespace_are_registered_as_before() -> None:
-    assert older_form(MergeVolumes((FULL,))) == RegisterVolumes("default", (FULL,))
-    assert older_form(MergeVolumes((FULL, but(FULL, namespace="other")))) is None
-
-
 def test_volumes_of_one_disk_find_each_other() -> None:
     machine = registered()
     machine.report("n2", node_plugins={"q": fingerprint()})
@@ -349,8 +343,3 @@ def test_an_update_keeps_secrets_that_it_does_not_give() -> None:
     machine.done(UpdateVolumes((but(FULL, secrets={"password": "new"}),)))
     assert machine.volume("v").secrets == {"password": "new"}
     assert machine.do(UpdateVolumes((but(quiet, name="other"),))).status == 409
-
-
-def test_an_update_is_said_as_a_merge_only_where_nothing_is_to_be_kept() -> None:
-    assert older_form(UpdateVolumes((FULL,))) == MergeVolumes((FULL,))
-    assert older_form(UpdateVolumes((FULL, but(FULL, id="w", secrets={})))) is None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Container
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -132,10 +132,10 @@ async def test_either_build_joins_a_cluster_of_the_other_until_that_used_what_is
         status, text, _ = await describe(session, newer, "not yet")
         assert (status, "'s1'" in text) == (503, True), text
 
-        await turned(session, nodes, first, new)
         older = await joined(session, nodes, old, "s3")
         await formed(session, nodes)
         assert len(await registered(session, older)) == 100
+        await turned(session, nodes, first, new)
         for node in (first, newer):
             status, text, _ = await describe(session, node, "not yet")
             assert (status, "'s3'" in text) == (503, True), text
@@ -154,39 +154,28 @@ async def test_either_build_joins_a_cluster_of_the_other_until_that_used_what_is
         assert set(await members(session, first)) == {"s1", "s2"}
 
 
-@pytest.mark.timeout(900)
-async def test_claims_go_on_beside_a_member_of_the_level_before_and_stay_in_their_namespace(tmp_path: Path) -> None:
-    old, new = build_before(), this_build()
-    async with cluster(tmp_path, old, 3) as (nodes, session):
-        for node in nodes[1:]:
-            await turned(session, nodes, node, new)
+async def test_a_member_below_the_floor_is_refused_and_returns_once_it_is_upgraded(tmp_path: Path) -> None:
+    async with cluster(tmp_path, this_build(), 3) as (nodes, session):
+        assert await asyncio.to_thread(nodes[2].stop) == 0
+        with agents(tmp_path / "old", 1) as (old,):
+            old.folder.mkdir()
+            old.name, old.raft, old.servers, old.tree = "s3", nodes[2].raft, nodes[2].servers, build_before()
+            old.start()
+            await until(lambda: "stop 's3', upgrade it" in old.output(), what="the refusal")
+            assert not await ready(session, old)
+        await started(session, nodes, nodes[2], this_build())
 
-        async def put(node: Agent, path: str, body: object) -> tuple[int, str]:
-            async with session.put(f"{node.url}{path}", json=body) as response:
-                return response.status, await response.text()
 
-        assert (await put(nodes[1], "/v1/volume/csi/v", {"Volumes": [volume("v")]}))[0] == 200
-        for id, namespace in (("here", "default"), ("there", "other")):
-            stub = {"NodeID": "n", "JobID": "j", "ClientStatus": "running", "DesiredStatus": "run"}
-            assert (await put(nodes[0], f"/v1/allocation/{id}?namespace={namespace}", stub))[0] == 200
-
-        async def claims(levels: Container[int]) -> None:
-            await add_plugin(session, nodes[1].url)  # its node may have been silent for too long
-            for node in nodes:
-                for mode in ("write", "release"):
-                    status, text = await put(node, "/v1/volume/csi/v/claim", {"AllocationID": "here", "Mode": mode})
-                    assert status == 200, (node.name, text)
-                answers = [
-                    await put(node, "/v1/volume/csi/v/claim", {"AllocationID": id, "Mode": mode})
-                    for id, mode in (("there", "read"), ("here", "release"))
-                ]
-                assert [status for status, _ in answers] == [404, 404], (node.name, answers)
-                async with session.get(f"{node.url}/v1/operator/snapshot") as saved:
-                    assert level_of_backup(await saved.read()) in levels
-
-        await claims({1})
-        await turned(session, nodes, nodes[0], new)
-        await claims(range(3, LEVEL + 1))  # claims are said as they came with level 3
+async def test_a_restarted_server_uses_its_level_while_a_member_is_away(tmp_path: Path) -> None:
+    async with cluster(tmp_path, next_build(), 3) as (nodes, session):
+        await until(lambda: any("feature_level_adopted" in node.output() for node in nodes), what="the level")
+        nodes[2].kill()
+        nodes[0].kill()
+        nodes[0].start()
+        await until(partial(ready, session, nodes[0]), what="its return")
+        async with session.get(f"{nodes[0].url}/v1/operator/snapshot") as saved:
+            assert level_of_backup(await saved.read()) == LEVEL + 1
+        assert (await describe(session, nodes[0], "at once"))[0] == 200
 
 
 def level_of_backup(packed: bytes) -> int:

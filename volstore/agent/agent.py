@@ -8,6 +8,7 @@ import os
 import random
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from itertools import chain
 
 import structlog
@@ -40,10 +41,10 @@ from volstore.backup.sealed import BackupKeys
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.core import command_levels, log_format
 from volstore.core.acl.commands import Caller
-from volstore.core.commands import Command
+from volstore.core.commands import AdoptLevel, Command
 from volstore.core.errors import NoLeader, NotKnownToAll, Overloaded
 from volstore.core.events import Event
-from volstore.core.levels import Known, lacking
+from volstore.core.levels import FLOOR, LEVEL, Known, lacking
 from volstore.core.log_format import Idempotency, Outcome, Stamped
 from volstore.core.state import State
 from volstore.http import host_health
@@ -66,6 +67,7 @@ SEEDING_DEADLINE = 30.0
 """Seconds that a --dev node may take to write its sample nodes."""
 
 _DAY = 86_400.0
+_ADOPTING_EVERY, _ADOPTING_DEADLINE = 0.05, 10.0
 
 _log = structlog.get_logger("volstore.agent")
 
@@ -198,14 +200,8 @@ class Agent:
         idempotency: Idempotency | None = None,
         caller: Caller | None = None,
     ) -> Outcome:
-        # Once the log holds a command of a level, every member knows it.
-        while (level := command_levels.level_of(command)) > max(self.state.level, 1) and (
-            why := lacking(level, self._known_members())
-        ):
-            older = command_levels.older_form(command)
-            if older is None:
-                raise NotKnownToAll(why)
-            command = older
+        if self._lacking(command):
+            command = await self._known_to_all(command, deadline)
         if type(command) in MEASURED:
             try:
                 await self._clock.prepare(command, self, deadline)
@@ -220,6 +216,34 @@ class Agent:
                 raise Overloaded(outcome.why)
             raise self._no_leader(may_happen=False)
         raise self._no_leader(may_happen=True)
+
+    def _lacking(self, command: Command) -> str | None:
+        """Why a member may not know `command`. Once the log holds a command of a level, every member knows it."""
+        level = command_levels.level_of(command)
+        return lacking(level, self._known_members()) if level > self.state.level else None
+
+    async def _known_to_all(self, command: Command, deadline: float) -> Command:
+        """`command`, or an older form that every member knows. Raises NotKnownToAll, NoLeader."""
+        try:
+            await self.barrier(stale=False, deadline=deadline)  # The level may be in entries that aren't applied here.
+        except NoLeader:
+            raise self._no_leader(may_happen=False) from None
+        while why := self._lacking(command):
+            older = command_levels.older_form(command)
+            if older is None:
+                raise NotKnownToAll(why)
+            command = older
+        return command
+
+    async def _adopt_level(self) -> None:
+        """As the leader, write this build's level into the log once every member has it."""
+        command = AdoptLevel(LEVEL)
+        while self.state.level < LEVEL:
+            if self._led_term() is not None and not self._lacking(command):
+                with suppress(NoLeader, Overloaded, NotKnownToAll):  # the next round tries again
+                    await self.submit(command, asyncio.get_running_loop().time() + _ADOPTING_DEADLINE)
+                    _log.info("feature_level_adopted", feature_level=LEVEL)
+            await asyncio.sleep(_ADOPTING_EVERY)
 
     def _no_leader(self, *, may_happen: bool | None = None) -> NoLeader:
         return NoLeader(may_happen=may_happen, fault=self.log.status().fault or "")
@@ -249,7 +273,7 @@ class Agent:
         return [Known(one.member.name, one.last_meta) for one in self.log.status().members]
 
     def _used_level(self) -> int:
-        return self.state.level
+        return max(self.state.level, FLOOR)
 
     async def _sweep(self) -> None:
         await self._leading.sweep()
@@ -289,6 +313,7 @@ class Agent:
         always = [
             watch_directory(self._disk, self.log.fail),
             self._retention.run(),
+            self._adopt_level(),
             sample_delays(self._figures.delays),
             keep_snapshot(self._disk, self.log),
         ]

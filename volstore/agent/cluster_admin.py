@@ -77,7 +77,7 @@ def _check_first_start(config: AgentConfig) -> None:
 class LogAdmin:
     """The `volstore.http.cluster_admin.ClusterAdmin` of a replicated log.
 
-    `state_of` returns the FSM's index and digest, `used_level` the highest feature level in the log. `keys` are
+    `state_of` returns the FSM's index and digest, `used_level` the feature level that a new member needs. `keys` are
     those of this node's files, and of backups.
     """
 
@@ -208,7 +208,7 @@ class LogAdmin:
         if peer.level < (used := self._used_level()):
             raise ApiError(
                 409,
-                f"{peer.name!r} is at feature level {peer.level}, and this cluster's log holds commands of level "
+                f"{peer.name!r} is at feature level {peer.level}, and this cluster uses commands of level "
                 f"{used}, which it couldn't apply: upgrade {peer.name!r} first",
             )
         if seen is not None and seen.refused and seen.member.incarnation != peer.incarnation:

@@ -17,7 +17,7 @@ from msgspec import Struct
 from volstore.agent import sweep
 from volstore.agent.heartbeats import TICK, Heartbeats
 from volstore.core.commands import NoteLeader, SetNodeStatus, SweepNode
-from volstore.core.errors import ApiError, NoLeader, NotKnownToAll, Overloaded
+from volstore.core.errors import ApiError, NoLeader, Overloaded
 from volstore.core.events import Event, NodeChanged, Restored
 from volstore.http.registry import Heard, Registry
 from volstore.http.server.turns import SLICE
@@ -177,7 +177,7 @@ class Leading:
 
     async def _note(self) -> None:
         """Announce this leader and its members in the event stream."""
-        with suppress(NoLeader, Overloaded, NotKnownToAll):  # Nothing depends on this event.
+        with suppress(NoLeader, Overloaded):  # Nothing depends on this event.
             name = self._registry.cluster().name
             await self._registry.submit(NoteLeader(name, self._led_term or 0, self._noted), _later(_DEADLINE))
 

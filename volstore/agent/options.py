@@ -12,7 +12,7 @@ from cluster.storage.sealing import Keyring
 from volstore.agent.config import AgentConfig, Server
 from volstore.agent.keys import BOOTSTRAP_RESET_FILE, reset_text
 from volstore.backup.token_secrets import TokenSecrets
-from volstore.core.levels import LEVEL, META
+from volstore.core.levels import LEVEL, META, too_old
 from volstore.http.server.members import MembersClient
 from volstore.http.server.settings import HttpSettings
 from volstore.text import host_and_port
@@ -34,6 +34,7 @@ def log_options(config: AgentConfig, cluster_id: str, keys: Keyring) -> Options:
         snapshot_entries=config.snapshot_threshold,
         trailing_entries=config.snapshot_trailing_entries,
         keys=keys,
+        refuses=too_old,
     )
 
 

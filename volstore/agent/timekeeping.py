@@ -11,7 +11,7 @@ from collections.abc import Callable
 from volstore.core.acl.commands import GrantAclToken, LogIn, OfferSession, OpenSession, PutAclToken
 from volstore.core.attach.commands import CloseAttempt, EndAttempt, ReportOutcome, SettleAttempt
 from volstore.core.commands import AdvanceTime, Command
-from volstore.core.errors import NoLeader, NotKnownToAll, Overloaded
+from volstore.core.errors import NoLeader, Overloaded
 from volstore.core.logtime import TICK_EVERY
 from volstore.core.state import State
 from volstore.http.registry import Registry
@@ -176,7 +176,7 @@ class Timekeeper:
             return
         try:
             await self._registry.submit(command, asyncio.get_running_loop().time() + _DEADLINE)
-        except (NoLeader, Overloaded, NotKnownToAll):
+        except (NoLeader, Overloaded):
             return  # the next check tries again
         if not measured:
             self._began()

@@ -42,6 +42,7 @@ from volstore.core.attach.commands import (
 )
 from volstore.core.commands import (
     AbandonRestore,
+    AdoptLevel,
     AdoptRestore,
     AdvanceTime,
     BeginRestore,
@@ -85,7 +86,6 @@ from volstore.core.nodes.commands import (
     SetEligibility,
     UpdateDrain,
 )
-from volstore.core.nodes.rows import as_first_reported
 from volstore.core.snapshot import level_of as level_of_state
 
 CAME_AT: dict[type, int] = {
@@ -164,11 +164,12 @@ CAME_AT: dict[type, int] = {
     NoteRecovery: 8,
     ConfirmHosts: 8,
     RestoreElsewhere: 8,
+    AdoptLevel: 9,
 }
 """The level that introduced each kind. A command is proposed only if every member knows its level."""
 
 
-_BY_CONTENT = frozenset((RestorePiece, PutAclPolicy, PutJobPolicy))
+_BY_CONTENT = frozenset((AdoptLevel, RestorePiece, PutAclPolicy, PutJobPolicy))
 
 
 def level_of(command: Command) -> int:
@@ -177,6 +178,8 @@ def level_of(command: Command) -> int:
     level = CAME_AT[type(command)]
     if type(command) not in _BY_CONTENT:
         return level
+    if type(command) is AdoptLevel:
+        return max(level, command.level)
     if type(command) is RestorePiece and command.number == 1:
         return max(level, level_of_state(command.data))
     if isinstance(command, PutAclPolicy | PutJobPolicy):
@@ -195,60 +198,10 @@ def releasing(command: ReleaseClaim) -> ClaimVolume:
 
 
 def older_form(command: Command) -> Command | None:
-    """A less strict command of an earlier level with the same effect; None if there is none."""
+    """The command to propose instead while a member is at the level before; None if the request must be refused.
+
+    It must do what that level's release did for the same request, and drop no safeguard that the caller asked for.
+    """
     match command:
-        case UseVolume(namespace, id, allocation_id, mode, node_id, path) if not (
-            command.access_mode or command.attachment_mode
-        ):
-            return TakeClaim(namespace, id, allocation_id, mode, node_id, path)
-        case StoreAllocations():
-            return ReportAllocations(command.allocations)
-        case DescribeNode(node, manages):
-            return ReportNode(node, manages)
-        case FenceHost(id, on, reason, force):
-            return FenceNode(id, on, reason, force)
-        case ReportHost(id, boot_id, work_index, states, unexpected):
-            return ReportAttachments(id, boot_id, work_index, states, unexpected)
-        case CloseAttempt(id, attempt, code, message, context, unanswered):
-            return EndAttempt(id, attempt, code, message, context, unanswered)
-        case EndAttempt(id, attempt, code, message, context):
-            return SettleAttempt(id, attempt, code, message, context)
-        case SettleAttempt(id, attempt, code, message, context):
-            return ReportOutcome(id, attempt, code, message, context)
-        case TakeClaim() if not command.path:
-            return taking(command)
-        case ReleaseClaim() if not command.force:
-            return releasing(command)
-        case ReportAllocations():
-            return PutAllocations(command.allocations)
-        case MergeVolumes(volumes) if len(namespaces := {volume.namespace for volume in volumes}) == 1:
-            return RegisterVolumes(namespaces.pop(), volumes)
-        case UpdateVolumes(volumes) if all(volume.secrets for volume in volumes):
-            return MergeVolumes(volumes)
-        case ReportNode(node, manages):
-            first = as_first_reported(node)
-            return PutManagedNode(first) if manages else PutNode(first)
-        case UpdateDrain(id, drain):
-            return DrainNode(id, drain is not None)
-        case RestoreElsewhere(id, keep_access):
-            return RestoreBackup(id, keep_access)
-        case RestoreBackup(id, keep_access):
-            return ReplaceRegistry(id) if keep_access else ReplaceState(id)
-        case ReplaceState():
-            return AdoptRestore(command.id)
-        case AdoptRestore():
-            return CommitRestore(command.id)
-        case StoreNamespace(name, description) if command == StoreNamespace(name, description):
-            return PutNamespace(name, description)
-        case GrantAclToken() if not (command.roles or command.expiration_time or command.node_id or command.sealed):
-            return PutAclToken(
-                command.accessor_id,
-                command.secret_hash,
-                command.name,
-                command.kind,
-                command.policies,
-                command.global_,
-                command.ttl,
-            )
         case _:
             return None

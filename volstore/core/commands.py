@@ -226,6 +226,12 @@ class NoteLeader(Frozen, frozen=True, tag="note-leader"):
     members: tuple[str, ...]
 
 
+class AdoptLevel(Frozen, frozen=True, tag="adopt-level"):
+    """Every member has `level`. The command itself needs that level, so it raises the state's and does nothing else."""
+
+    level: int
+
+
 class BoundHistory(Frozen, frozen=True, tag="bound-history"):
     """Set how much of the volumes' histories is kept."""
 
@@ -293,6 +299,7 @@ Command = (
     | RestoreBackup
     | RestoreElsewhere
     | NoteLeader
+    | AdoptLevel
     | BoundHistory
     | MergeVolumes
     | UpdateVolumes

@@ -21,6 +21,7 @@ from volstore.core.attach import apply as attach
 from volstore.core.attach import calls, claiming, fences, losses, unlisted
 from volstore.core.commands import (
     AbandonRestore,
+    AdoptLevel,
     AdoptRestore,
     AdvanceTime,
     BeginRestore,
@@ -285,6 +286,11 @@ def _note_leader(state: State, command: NoteLeader) -> Refusal | None:
     return None
 
 
+def _adopt_level(state: State, command: AdoptLevel) -> Refusal | None:
+    """`apply` has raised the level already."""
+    return None
+
+
 def _bound_history(state: State, command: BoundHistory) -> Refusal | None:
     if why := bounds.refusal_of(command.bounds):
         return Refusal(400, why)
@@ -312,6 +318,7 @@ _APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     RestoreBackup: _restore_backup,
     RestoreElsewhere: _restore_backup,
     NoteLeader: _note_leader,
+    AdoptLevel: _adopt_level,
     BoundHistory: _bound_history,
     AbandonRestore: _abandon_restore,
     **nodes.APPLIERS,

@@ -6,6 +6,9 @@ commands alone, and members of different builds can be compared. New features co
 level (`command_levels.CAME_AT`). The state's bytes change only once such a command was applied. An entry's first byte,
 and the byte after a snapshot's magic, is the level that a member needs to read it. A member of a lower level stops, and
 says why.
+
+Members from level FLOOR on run side by side. The leader writes its level into the log once every member has it
+(`AdoptLevel`), so a member that is away holds nothing back from then on.
 """
 
 from __future__ import annotations
@@ -15,6 +18,9 @@ from dataclasses import dataclass
 
 LEVEL = 9
 """The level of this build."""
+
+FLOOR = 8
+"""The lowest level of a member that may connect. The data of lower levels still opens."""
 
 META = "level"
 """Key of a member's level in its handshake."""
@@ -36,9 +42,20 @@ class Known:
         return int(said) if said.isascii() and said.isdecimal() else 0
 
 
+def too_old(name: str, meta: Mapping[str, str]) -> str | None:
+    """The reason to refuse a member with this handshake; None if its build can run beside this one."""
+    level = Known(name, meta).level
+    if level >= FLOOR:
+        return None
+    return (
+        f"{name!r} is at feature level {level}, and only members from level {FLOOR} on can run beside one of level "
+        f"{LEVEL}: stop {name!r}, upgrade it, and start it on the same data directory"
+    )
+
+
 def lacking(level: int, members: Iterable[Known]) -> str | None:
     """The reason why commands of `level` can't be used yet: the members that don't know it. None if all know it."""
-    if level <= 1:
+    if level <= FLOOR:
         return None
     for member in sorted(members, key=lambda member: member.name):
         if member.level == 0:

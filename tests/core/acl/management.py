@@ -28,6 +28,7 @@ from volstore.core.attach.commands import (
     NoteRecovery,
 )
 from volstore.core.commands import (
+    AdoptLevel,
     AdoptRestore,
     AdvanceTime,
     BoundHistory,
@@ -72,6 +73,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         RestoreBackup,
         ReplaceState,
         NoteLeader,
+        AdoptLevel,
         BoundHistory,
         SweepNode,
         AdvanceTime,

@@ -56,6 +56,7 @@ from volstore.core.attach.commands import (
 )
 from volstore.core.commands import (
     AbandonRestore,
+    AdoptLevel,
     AdoptRestore,
     AdvanceTime,
     BeginRestore,
@@ -231,6 +232,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReplaceRegistry("id"), set()),
     (RestoreBackup("id"), set()),
     (NoteLeader("s1", 1, ()), set()),
+    (AdoptLevel(9), set()),
     (BoundHistory(HistoryBounds()), set()),
     (SweepClaims(()), set()),
     (FreeClaims(()), set()),

@@ -18,7 +18,6 @@ from volstore.core.acl.commands import (
     PutBindingRule,
     PutJobPolicy,
     PutNamespace,
-    RoleName,
     StoreNamespace,
 )
 from volstore.core.acl.credentials import ONE_FAMILY
@@ -26,8 +25,6 @@ from volstore.core.acl.grants import ONE_TIME_LIFE, ttl_of
 from volstore.core.acl.methods import SECRET_MOVES, SECRET_UNKNOWN, with_kept_secret
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import AclPolicy, AclToken, JobAcl, JobPolicy, MethodConfig
-from volstore.core.command_levels import older_form
-from volstore.core.commands import Command
 from volstore.core.log_format import Outcome
 from volstore.core.model import FullNamespace
 
@@ -103,19 +100,6 @@ def test_a_secret_is_one_tokens_or_one_nodes() -> None:
     for taken in ("secret of read", "secret of n1"):
         assert machine.do(GrantAclToken("thief", hashed(taken), kind="management")).status == 409
         assert machine.do(OfferSession("write", hashed(taken))).status == 409
-
-
-def test_a_command_that_says_nothing_new_can_be_said_to_members_of_level_two() -> None:
-    newer: list[Command] = [
-        GrantAclToken("a", b"h", "n", "client", ("p",), ttl=5, lasts=5),
-        GrantAclToken("a", b"h", "n", "client", ("p",), (RoleName("r"),)),
-        GrantAclToken("a", b"h", "n", "client", node_id="n"),
-        GrantAclToken("a", b"h", "n", "management", expiration_time=9, lasts=5),
-        StoreNamespace("a", "d"),
-        StoreNamespace("a", "d", {"k": "v"}),
-    ]
-    older = [PutAclToken("a", b"h", "n", "client", ("p",), False, 5), None, None, None, PutNamespace("a", "d"), None]
-    assert [older_form(command) for command in newer] == older
 
 
 def test_rows_are_read_back_as_the_command_that_wrote_them_made_them() -> None:

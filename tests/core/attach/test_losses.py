@@ -15,7 +15,6 @@ from tests.core.test_levels import begin_restore
 from tests.simulation.machine import RegistryFlavour
 from volstore.core.attach import restored, troubles
 from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, PutManagedNode, ReportHost
-from volstore.core.command_levels import older_form
 from volstore.core.commands import (
     BeginRestore,
     Command,
@@ -117,10 +116,6 @@ def test_another_clusters_backup_keeps_its_time_and_its_history(writes: int) -> 
     moved(old, new.measured())
     assert [change.gone for change in new.state.recorder.table.changes(("default", "v"))] == [True]
     assert new.state.log_time == old.state.log_time
-
-
-def test_a_backup_is_restored_beside_older_members() -> None:
-    assert older_form(RestoreElsewhere("r", True, True)) == RestoreBackup("r", True)
 
 
 @pytest.mark.parametrize("earlier", [0, 1])

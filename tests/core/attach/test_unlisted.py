@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import astuple
 
 from tests.core.attach.test_attachments import fleet, managed, release, row, take, the
 from tests.core.attach.test_sharing import restored
@@ -13,8 +12,7 @@ from volstore.agent import sweep
 from volstore.core.attach.commands import CloseAttempt, FenceHost, PutManagedNode, ReportHost
 from volstore.core.attach.restored import waits
 from volstore.core.attach.rows import UnexpectedMount
-from volstore.core.command_levels import level_of, older_form
-from volstore.core.commands import Command, DeleteNode, RestoreBackup, SetNodeStatus, SweepNode
+from volstore.core.commands import DeleteNode, RestoreBackup, SetNodeStatus, SweepNode
 from volstore.core.model import NodeInfo
 from volstore.node.paths import Paths, VolumeKey
 
@@ -99,16 +97,6 @@ def test_a_controller_that_does_not_know_a_node_leaves_the_call_to_that_node() -
     assert answer(machine, "NOT_FOUND") == ("detach", "n2", "n1")
     assert answer(machine, "NOT_FOUND") == ("detach", "n2", "n2")
     assert row(machine, "n2") is None
-
-
-@pytest.mark.parametrize(
-    "command", [FENCE, ReportHost("n1", "boot", 3, (), (MOUNT,)), CloseAttempt("op", 2, "OK", "m", {"k": "v"}, True)]
-)
-def test_hosts_go_on_beside_older_members(command: Command) -> None:
-    older = older_form(command)
-    assert older is not None
-    assert level_of(older) < level_of(command)
-    assert astuple(older) == astuple(command)
 
 
 @pytest.mark.parametrize("fenced", [True, False])

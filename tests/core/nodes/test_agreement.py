@@ -6,10 +6,9 @@ import pytest
 
 from tests.core.machine import Machine, controller, fingerprint, node, volume
 from volstore.core.attach.calls import attaches, executor_of
-from volstore.core.command_levels import older_form
 from volstore.core.commands import DeleteNode
 from volstore.core.model import ControllerInfo, Fingerprint
-from volstore.core.nodes.commands import DescribeNode, ReportNode
+from volstore.core.nodes.commands import DescribeNode
 from volstore.core.nodes.rows import reported
 
 IDLE = controller(controller_info=ControllerInfo())
@@ -88,7 +87,3 @@ def test_a_wrong_need_for_a_controller_does_not_outlast_its_node() -> None:
     machine.done(DeleteNode("n1"))
     tell(machine, "n2", has=IDLE)
     assert not attaches(machine.state, "p")
-
-
-def test_nodes_report_beside_older_members() -> None:
-    assert older_form(DescribeNode(reported(node()), True, False)) == ReportNode(reported(node()), True)

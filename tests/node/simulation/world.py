@@ -12,6 +12,7 @@ from unittest import mock
 
 import msgspec
 import structlog
+from msgspec.structs import astuple
 
 from tests.core.machine import SECOND, Machine, allocation, controller, fingerprint, node, volume
 from tests.node.simulation.computers import ATTACHING, PLAIN, SECRET, Computer, Drivers, HostSide, Memory, Storage
@@ -20,11 +21,16 @@ from tests.node.simulation.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.core.attach.commands import (
     CancelOperation,
+    CloseAttempt,
     ConfirmHosts,
     DrainNode,
+    EndAttempt,
     FenceHost,
+    FenceNode,
     NoteRecovery,
     PutManagedNode,
+    ReportAttachments,
+    ReportHost,
 )
 from volstore.core.command_levels import level_of, older_form
 from volstore.core.commands import (
@@ -37,6 +43,8 @@ from volstore.core.commands import (
     MergeVolumes,
     PutAllocations,
     ReleaseClaim,
+    ReplaceRegistry,
+    ReplaceState,
     RestoreBackup,
     RestoreElsewhere,
     RestorePiece,
@@ -48,6 +56,7 @@ from volstore.core.levels import LEVEL
 from volstore.core.log_format import Outcome
 from volstore.core.logtime import MAX_STEP
 from volstore.core.model import READ, UNPUBLISHING, WRITE, Capability, Node, NodeInfo, Volume
+from volstore.core.nodes.commands import DescribeNode, ReportNode
 from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
 from volstore.node import agent as node_agent
@@ -86,6 +95,24 @@ class Fate(NamedTuple):
     seconds: float
     code: str
     effect: bool
+
+
+def _as_released(command: Command) -> Command | None:
+    """The command that a server of an earlier level proposed. Named seeds tell their stories only with those."""
+    match command:
+        case FenceHost():
+            return FenceNode(*astuple(command))
+        case ReportHost():
+            return ReportAttachments(*astuple(command))
+        case CloseAttempt():
+            return EndAttempt(*astuple(command))
+        case DescribeNode():
+            return ReportNode(command.node, command.manages)
+        case RestoreElsewhere():
+            return RestoreBackup(command.id, command.keep_access)
+        case RestoreBackup():
+            return ReplaceRegistry(command.id) if command.keep_access else ReplaceState(command.id)
+    return older_form(command)
 
 
 class World:
@@ -144,7 +171,7 @@ class World:
         return self.state.log_time + round((self.scheduler.now - self._measured_at) * SECOND)
 
     def do(self, command: Command) -> Outcome:
-        while level_of(command) > self._level and (older := older_form(command)) is not None:
+        while level_of(command) > self._level and (older := _as_released(command)) is not None:
             command = older
         outcome = self._machine.do(command)
         self.state.take_events()  # nobody else does, and they grow

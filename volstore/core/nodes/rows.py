@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import field
 
 from volstore.core.frozen import Frozen
 from volstore.core.model import ControllerInfo, Fingerprint, Node, NodeInfo
-
-T = TypeVar("T", bound=msgspec.Struct)
 
 DEFAULT_POOL, ALL_NODES = "default", "all"
 """The built-in node pools: the one for nodes that name none, and the one of all nodes."""
@@ -135,28 +133,3 @@ def full(seen: Fingerprint) -> FullFingerprint:
             "node_info": None if node is None else NodeFlags(*msgspec.structs.astuple(node)),
         }
     )
-
-
-def as_first_reported(node: ReportedNode) -> Node:
-    """The node as a row of level 1."""
-    return _narrowed(
-        node,
-        Node,
-        controller_plugins={id: _first(seen) for id, seen in node.controller_plugins.items()},
-        node_plugins={id: _first(seen) for id, seen in node.node_plugins.items()},
-    )
-
-
-def _first(seen: FullFingerprint) -> Fingerprint:
-    controller, node = seen.controller_info, seen.node_info
-    return _narrowed(
-        seen,
-        Fingerprint,
-        controller_info=None if controller is None else _narrowed(controller, ControllerInfo),
-        node_info=None if node is None else _narrowed(node, NodeInfo),
-    )
-
-
-def _narrowed(value: T, base: type[T], **others: object) -> T:
-    """The value converted to a base type."""
-    return base(**{**{name: getattr(value, name) for name in base.__struct_fields__}, **others})
