@@ -1,4 +1,4 @@
-"""Nothing is ignored: each route of the served document refuses unknown fields by name."""
+"""Each route of the served document refuses by name the unknown fields and parameters that it must not ignore."""
 
 from __future__ import annotations
 
@@ -36,23 +36,23 @@ async def whole() -> AsyncIterator[Api]:
     await server.stop()
 
 
-def with_bogus(schema: dict[str, Any]) -> Iterator[Any]:
+def with_bogus(schema: dict[str, Any], bogus: str) -> Iterator[Any]:
     """Values of the schema with a field that it hasn't: one for each object in it that has fields of its own."""
     alternatives = schema.get("anyOf", ())
     free = any(one.get("additionalProperties") for one in (schema, *alternatives))
     if "properties" in schema and not free:
-        yield {"Bogus": "x"}
+        yield {bogus: "x"}
     for name, member in schema.get("properties", {}).items():
-        yield from ({name: value} for value in with_bogus(member))
+        yield from ({name: value} for value in with_bogus(member, bogus))
     if isinstance(schema.get("additionalProperties"), dict):
-        yield from ({"key": value} for value in with_bogus(schema["additionalProperties"]))
+        yield from ({"key": value} for value in with_bogus(schema["additionalProperties"], bogus))
     if "items" in schema:
-        yield from ([value] for value in with_bogus(schema["items"]))
+        yield from ([value] for value in with_bogus(schema["items"], bogus))
     for one in () if free else alternatives:
-        yield from with_bogus(one)
+        yield from with_bogus(one, bogus)
 
 
-async def test_each_route_refuses_by_name_what_it_does_not_know(whole: Api) -> None:
+async def test_each_route_refuses_a_condition_and_those_that_give_rights_any_unknown_name(whole: Api) -> None:
     _, _, document = await whole.get("/v1/openapi.json")
     passed_over: list[tuple[str, Any, int, Any]] = []
     sent = 0
@@ -60,17 +60,18 @@ async def test_each_route_refuses_by_name_what_it_does_not_know(whole: Api) -> N
         for method, operation in methods.items():
             name = operation["operationId"].removesuffix("ByPost")
             target = path.replace("{id}", "v")
+            bogus = "Bogus" if path.startswith("/v1/acl/") and method != "get" else "DryRun"
             content = operation.get("requestBody", {}).get("content", {}).get("application/json")
-            requests: list[tuple[str, Any]] = [(f"{target}?Bogus=x", None)]
+            requests: list[tuple[str, Any]] = [(f"{target}?{bogus}=x", None)]
             if content is not None and name not in (*KEPT_WHOLE, *FROM_NEWER_MEMBERS):
-                bodies = list(with_bogus(content["schema"]))
+                bodies = list(with_bogus(content["schema"], bogus))
                 assert bodies, name
                 requests += [(target, body) for body in bodies]
             for url, body in requests:
                 options = {} if body is None else {"json": body}
                 status, _, text = await whole.do(method.upper(), url, **options, **with_token(MANAGEMENT))
                 sent += 1
-                if status != 400 or ("Bogus" not in text and "missing volume definition" not in text):
+                if status != 400 or (bogus not in text and "missing volume definition" not in text):
                     passed_over.append((f"{method} {url}", body, status, text))
     assert passed_over == []
     assert sent > len(document["paths"])

@@ -22,7 +22,7 @@ from volstore.http.endpoints import filters, paging
 from volstore.http.endpoints.filter_shapes import LISTED_VOLUME, NODE, VOLUME
 from volstore.http.endpoints.node_views import NodeView, node_view
 from volstore.http.endpoints.volume_views import VolumeItem, nobody, volume_item, volume_view
-from volstore.http.json.parameters import PARAMETERS
+from volstore.http.json.parameters import NARROWING
 from volstore.http.server.openapi import document
 from volstore.http.server.router import API
 
@@ -283,12 +283,13 @@ def operations() -> list[tuple[str, str, frozenset[str]]]:
     ]
 
 
-async def test_a_parameter_that_a_route_does_not_know_is_refused_by_name(api: Api) -> None:
+async def test_a_list_refuses_by_name_what_could_have_narrowed_it(api: Api) -> None:
     for method, path, known in operations():
-        for name in ("nonsense", "Prefix", "FILTER", "wiat", *sorted(PARAMETERS.keys() - known)):
-            status, _, text = await api.do(method, f"{path.replace('{id}', 'v')}?{name}=1")
-            assert status == 400, (method, path, name, status, text)
-            assert f'the query parameter "{name}" means nothing here' in text, (method, path, text)
+        if {"filter", "wait"} <= known:
+            for name in ("Prefix", "FILTER", "wiat", "perpage", *sorted({*NARROWING, "as_of"} - known)):
+                status, _, text = await api.do(method, f"{path.replace('{id}', 'v')}?{name}=1")
+                assert status == 400, (method, path, name, status, text)
+                assert f'the query parameter "{name}" means nothing here' in text, (method, path, text)
 
 
 async def test_a_parameter_that_clients_send_everywhere_is_taken_everywhere(api: Api) -> None:

@@ -53,7 +53,7 @@ async def test_a_pool_comes_with_its_first_node_and_keeps_it(api: Api) -> None:
         ("PUT", "/v1/node/pools", {"Name": "a b"}, 'invalid name "a b"'),
         ("PUT", "/v1/node/pools", {}, 'invalid name ""'),
         ("PUT", "/v1/node/pools", {"Name": "a", "Description": "d" * 257}, "description longer than 256"),
-        ("PUT", "/v1/node/pools", {"NodePools": [{"Name": "a"}]}, "NodePools: unknown field"),
+        ("PUT", "/v1/node/pools", {"Nmae": "a"}, "Nmae: unknown field"),
         ("PUT", "/v1/node/pool/a", {"Name": "b"}, "does not match request path"),
         ("DELETE", "/v1/node/pool/all", None, 'deleting node pool "all" is not allowed'),
         ("PUT", "/v1/node/n1", {"Name": "n", "NodePool": "all"}, 'modifying node pool "all" is not allowed'),

@@ -93,7 +93,7 @@ class RegisterKind:
 
     list_name, most = "Volumes", _VOLUMES.most
     member: Kind[Volume] = VOLUME
-    names = Names(("Volumes",), _BESIDE)
+    names = Names(("Volumes",), _BESIDE, with_namespace=True)
 
     def read(self, value: object) -> tuple[Volume, ...]:
         if value is None:

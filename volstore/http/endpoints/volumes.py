@@ -296,7 +296,7 @@ REGISTER_VOLUMES = Write(
     before_body=may_register,
     summary="Register volumes, all or none",
     answer=RegisteredView,
-    parameters=("namespace", "keep_secrets"),
+    parameters=("namespace", "keep_secrets", "index", "wait"),
     body=REGISTER,
     batch=REGISTER,
     command=_register,
@@ -308,7 +308,7 @@ REGISTER_ANY = replaced(REGISTER_VOLUMES, name="putVolumes")
 DEREGISTER = Write(
     name="deregisterVolume",
     summary="Deregister a volume",
-    parameters=("namespace", "force"),
+    parameters=("namespace", "force", "index", "wait"),
     statuses=(404,),
     command=_deregister,
     foresee=_still_listed,

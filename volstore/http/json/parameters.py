@@ -158,18 +158,20 @@ class Query:
                 400, f'{doing}Failed to parse value of "{name}" ({printable(text, 32)}) as a bool: {error}'
             ) from None
 
-    def check(self, known: frozenset[str]) -> None:
-        """Raises ApiError 400 for an unknown parameter: ignoring it would answer another question than the caller's.
-        Names are case-sensitive, as in Go. Also checks `stale`, even for endpoints that ignore it.
+    def assume_namespace(self, namespace: str) -> None:
+        """Go on as if the query named this namespace."""
+        self._members["namespace"] = namespace
+
+    def keep(self, known: frozenset[str]) -> list[str]:
+        """Drop the parameters that aren't `known`, and return their names. Names are case-sensitive, as in Go. Raises
+        ApiError 400 for an invalid `stale`, even if the endpoint has no use for it.
         """
-        if self._members.keys() <= known:
-            if "stale" in self._members or "max_stale" in self._members:
-                _ = self.stale, self.max_stale
-            return
-        unknown = ", ".join(f'"{printable(name, 64)}"' for name in sorted(self._members.keys() - known)[:8])
-        raise ApiError(
-            400, f"validation: the query parameter {unknown} means nothing here; known are {', '.join(sorted(known))}"
-        )
+        unknown = [] if self._members.keys() <= known else sorted(self._members.keys() - known)
+        for name in unknown:
+            del self._members[name]
+        if "stale" in self._members or "max_stale" in self._members:
+            _ = self.stale, self.max_stale
+        return unknown
 
 
 class Parameter(Struct, frozen=True):
@@ -190,6 +192,12 @@ READS = ("stale", "consistent", "max_stale")
 BLOCKING = (*READS, "index", "wait")
 LISTING = ("filter", "per_page", "next_token", "reverse")
 WRITING = ("idempotency_token",)
+NARROWING = (
+    *("filter", "prefix", "search", "per_page", "next_token", "offset", "since", "topic", "state", "status", "name"),
+    *("plugin_id", "node", "node_id", "node_pool", "job", "job_id", "task_group", "allocation_id", "alloc_id"),
+    *("volume", "volume_id", "volume_name", "snapshot_id", "access_mode", "policy", "role", "global"),
+)
+"""Parameters that select some of the rows. A list or a change that lacks one can't ignore it."""
 
 PARAMETERS: dict[str, Parameter] = {
     "region": Parameter("The cluster's region; another one is refused.", _TEXT),

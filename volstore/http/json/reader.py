@@ -101,7 +101,7 @@ def read_batch(body: bytes, kind: Batch[T]) -> Generator[None, None, tuple[T, ..
         read: list[T] = []
         if around is body:
             return _read(body, kind)
-        envelope = _read(around, _AS_IT_IS)
+        envelope = _read(around, AS_IT_IS)
         if not isinstance(envelope, dict) or envelope.get(name) != []:
             raise Misshapen(f"expected an object with the array {name}")
         kind.names.exact(envelope)
@@ -168,7 +168,7 @@ class _AsItIs:
         return {}
 
 
-_AS_IT_IS = _AsItIs()
+AS_IT_IS = _AsItIs()
 
 
 def _read(body: bytes, kind: Kind[T]) -> T:

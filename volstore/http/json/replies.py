@@ -13,6 +13,8 @@ from volstore.text import printable
 
 JSON = "application/json"
 TEXT = "text/plain; charset=utf-8"
+WARNING = "X-Volstore-Warning"
+"""Header that names the parts of the request that were ignored."""
 
 
 class Json:

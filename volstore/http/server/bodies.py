@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import TypeVar
 
 from volstore.core.errors import ApiError
@@ -47,7 +49,8 @@ _thread = ThreadPoolExecutor(1, "parser")
 async def apart(work: Callable[[], T]) -> T:
     """Run Python code that can't be sliced in a thread, one at a time. Raises ApiError as `next_slice` does."""
     await next_slice()  # So one caller can't fill the thread's queue.
-    return await asyncio.get_running_loop().run_in_executor(_thread, _giving_way, work)
+    in_context = partial(contextvars.copy_context().run, work)
+    return await asyncio.get_running_loop().run_in_executor(_thread, _giving_way, in_context)
 
 
 def _giving_way(work: Callable[[], T]) -> T:

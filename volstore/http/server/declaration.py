@@ -78,7 +78,7 @@ class Endpoint:
     reveals: bool = False
     """The answer may contain secrets, so the request is in the audit log although it is a read."""
     query: tuple[str, ...] = field(init=False)
-    """All known query parameters; others are refused."""
+    """All known query parameters; `ignored.py` judges the others."""
     any_query: bool = False
     """Accepts any query: an identity provider chooses the parameters with which it sends a browser back."""
     known: frozenset[str] = field(init=False)

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from volstore.core.errors import ApiError
 from volstore.http.cluster_admin import LeadershipMoved
-from volstore.http.json.replies import Reply
+from volstore.http.json.replies import WARNING, Reply
 from volstore.http.registry import ServerView
 from volstore.http.server.call import Call
 from volstore.http.server.members import MemberUnreachable
@@ -16,7 +16,7 @@ HOPS_HEADER = "X-Volstore-Hops"
 """Header with the number of nodes that forwarded the request."""
 _MOST_HOPS = 2
 _SECONDS, _CONNECT_SECONDS = 60.0, 2.0
-_KEPT_HEADERS = ("Content-Type", "X-Nomad-Index", "Retry-After", "Digest")
+_KEPT_HEADERS = ("Content-Type", "X-Nomad-Index", "Retry-After", "Digest", WARNING)
 
 
 async def on_leader(call: Call, reply: Callable[[Call], Awaitable[Reply]]) -> Reply:

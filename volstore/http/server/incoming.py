@@ -28,8 +28,6 @@ _JOINED_APART = 1024 * 1024
 """From this number of bytes on, `bytes.join` lets other threads run."""
 _WHO_ASKS = ("X-Nomad-Token", "Authorization", "X-Request-Id")
 _HOW_TO_STREAM = ("Accept", "Last-Event-ID")
-_NOTHING = (b"", b"{}", b"null")
-"""Bodies that count as empty, from clients that always send one."""
 
 
 def check_head(request: BaseRequest, settings: HttpSettings) -> None:
@@ -125,14 +123,8 @@ async def receive(request: Incoming, endpoint: Endpoint, limit: int, body_deadli
     return b"".join(pieces) if size < _JOINED_APART else await asyncio.to_thread(b"".join, pieces)
 
 
-def refuse_body(request: Incoming) -> None:
-    """Raises ApiError 400 for a non-empty body if the endpoint takes none."""
-    if isinstance(request, PlainRequest):
-        says = request.body.strip() not in _NOTHING
-    else:
-        says = (request.content_length or 0) > max(map(len, _NOTHING))
-    if says:
-        raise ApiError(400, "validation: this takes no body")
+def has_body(request: Incoming) -> bool:
+    return bool(request.body) if isinstance(request, PlainRequest) else request.body_exists
 
 
 def too_large(limit: int) -> ApiError:

@@ -23,8 +23,9 @@ from volstore.http.endpoints.console import CONSOLE
 from volstore.http.endpoints.lists import VolumeLists
 from volstore.http.endpoints.volume_cache import VolumeRenderer
 from volstore.http.json.parameters import Query
-from volstore.http.json.reader import in_one_turn, read_batch
+from volstore.http.json.reader import PIECE_BYTES, in_one_turn, read_batch
 from volstore.http.json.replies import Reply, refusal
+from volstore.http.json.unknown import LENIENCE
 from volstore.http.registry import Registry
 from volstore.http.server.addresses import client_of
 from volstore.http.server.admission import Admission, Ticket
@@ -39,14 +40,15 @@ from volstore.http.server.connection import Connection
 from volstore.http.server.crowds import HEALTH, has_costly_head, waits_first
 from volstore.http.server.declaration import Operation, Read, Streaming, Write, is_noted
 from volstore.http.server.denials import text_of
+from volstore.http.server.ignored import Ignored
 from volstore.http.server.incoming import (
     Incoming,
     check_head,
+    has_body,
     idempotency_keys,
     idempotency_of,
     origin_of,
     receive,
-    refuse_body,
     target_of,
     too_large,
 )
@@ -248,8 +250,9 @@ class HttpServer:
             return Reply(status=204, headers={"Allow": ", ".join(route.allow)})
         endpoint = route.endpoint(method)
         query = Query(raw_query)
-        if raw_query and not endpoint.any_query:
-            query.check(endpoint.known)
+        ignored = Ignored(endpoint, method, route.path, ids, query)
+        if raw_query and not endpoint.any_query and (unknown := query.keep(endpoint.known)):
+            ignored.parameters(unknown)
         region = query.text("region")
         if region not in ("", self._settings.region):
             raise ApiError(
@@ -264,14 +267,21 @@ class HttpServer:
             self._rate.take(caller.name(self._registry.state))
         audited.begins(endpoint.name, caller, ids, query, always=is_noted(endpoint, method))
         origin = origin_of(request, path, raw_query) if isinstance(endpoint, (Operation, Streaming)) else NO_ORIGIN
-        if caller.restricted and (endpoint.body is not None or not isinstance(endpoint, Read)):
-            await self._pipeline.admit(endpoint, Call(self._service, query, ids, b"", origin, caller))
         limit = endpoint.body_limit(self._settings.max_body_bytes)
+        stray = not limit and has_body(request)
+        if caller.restricted and (endpoint.body is not None or stray or not isinstance(endpoint, Read)):
+            await self._pipeline.admit(endpoint, Call(self._service, query, ids, b"", origin, caller))
         share: Share | None = None
         try:
             if not limit:
-                refuse_body(request)
                 body = b""
+                if stray:
+                    share = self._bodies.share(caller.name(self._registry.state))
+                    most = min(self._settings.max_body_bytes, PIECE_BYTES)
+                    unread = await receive(request, endpoint, most, self._settings.body_deadline, share)
+                    if len(unread) > LIGHT:
+                        await self._pace.work.wait(caller.name(self._registry.state))
+                    ignored.body(unread)
             elif isinstance(request, PlainRequest) and len(request.body) <= LIGHT:
                 body = request.body  # It needs no share: the limits of connections bound these.
                 if len(body) > limit:
@@ -279,6 +289,8 @@ class HttpServer:
             else:
                 share = self._bodies.share(caller.name(self._registry.state))
                 body = await receive(request, endpoint, limit, self._settings.body_deadline, share)
+            if body:
+                LENIENCE.set(ignored)  # Each request has its own task, and so its own context.
             batch = None
             if endpoint.batch is not None and not in_one_turn(body):
                 batch = await self._bodies.in_turns(read_batch(body, endpoint.batch))
@@ -294,6 +306,7 @@ class HttpServer:
         finally:
             if share is not None:
                 share.give_back()
+        ignored.warn(reply)
         if reply.json is not None and query.pretty:
             # The answer to a write is short, and must not be refused: the write is done.
             with call.in_slices() if isinstance(endpoint, Read) or method in ("GET", "HEAD") else nullcontext():
