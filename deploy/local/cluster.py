@@ -44,7 +44,7 @@ def main() -> int:
         shutil.rmtree(folder)
     folder.mkdir(exist_ok=True, mode=0o700)
     (folder / _MARKER).touch()
-    volstore = [sys.executable, "-m", "volstore"]
+    volstore = [sys.executable, "-P", "-m", "volstore"]
     if not (folder / "s1.toml").exists():
         port = [] if given.port is None else ["--port", str(given.port)]
         if code := subprocess.call([*volstore, "init", "cluster", f"--servers={len(NODES)}", f"--dir={folder}", *port]):

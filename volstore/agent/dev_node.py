@@ -75,9 +75,8 @@ class DevNode:
 
     async def _run(self, *arguments: str, **environment: str) -> asyncio.subprocess.Process:
         # In a session of its own, so that Ctrl-C reaches only the agent, which stops the processes in order.
-        process = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", "volstore", *arguments, start_new_session=True, env={**os.environ, **environment}
-        )
+        command = (sys.executable, "-P", "-m", "volstore", *arguments)
+        process = await asyncio.create_subprocess_exec(*command, start_new_session=True, env=os.environ | environment)
         self._processes.append(process)
         return process
 

@@ -86,7 +86,7 @@ class ScheduledBackups:
     async def _deposit(self, content: bytes = b"") -> str:
         """Run `volstore.places.deposit`. It describes the backup that it writes, otherwise the newest one. Raises
         PlaceError."""
-        command = [sys.executable, "-m", "volstore.places.deposit", self._to]
+        command = [sys.executable, "-P", "-m", "volstore.places.deposit", self._to]
         if content:
             name, size = new_name(datetime.now(UTC)), len(content)
             command += [f"--name={name}", f"--size={size}", f"--keep={self._keep}"]

@@ -54,7 +54,7 @@ class Herd:
         first = self._nodes[fault.nodes[0]]
         others = [node for node in self._nodes.values() if node is not first]
         herd = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "volstore.drill.faults_herd", str(fault.watchers)),
+            *(sys.executable, "-P", "-m", "volstore.drill.faults_herd", str(fault.watchers)),
             *(node.node.url for node in (first, *others)),
             env={**os.environ, **self._environment()},
             stdin=asyncio.subprocess.DEVNULL,

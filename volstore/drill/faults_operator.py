@@ -29,7 +29,7 @@ class Operator:
         """Run a command and return its output. Raises TargetError if it fails."""
         inherited = {name: text for name, text in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_"))}
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "volstore", *words),
+            *(sys.executable, "-P", "-m", "volstore", *words),
             env=inherited | {"VOLSTORE_ADDR": at.url} | dict(self.environment()),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,

@@ -68,7 +68,7 @@ class LocalNode:
         file = self.folder / "agent.toml"
         file.write_text("".join(f"{key} = {_toml(key, value)}\n" for key, value in settings.items()))
         inherited = {name: text for name, text in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_"))}
-        command = [*self.prefix, sys.executable, "-m", "volstore", "agent", "--config", str(file)]
+        command = [*self.prefix, sys.executable, "-P", "-m", "volstore", "agent", "--config", str(file)]
         with self.log.open("ab") as log:
             # Its own session: Ctrl-C at the terminal is for the drill, which heals and stops in order.
             self.process = await asyncio.create_subprocess_exec(

@@ -73,7 +73,7 @@ class SlowLink(Links):
         numbers = [f"{number:.6f}" for number in (fault.delay, fault.jitter, fault.loss, fault.megabits)]
         link = [interface, self.network.address(name), *numbers]
         emulator = await asyncio.create_subprocess_exec(
-            *(*self.network.router(), sys.executable, "-m", "volstore.drill.link_emulator", *link),
+            *(*self.network.router(), sys.executable, "-P", "-m", "volstore.drill.link_emulator", *link),
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
             start_new_session=True,

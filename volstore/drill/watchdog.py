@@ -27,7 +27,7 @@ class Watchdog:
 
     def __init__(self, seconds: float) -> None:
         # Its own session: a signal from the drill's terminal must not end it.
-        command = [sys.executable, "-m", "volstore.drill.watchdog", f"{seconds:g}"]
+        command = [sys.executable, "-P", "-m", "volstore.drill.watchdog", f"{seconds:g}"]
         try:
             self._process = subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True)
         except OSError as error:
