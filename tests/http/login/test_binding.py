@@ -98,3 +98,12 @@ def test_a_template_that_means_nothing_is_refused(text: str) -> None:
 def test_a_selector_that_is_none_is_refused() -> None:
     with pytest.raises(ValueError, match="Selector: "):
         selector("value.user = ann")
+
+
+def test_a_pointer_may_name_a_place_in_a_list():
+    pointers = ("/emails/0", "/emails/1/at", "/emails/2", "/emails/-", "/emails/-1", "/emails/00", "/emails/0/0")
+    config = MethodConfig(claims={pointer: f"v{number}" for number, pointer in enumerate(pointers)})
+    machine = Machine()
+    machine.done(PutAuthMethod("m", "JWT", "local", 3600 * 10**9, config, b"k"))
+    known = known_of(machine.state.access.methods.rows["m"], {"emails": ["first", {"at": "second"}]})
+    assert known.value == {"v0": "first", "v1": "second"}

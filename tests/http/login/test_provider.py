@@ -13,7 +13,7 @@ import trustme
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from volstore.http.login.provider import ProviderError, ask
+from volstore.http.login.provider import ProviderError, ask, proxy_for
 
 
 async def test_the_systems_authorities_arent_read_for_each_login(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -57,3 +57,32 @@ async def test_an_agent_trusts_the_systems_authorities_and_no_others() -> None:
                 sys.executable, "-c", _AS_AN_AGENT, url, env={"SSL_CERT_FILE": file}, stdout=asyncio.subprocess.PIPE
             )
             assert (await agent.communicate())[0] == b"{}\n"
+
+
+def test_the_proxy_is_that_of_the_environment_but_not_for_this_machine(monkeypatch):
+    monkeypatch.setenv("https_proxy", "127.0.0.1:3128")
+    monkeypatch.setenv("no_proxy", ".inside.test")
+    assert proxy_for("https://id.test/keys") == "http://127.0.0.1:3128"
+    for url in ("https://id.inside.test:8443/keys", "https://127.0.0.1/keys", "http://localhost:1/keys"):
+        assert proxy_for(url) is None
+
+
+async def test_a_provider_is_asked_through_the_proxy_whose_password_no_error_shows(monkeypatch):
+    heads = []
+
+    async def refuse(reader, writer):
+        heads.append(await reader.readuntil(b"\r\n\r\n"))
+        writer.write(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n")
+        writer.close()
+
+    monkeypatch.setenv("no_proxy", "")
+    async with await asyncio.start_server(refuse, "127.0.0.1", 0) as proxy:
+        monkeypatch.setenv("https_proxy", f"http://ann:hidden@127.0.0.1:{proxy.sockets[0].getsockname()[1]}")
+        with pytest.raises(ProviderError, match=r"can't be asked: HTTPS_PROXY answers 403$"):
+            await ask("https://id.test/keys")
+    assert heads[0].startswith(b"CONNECT id.test:443 ")
+    assert b"Proxy-Authorization: Basic " in heads[0]
+    monkeypatch.setenv("https_proxy", "http://ann:hidden@127.0.0.1:port")
+    with pytest.raises(ProviderError, match="through HTTPS_PROXY") as refused:
+        await ask("https://id.test/keys")
+    assert "hidden" not in str(refused.value)

@@ -9,7 +9,7 @@ import json
 from typing import Any
 
 import pytest
-from joserfc import jwk, jwt
+from joserfc import jwk, jws, jwt
 from msgspec.structs import replace
 
 from volstore.core.acl.rows import MethodConfig
@@ -62,7 +62,7 @@ WRONG: dict[str, tuple[str, str]] = {
     "HS256 that says RS256": (by_shared_secret(PEM, "RS256"), "its signature is wrong"),
     "another's key": (signed(key=OTHER), "its signature is wrong"),
     "another's key under our kid": (signed(key=OTHER, kid="own"), "its signature is wrong"),
-    "its own key in its header": (signed(key=OTHER, jwk=OTHER.as_dict(private=False)), "it is no signed JWT"),
+    "its own key in its header": (signed(key=OTHER, jwk=OTHER.as_dict(private=False)), "its signature is wrong"),
     "another alg": (signed(alg="RS512"), "it is signed by 'RS512', and RS256 will do"),
     "an altered claim": (f"{HEAD}.{part({**GOOD, 'sub': 'root'})}.{SIGNATURE}", "its signature is wrong"),
     "no signature": (f"{HEAD}.{BODY}.", "its signature is wrong"),
@@ -127,3 +127,18 @@ async def test_other_algorithms_count_where_the_method_names_them(key: Any, alg:
 def test_input_that_is_no_public_key_is_refused(pem: str) -> None:
     with pytest.raises(ValueError, match="public key"):
         public_key(pem)
+
+
+def with_header(**fields):
+    body = f"{part({'alg': 'RS256', **fields})}.{part(GOOD)}"
+    return f"{body}.{part(jws.JWSRegistry().get_alg('RS256').sign(body.encode(), OWN))}"
+
+
+@pytest.mark.parametrize("fields", [{"client_id": "volstore"}, {"cat": {"a": 1}}, {"x5c": ["A" * 2000] * 3}])
+async def test_unknown_and_long_fields_of_a_header_are_ignored(fields):
+    assert await check(with_header(**fields)) == GOOD
+
+
+async def test_an_unknown_field_that_the_signer_calls_critical_is_refused():
+    with pytest.raises(Unverified, match=r"unknown extensions \(crit\): \['cat'\]"):
+        await check(with_header(cat=1, crit=["cat"]))

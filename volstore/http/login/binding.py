@@ -64,7 +64,12 @@ def _claim(claims: Mapping[str, Any], name: str) -> Any:
         return claims.get(name)
     found: Any = claims
     for step in name[1:].split("/"):
-        found = found.get(step.replace("~1", "/").replace("~0", "~")) if isinstance(found, Mapping) else None
+        if isinstance(found, Mapping):
+            found = found.get(step.replace("~1", "/").replace("~0", "~"))
+        elif isinstance(found, list) and re.fullmatch("0|[1-9][0-9]{0,8}", step) and int(step) < len(found):
+            found = found[int(step)]
+        else:
+            return None
     return found
 
 

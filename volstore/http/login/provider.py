@@ -16,6 +16,7 @@ from collections.abc import Mapping
 from functools import cache
 from typing import Any
 from urllib.parse import urlsplit
+from urllib.request import getproxies_environment, proxy_bypass_environment  # type: ignore[attr-defined]
 
 import aiohttp
 
@@ -91,6 +92,15 @@ def _is_loopback(host: str) -> bool:
         return False
 
 
+def proxy_for(url: str) -> str | None:
+    """The proxy that HTTPS_PROXY and NO_PROXY name for a provider; never one for this machine. aiohttp's own reading of
+    the environment would also send the passwords of ~/.netrc."""
+    parts, proxy = urlsplit(url), getproxies_environment().get("https")
+    if not proxy or _is_loopback(parts.hostname or "") or proxy_bypass_environment(parts.netloc):
+        return None
+    return proxy if "://" in proxy else f"http://{proxy}"
+
+
 _reading = threading.Lock()
 _default_context = cache(ssl.create_default_context)
 
@@ -106,6 +116,8 @@ async def ask(
 ) -> dict[str, Any]:
     """Send GET, or POST with `form`, to the provider. Returns its JSON object. Raises ProviderError."""
     check_url(url)
+    proxy = proxy_for(url)
+    through = " through HTTPS_PROXY" if proxy else ""
     try:
         tls = ssl.create_default_context(cadata=ca) if ca else await asyncio.to_thread(_system_authorities)
         timeout = aiohttp.ClientTimeout(total=SECONDS)
@@ -118,6 +130,7 @@ async def ask(
                 headers={"Accept": "application/json", **(headers or {})},
                 allow_redirects=False,
                 ssl=tls,
+                proxy=proxy,
             ) as response,
         ):
             body = await response.content.read(MOST_BYTES + 1)
@@ -125,9 +138,13 @@ async def ask(
                 body += more
             status = response.status
     except TimeoutError:
-        raise ProviderError(f"{_place(url)} doesn't answer within {SECONDS:g} s") from None
+        raise ProviderError(f"{_place(url)} doesn't answer{through} within {SECONDS:g} s") from None
+    except aiohttp.ClientHttpProxyError as error:
+        raise ProviderError(f"{_place(url)} can't be asked: HTTPS_PROXY answers {error.status}") from None
+    except aiohttp.InvalidURL:  # Its text would show the proxy's password to anybody who tries to log in.
+        raise ProviderError(f"{_place(url)} can't be asked{through}: invalid URL") from None
     except (aiohttp.ClientError, ssl.SSLError, OSError, ValueError) as error:
-        raise ProviderError(f"{_place(url)} can't be asked: {reason_of(error)}") from None
+        raise ProviderError(f"{_place(url)} can't be asked{through}: {reason_of(error)}") from None
     return _object(url, status, body)
 
 

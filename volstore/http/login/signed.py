@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from joserfc import jwk, jws, jwt
-from joserfc.errors import JoseError, SecurityWarning
+from joserfc.errors import JoseError, MissingCritHeaderError, SecurityWarning, UnsupportedHeaderError
 
 from volstore.core.acl.rows import MethodConfig
 from volstore.http.login.provider import AGAIN_AFTER, ProviderError, Providers
@@ -30,6 +30,15 @@ Claims = dict[str, Any]
 
 class Unverified(Exception):
     """The token is invalid; the text says why."""
+
+
+class _Headers(jws.JWSRegistry):
+    """Unknown fields of a header are ignored unless `crit` names them (RFC 7515 §4). A header may hold certificates."""
+
+    max_header_length = max_payload_length = max_signature_length = LONGEST
+
+    def __init__(self, algorithms: Iterable[str]) -> None:
+        super().__init__(algorithms=list(algorithms), strict_check_header=False)
 
 
 def public_key(pem: str) -> Any:
@@ -90,8 +99,9 @@ def _signed(token: str, keys: Iterable[Any], config: MethodConfig) -> Claims:
     if len(token) > LONGEST:
         raise Unverified(f"it is longer than {LONGEST} characters")
     algorithms = config.algorithms or DEFAULT_ALGORITHMS
+    registry = _Headers(algorithms)
     try:
-        header = jws.extract_compact(token.encode()).headers()
+        header = jws.extract_compact(token.encode(), registry=registry).headers()
     except (JoseError, ValueError, TypeError, RecursionError):
         raise Unverified("it is no signed JWT") from None
     if header.get("alg") not in algorithms:
@@ -104,7 +114,9 @@ def _signed(token: str, keys: Iterable[Any], config: MethodConfig) -> Claims:
         try:
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore", SecurityWarning)  # for EdDSA, which the operator has allowed
-                return dict(jwt.decode(token, key, algorithms=list(algorithms)).claims)
+                return dict(jwt.decode(token, key, registry=registry).claims)
+        except (UnsupportedHeaderError, MissingCritHeaderError):
+            raise Unverified(f"its header demands unknown extensions (crit): {str(header.get('crit'))[:200]}") from None
         except (JoseError, ValueError, TypeError, RecursionError):
             continue
     raise Unverified("its signature is wrong")
