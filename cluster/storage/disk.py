@@ -18,8 +18,6 @@ _LOCK = "lock"
 # The folder of files that are appended to and synced all day (see `RealFile`).
 _LOGS = "journal/"
 _AHEAD_BYTES = 256 << 10
-# macOS has no fdatasync; fsync does at least as much.
-_fdatasync: Callable[[int], None] = getattr(os, "fdatasync", os.fsync)
 
 
 class Room(NamedTuple):
@@ -68,7 +66,7 @@ class RealFile:
         return self._end
 
     def sync(self) -> None:
-        _fdatasync(self._descriptor)
+        _sync(self._descriptor, data_only=True)
 
     def truncate(self, size: int) -> None:
         os.ftruncate(self._descriptor, size)
@@ -165,13 +163,14 @@ class RealDisk:
     def lock(self) -> None:
         if self._lock_descriptor is not None:
             raise BlockingIOError(errno.EWOULDBLOCK, "this process has locked the data directory already", self.path)
-        flags = os.O_RDWR | os.O_CREAT if self._create else os.O_RDONLY
+        # A shared lock keeps a node out, too. On NFS an exclusive one needs a descriptor that may write.
+        flags, kind = (os.O_RDWR | os.O_CREAT, fcntl.LOCK_EX) if self._create else (os.O_RDONLY, fcntl.LOCK_SH)
         try:
             descriptor = os.open(self._path(_LOCK), flags | os.O_CLOEXEC, 0o600)
         except FileNotFoundError:
             return  # only without `create`: if there is no lock file, no node has ever run
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
         except BlockingIOError:
             holder = os.pread(descriptor, 20, 0).decode("ascii", "replace").strip()
             os.close(descriptor)
@@ -234,6 +233,20 @@ class RealDisk:
 def _sync_directory(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        os.fsync(descriptor)
+        _sync(descriptor, data_only=False)
     finally:
         os.close(descriptor)
+
+
+def _sync(descriptor: int, *, data_only: bool) -> None:
+    """On macOS, fsync leaves the data in the drive's cache. F_FULLFSYNC flushes it, where the file system has that."""
+    full = getattr(fcntl, "F_FULLFSYNC", None)
+    if full is None:
+        (os.fdatasync if data_only else os.fsync)(descriptor)
+        return
+    try:
+        fcntl.fcntl(descriptor, full)
+    except OSError as error:
+        if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):
+            raise
+        os.fsync(descriptor)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import fcntl
 import os
 import subprocess
 import sys
@@ -239,4 +240,43 @@ def test_a_file_that_cannot_be_looked_at_does_not_count_as_removed(tmp_path: Pat
     disk = RealDisk(tmp_path)
     with pytest.raises(OSError, match=os.strerror(errno.ELOOP)):
         disk.check_files("member")
+    disk.close()
+
+
+def test_a_reader_keeps_a_node_out_with_a_lock_that_nfs_gives_to_readers(tmp_path, monkeypatch):
+    def as_on_nfs(descriptor, kind, flock=fcntl.flock):
+        if kind & fcntl.LOCK_EX and fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_RDONLY:
+            raise OSError(errno.EBADF, "Bad file descriptor")
+        flock(descriptor, kind)
+
+    monkeypatch.setattr(fcntl, "flock", as_on_nfs)
+    (tmp_path / "lock").touch()
+    looking, disk = RealDisk(tmp_path, create=False), RealDisk(tmp_path)
+    looking.lock()
+    with pytest.raises(BlockingIOError):
+        disk.lock()
+    looking.close()
+    disk.close()
+
+
+def test_a_sync_flushes_the_drive_where_that_takes_a_call_of_its_own(tmp_path, monkeypatch):
+    disk = RealDisk(tmp_path)
+    file = disk.open("a", create=True)
+    calls, errors = [], [errno.EIO, errno.ENOTSUP]
+
+    def full_sync(descriptor, command):
+        calls.append(command)
+        if len(calls) > 2:
+            raise OSError(errors.pop(), "")
+
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", full_sync)
+    monkeypatch.setattr(os, "fsync", lambda descriptor: calls.append("fsync"))
+    file.sync()
+    disk.sync_folder()
+    file.sync()
+    with pytest.raises(OSError, match=f"Errno {errno.EIO}"):
+        file.sync()
+    assert calls == [51, 51, 51, "fsync", 51]
+    file.close()
     disk.close()
