@@ -18,7 +18,7 @@ from tests.process.agents import until
 from volstore.agent.sample import node_id
 from volstore.cli.nomad_copy import Copy
 from volstore.cli.nomad_source import Nomad
-from volstore.client import Connection, SyncClient
+from volstore.client import Connection, HttpError, SyncClient
 from volstore.core.commands import DeleteNode, DeregisterVolume, PutAllocations, SetNodeStatus, UseVolume
 from volstore.core.model import WRITE, Allocation
 from volstore.core.nodes.commands import SetEligibility
@@ -182,6 +182,27 @@ async def test_a_volume_may_come_before_its_plugin_and_be_replaced_between_two_l
         assert (ours.get(path, namespace="prod")["ExternalID"], copy.unfinished) == ("other", set())
 
     await asyncio.to_thread(walk)
+
+
+async def test_a_volume_that_nomad_lists_but_does_not_show_is_named_and_stops_no_other(both, capsys):
+    class WithSlash(Nomad):
+        def volume(self, namespace, id):
+            if "/" in id:
+                raise HttpError(405, "Invalid method")
+            return super().volume(namespace, id)
+
+    theirs, ours = (SyncClient(Connection(os.environ[name])) for name in ("NOMAD_ADDR", "VOLSTORE_ADDR"))
+    copy = Copy(WithSlash(theirs, "*"), ours, {}, {})
+
+    def walk():
+        copy.nodes(theirs.get("/v1/nodes"))
+        copy.volumes("default", [{"ID": "a/b"}, *theirs.get("/v1/volumes", type="csi")])
+        assert (copy.refused, copy.done["volumes"], copy.unfinished) == (1, 1, {("default", "a/b")})
+        copy.volumes("default", theirs.get("/v1/volumes", type="csi"))
+
+    await asyncio.to_thread(walk)
+    assert (claimants(both[1]), copy.unfinished) == ({"a1"}, set())
+    assert "Error: default/a/b: Nomad doesn't show a volume with this ID: " in capsys.readouterr().err
 
 
 def claimants(registry: InProcessRegistry) -> set[str]:

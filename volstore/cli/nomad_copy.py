@@ -27,6 +27,8 @@ _MOST_SAID = 100_000
 _MOVES = ("ExternalID", "PluginID", "CreateIndex", "ModifyIndex", "CurrentReaders", "CurrentWriters")
 """Fields of a volume in a list whose change means that it must be read again. Not its plugin's health, which comes from
 the nodes."""
+_OF_THE_ID = (HTTPStatus.BAD_REQUEST, HTTPStatus.METHOD_NOT_ALLOWED, HTTPStatus.MOVED_PERMANENTLY)
+"""Nomad's answers to an ID that it takes for a longer path."""
 _CLAIMS = {"ReadClaims": "read", "WriteClaims": "write"}
 
 
@@ -120,7 +122,7 @@ class Copy:
             self.beats.beat()
 
     def _copy(self, keys: Sequence[Key]) -> None:
-        used = {key: one for key, one in each(keys, lambda key: self._nomad.volume(*key)).items() if one is not None}
+        used = self._read(keys)
         there = each(used, lambda key: read_volume(self._client, key))
         planned = [self._plan(key, used[key], there[key]) for key in used]
         refused = self._count(register(self._client, [one for one, _ in planned if one.kind != SAME]))
@@ -139,6 +141,24 @@ class Copy:
                 if self.refused == before and one.name not in refused:
                     self.unfinished.remove(one.key)
                     self._definitions.pop(one.key, None)
+
+    def _read(self, keys: Sequence[Key]) -> dict[Key, Used]:
+        """The volumes that Nomad has and shows. It lists IDs with a slash, but refuses to show those volumes."""
+
+        def read(key: Key) -> Used | HttpError | None:
+            try:
+                return self._nomad.volume(*key)
+            except HttpError as error:
+                if error.status not in _OF_THE_ID:
+                    raise
+                return error
+
+        found = each(keys, read)
+        for key, one in found.items():
+            if isinstance(one, HttpError):
+                self._refuse("/".join(key), f"Nomad doesn't show a volume with this ID: {one}")
+                self.unfinished.add(key)
+        return {key: one for key, one in found.items() if isinstance(one, Used)}
 
     def _remove(self, keys: Sequence[Key]) -> None:
         for key in keys:
