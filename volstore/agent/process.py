@@ -30,6 +30,7 @@ from volstore.agent.options import VERSION
 from volstore.agent.sample import try_next
 from volstore.agent.tls import TlsError, members_client, tls_of
 from volstore.core.errors import NoLeader
+from volstore.libraries import UnfitLibrary, check_server
 
 Reload = Callable[[], AgentConfig]
 """Reads the configuration again from its sources. Raises ConfigError."""
@@ -93,6 +94,7 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
     # Until the agent has started there is nothing to reload; without a handler the signal would end the process.
     loop.add_signal_handler(signal.SIGHUP, lambda: _log.warning("reload_refused", reason="this node is starting"))
     try:
+        check_server()
         tls = tls_of(config)
         if tls is not None:
             tls.enforce()
@@ -107,7 +109,7 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
         loop.set_exception_handler(lambda loop, context: _report(context, agent.log.fail))
         address = await agent.start()
         agent.log.failed.add_done_callback(lambda _failed: _end_soon(stopping))
-    except (LogError, TlsError, KeysError, OSError) as error:
+    except (LogError, TlsError, KeysError, UnfitLibrary, OSError) as error:
         reason = ": ".join(filter(None, (error.filename, error.strerror))) if isinstance(error, OSError) else ""
         if isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
             reason += "; another program has this port, perhaps Nomad: choose others with --http-addr and --raft-addr"

@@ -15,6 +15,7 @@ from typing import Any
 
 import structlog
 
+from volstore.libraries import UnfitLibrary, check_node_agent
 from volstore.node import mountinfo, place
 from volstore.node.agent import Agent
 from volstore.node.control import Control
@@ -49,6 +50,7 @@ async def run(settings: NodeSettings) -> None:
     """Run until SIGTERM or SIGINT. Raises CannotRun."""
     _keep_out_of_core_dumps()
     try:
+        check_node_agent()
         host = Host(Paths(settings.base_dir))
         locks = [_lock(Path(settings.base_dir), "base_dir")]
         make_room(settings.socket)  # before this registers as another node
@@ -57,7 +59,7 @@ async def run(settings: NodeSettings) -> None:
         locks.append(_lock(settings.state_dir, "state_dir"))
         journal = Journal(settings.state_dir / "volumes")
         registry = Registry(settings.servers, identity, tls=_tls(settings), token_file=settings.token_file)
-    except (WrongPlace, IdentityError, JournalError, ValueError, OSError) as error:
+    except (UnfitLibrary, WrongPlace, IdentityError, JournalError, ValueError, OSError) as error:
         raise CannotRun(str(error)) from None
     registration: Registration | None = None
 

@@ -1,0 +1,52 @@
+"""Checks that the installed libraries have the private names that we use.
+
+pyproject.toml caps these libraries, but a patch release or a distribution's package may still lack a name. Without a
+check at the start, a request would fail much later, or an overridden method would never be called.
+"""
+
+from __future__ import annotations
+
+
+class UnfitLibrary(Exception):
+    """An installed library can't be used; the text says which, and what to do."""
+
+
+def check_server() -> None:
+    """Raises UnfitLibrary. The imports are inside, as a node agent has no use for these libraries."""
+    import re2
+    from aiohttp.web import RequestHandler
+
+    _require(
+        "aiohttp",
+        RequestHandler,
+        "_request_count",
+        "_waiter",
+        "_close",
+        "_messages",
+        "_task_handler",
+        "_reading_paused",
+        "_buffer_paused",
+        "_pause_transport_reading",
+        "_resume_transport_reading",
+    )
+    _require("google-re2", re2, "_Anchor")
+    _require("google-re2", re2.compile(b""), "_regexp")
+
+
+def check_node_agent() -> None:
+    """Raises UnfitLibrary. Call this in a running event loop."""
+    from grpclib.client import Channel, Stream
+
+    _require("grpclib", Stream, "_raise_for_content_type")
+    unconnected = Channel()
+    _require("grpclib", unconnected, "_authority", "_config", "_h2_config", "_protocol_factory", "_create_connection")
+
+
+def _require(library: str, holder: object, *names: str) -> None:
+    if missing := [name for name in names if not hasattr(holder, name)]:
+        from importlib import metadata
+
+        raise UnfitLibrary(
+            f"{library} {metadata.version(library)} lacks {', '.join(missing)}, which volstore uses: install the "
+            f"version of {library} that deploy/packages/runtime.lock names"
+        )
