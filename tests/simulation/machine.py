@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from hashlib import blake2b
 from random import Random
 from typing import Protocol
@@ -19,7 +20,9 @@ from volstore.core.attach.commands import (
     CloseAttempt,
     DrainNode,
     FenceHost,
+    FenceHostV2,
     FenceNode,
+    FinishAttempt,
     PutManagedNode,
     ReportAttachments,
     ReportHost,
@@ -39,6 +42,7 @@ from volstore.core.commands import (
     ReleaseClaim,
     SetNodeStatus,
     UseVolume,
+    UseVolumeV2,
 )
 from volstore.core.log_format import Idempotency, Stamped
 from volstore.core.nodes.commands import DescribeNode
@@ -191,17 +195,18 @@ def _of_a_fleet(draw: Random, number: int) -> tuple[commands.Command, ...]:
     there = (VolumeState("q", "ext-managed", draw.random() < 0.5, (TargetState(id, "published"),)),)
     told = node(host, node_plugins={"q": fingerprint()}, controller_plugins={"q": controller()} if number % 2 else {})
     new = number % 3 > 0
-    report, outcome = (ReportHost, CloseAttempt) if new else (ReportAttachments, ReportOutcome)
+    report = ReportHost if new else ReportAttachments
+    outcome = (ReportOutcome, CloseAttempt, FinishAttempt)[number % 3]
     return (
         DescribeNode(reported(told), True, number % 5 > 0) if new else PutManagedNode(told),
         RegisterVolumes("default", (volume("managed", plugin_id="q", access_mode="single-node-writer"),)),
         PutAllocations((allocation(id, node_id=host, client_status=draw.choice(_STATUSES)),)),
         UseVolume("default", "managed", id, draw.choice((0, 1)), "", "/srv/x"),
-        UseVolume("default", "managed", id, 1),
+        (partial(UseVolumeV2, share=True, resume=True) if new else UseVolume)("default", "managed", id, 1),
         ReleaseClaim("default", "managed", id, 3),
         report(host, "boot", draw.randrange(2 * number + 1), there if draw.random() < 0.3 else ()),
         outcome(f"op-{draw.randrange(2 * number + 1)}-0", 1, draw.choice(("OK", "INTERNAL"))),
-        (FenceHost if new else FenceNode)(host, draw.random() < 0.3, "simulated", True),
+        (FenceNode, FenceHost, FenceHostV2)[number % 3](host, draw.random() < 0.3, "simulated", True),
         DrainNode(host, draw.random() < 0.2),
     )
 

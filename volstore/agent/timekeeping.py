@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 
 from volstore.core.acl.commands import GrantAclToken, LogIn, OfferSession, OpenSession, PutAclToken
-from volstore.core.attach.commands import CloseAttempt, EndAttempt, ReportOutcome, SettleAttempt
+from volstore.core.attach.commands import CloseAttempt, EndAttempt, FinishAttempt, ReportOutcome, SettleAttempt
 from volstore.core.commands import AdvanceTime, Command
 from volstore.core.errors import NoLeader, Overloaded
 from volstore.core.logtime import TICK_EVERY
@@ -20,7 +20,7 @@ LOOK_EVERY = 1.0
 """Seconds between two checks whether log time must advance, and the maximal age of log time where it matters."""
 _DEADLINE = 10.0
 
-_OUTCOMES = (ReportOutcome, SettleAttempt, EndAttempt, CloseAttempt)
+_OUTCOMES = (ReportOutcome, SettleAttempt, EndAttempt, CloseAttempt, FinishAttempt)
 MEASURED = frozenset((PutAclToken, GrantAclToken, OfferSession, OpenSession, LogIn, *_OUTCOMES))
 """Commands that may need a measure first."""
 

@@ -125,7 +125,7 @@ def volumes(client: SyncClient, paging: Paging, node_id: str, form: Form) -> Non
         ["Volume", "Plugin ID", "External ID", "State", "Allocation", "Target", "Error"],
         [
             [
-                claim.get("VolumeID"),
+                claim.get("VolumeID") or one.get("VolumeID"),
                 one["PluginID"],
                 one["ExternalID"],
                 one["State"],

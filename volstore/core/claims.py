@@ -27,6 +27,7 @@ from volstore.core.commands import (
     SweepClaims,
     TakeClaim,
     UseVolume,
+    UseVolumeV2,
 )
 from volstore.core.holders import claims_of, claims_on, is_alive
 from volstore.core.host_volumes import apply as host_volumes
@@ -284,6 +285,7 @@ APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     ClaimVolume: _claim_volume,
     TakeClaim: _take_claim,
     UseVolume: _use_volume,
+    UseVolumeV2: _use_volume,
     ReleaseClaim: _release_claim,
     DetachVolume: _detach_volume,
     SweepClaims: _sweep_claims,

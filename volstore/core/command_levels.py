@@ -32,7 +32,9 @@ from volstore.core.attach.commands import (
     DrainNode,
     EndAttempt,
     FenceHost,
+    FenceHostV2,
     FenceNode,
+    FinishAttempt,
     NoteRecovery,
     PutManagedNode,
     ReportAttachments,
@@ -74,6 +76,7 @@ from volstore.core.commands import (
     TakeClaim,
     UpdateVolumes,
     UseVolume,
+    UseVolumeV2,
 )
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.model import RELEASE, TAKEN
@@ -164,6 +167,9 @@ CAME_AT: dict[type, int] = {
     NoteRecovery: 8,
     ConfirmHosts: 8,
     RestoreElsewhere: 8,
+    FenceHostV2: 9,
+    FinishAttempt: 9,
+    UseVolumeV2: 9,
     AdoptLevel: 9,
 }
 """The level that introduced each kind. A command is proposed only if every member knows its level."""
@@ -203,5 +209,11 @@ def older_form(command: Command) -> Command | None:
     It must do what that level's release did for the same request, and drop no safeguard that the caller asked for.
     """
     match command:
+        case UseVolumeV2(namespace, id, allocation_id, mode, node_id, path, access_mode, attachment_mode):
+            return UseVolume(namespace, id, allocation_id, mode, node_id, path, access_mode, attachment_mode)
+        case FenceHostV2(id, on, reason, force):
+            return FenceHost(id, on, reason, force)
+        case FinishAttempt(id, attempt, code, message, context, unanswered):
+            return CloseAttempt(id, attempt, code, message, context, unanswered)
         case _:
             return None

@@ -111,6 +111,14 @@ class UseVolume(Frozen, frozen=True, tag="use-volume"):
     attachment_mode: str = ""
 
 
+class UseVolumeV2(UseVolume, frozen=True, tag="use-volume-v2"):
+    """As UseVolume. `share`: a reader without an access mode prefers the one for readers on many nodes. `resume`: take
+    back the release of a claim that the node's agent still holds. Level 9."""
+
+    share: bool = False
+    resume: bool = False
+
+
 class ReleaseClaim(Frozen, frozen=True, tag="release-claim"):
     """Release a claim, or record the progress of its unmounting (`state` as in model.Claim). `node_id` empty: the
     claim's. `force`: the node's agent unmounts it even without the plugin."""
@@ -304,6 +312,7 @@ Command = (
     | MergeVolumes
     | UpdateVolumes
     | UseVolume
+    | UseVolumeV2
     | StoreAllocations
     | FreeClaims
     | NodeCommand

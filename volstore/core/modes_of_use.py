@@ -21,11 +21,13 @@ from volstore.core.claim_rules import (
     writers_refusal,
 )
 from volstore.core.command_levels import taking
-from volstore.core.commands import UseVolume
+from volstore.core.commands import UseVolume, UseVolumeV2
 from volstore.core.holders import claims_of, holders
 from volstore.core.model import ACCESS_MODES_TODAY, ATTACHMENT_MODES, READ, RELEASE, WRITE, Capability, Volume
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
+
+_MANY_READERS = "multi-node-reader-only"
 
 
 def check_use(state: State, command: UseVolume) -> Capability | Refusal:
@@ -49,8 +51,9 @@ def check_use(state: State, command: UseVolume) -> Capability | Refusal:
     if isinstance(used, Refusal):
         return used
     volume = in_mode(volume, used)
+    resume = isinstance(command, UseVolumeV2) and command.resume
     refusal = (
-        claiming.check_take(state, volume, allocation, command.mode)
+        claiming.check_take(state, volume, allocation, command.mode, resume=resume)
         or sharing.check_disk(state, volume, allocation, command.mode)
         or other_node_refusal(state, volume, allocation)
     )
@@ -80,12 +83,18 @@ def _mode_of_use(state: State, volume: Volume, command: UseVolume) -> Capability
     used = Capability(volume.access_mode, volume.attachment_mode)
     if own and _fits(used, wanted) and (command.mode == READ or used.access_mode not in READER_ONLY_MODES):
         return used  # also for a writer that becomes a reader: it may still have the disk mounted in the old mode
+    shares = isinstance(command, UseVolumeV2) and command.share
     if size(volume) > own or holds(volume, command):
+        if shares and command.mode == WRITE and used.access_mode in READER_ONLY_MODES:
+            # If the volume has a mode for writers, only its present readers are in the way.
+            wanted = next((one for one in _offered(volume, wanted) if one.access_mode not in READER_ONLY_MODES), wanted)
         return used if _fits(used, wanted) else _used_otherwise(state, volume, used, wanted)
-    possible = [capability for capability in volume.requested_capabilities if _fits(capability, wanted)]
+    possible = _offered(volume, wanted)
     if not possible:
         known = ", ".join(map(_words, volume.requested_capabilities))
         return Refusal(409, f"unschedulable: the volume can't be used as {_words(wanted)}, only as one of: {known}")
+    if shares and command.mode == READ and (many := Capability(_MANY_READERS, possible[0].attachment_mode)) in possible:
+        return many
     for capability in possible:
         if command.mode == READ or capability.access_mode not in READER_ONLY_MODES:
             return capability
@@ -93,6 +102,10 @@ def _mode_of_use(state: State, volume: Volume, command: UseVolume) -> Capability
     if len(modes) == 1:
         return Refusal(409, f"unschedulable: access mode {modes[0]} takes no writers")
     return Refusal(409, f"unschedulable: access modes {', '.join(modes)} take no writers")
+
+
+def _offered(volume: Volume, wanted: Capability) -> list[Capability]:
+    return [capability for capability in volume.requested_capabilities if _fits(capability, wanted)]
 
 
 def _fits(capability: Capability, wanted: Capability) -> bool:

@@ -36,9 +36,7 @@ _CLASSES = {
     "UNAUTHENTICATED": FINAL,
     "NOT_FOUND": FINAL,
 }
-_NOTHING_LEFT = frozenset(
-    {"NodeUnpublishVolume", "NodeUnstageVolume", "ControllerUnpublishVolume", "DeleteVolume", "DeleteSnapshot"}
-)
+_NOTHING_LEFT = frozenset({"NodeUnpublishVolume", "NodeUnstageVolume", "DeleteVolume", "DeleteSnapshot"})
 """Calls for which NOT_FOUND is as good as OK."""
 
 

@@ -48,7 +48,8 @@ class Attachment(_Shape, frozen=True, kw_only=True):
     """A physical volume that this node has, gets or loses. Only `attached` ones are staged and published.
 
     `staged`: as this node last reported it. `error`: why a controller's call for it failed, in words. `epoch` is the
-    index at which the attachment was made.
+    index at which the attachment was made. `code`: gRPC's name of that error, until the call is repeated. `awaits`: the
+    controller's call that it waits for, in words. `namespace` and `volume_id`: the volume as which it came here.
     """
 
     plugin_id: str
@@ -65,6 +66,10 @@ class Attachment(_Shape, frozen=True, kw_only=True):
     secrets: dict[str, str] = {}
     claims: list[Claim] = []
     error: str = ""
+    code: str = ""
+    awaits: str = ""
+    namespace: str = ""
+    volume_id: str = ""
 
     def __repr__(self) -> str:
         return f"Attachment({self.plugin_id}, {self.external_id}, {self.state}, {self.claims})"

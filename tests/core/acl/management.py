@@ -24,6 +24,7 @@ from volstore.core.attach.commands import (
     ConfirmHosts,
     DrainNode,
     FenceHost,
+    FenceHostV2,
     FenceNode,
     NoteRecovery,
 )
@@ -79,6 +80,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         AdvanceTime,
         FenceNode,
         FenceHost,
+        FenceHostV2,
         DrainNode,
         CancelOperation,
         NoteRecovery,

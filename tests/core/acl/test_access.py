@@ -46,7 +46,9 @@ from volstore.core.attach.commands import (
     DrainNode,
     EndAttempt,
     FenceHost,
+    FenceHostV2,
     FenceNode,
+    FinishAttempt,
     NoteRecovery,
     PutManagedNode,
     ReportAttachments,
@@ -88,6 +90,7 @@ from volstore.core.commands import (
     TakeClaim,
     UpdateVolumes,
     UseVolume,
+    UseVolumeV2,
 )
 from volstore.core.history.bounds import HistoryBounds
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
@@ -245,6 +248,9 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReportOutcome("op-1-0", 1, "OK"), {"n1", "n2"}),  # one that is over; it changes nothing
     (FenceNode("n1", True), set()),
     (FenceHost("n1", True), set()),
+    (FenceHostV2("n1", True), set()),
+    (FinishAttempt("op-1-0", 1, "OK"), {"n1", "n2"}),
+    (UseVolumeV2("default", "v", "a1", 0, resume=True), {"write", "n1"}),
     (ReportHost("n1", "boot", 1), {"n1"}),
     (CloseAttempt("op-1-0", 1, "OK"), {"n1", "n2"}),
     (DescribeNode(reported(node("n1"))), {"nodes", "n1"}),

@@ -181,6 +181,8 @@ class Driver:
         world, loop = self.computer.world, asyncio.get_running_loop()
         if not self.up:
             raise CallFailed(name, NOT_SENT, "nothing listens")
+        if world.level >= 9 and self.computer.isolated and name.startswith("Controller"):
+            raise CallFailed(name, NOT_SENT, "the storage hears it no more")
         key = VolumeKey(self.id, request["volume_id"])
         world.rules.begins(self.computer, name, key, request, timeout_seconds)
         answered: asyncio.Future[str] = loop.create_future()
@@ -193,11 +195,13 @@ class Driver:
         )
 
         def carry_out() -> None:
-            # A driver that finds nothing to undo speaks the truth.
-            if not pending.dropped and (fate.effect or (pending.undoes and fate.code == "NOT_FOUND")):
+            # A driver that finds nothing to undo on its host speaks the truth. Servers before level 9 need that of
+            # controllers, too.
+            undone = pending.undoes and fate.code == "NOT_FOUND" and (world.level < 9 or name.startswith("Node"))
+            if not pending.dropped and (fate.effect or undone):
                 self._effect(name, key, request)
                 world.rules.look()
-            world.storage.end(pending, succeeded=fate.code == "OK" or (pending.undoes and fate.code == "NOT_FOUND"))
+            world.storage.end(pending, succeeded=fate.code == "OK" or undone)
             if self.up and self.process == process:
                 loop.call_soon(_settle, answered, fate.code)
 

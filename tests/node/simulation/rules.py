@@ -74,7 +74,7 @@ class Rules:
             self._controllers[key].pop(computer.name, None)
 
     def restarted(self, computer: Computer) -> None:
-        """Its agent says so of the calls that the one before made."""
+        """Its agent says so of the calls that the one before made, or a fence has ended them."""
         for under_way in self._controllers.values():
             under_way.pop(computer.name, None)
 

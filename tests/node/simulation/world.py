@@ -19,13 +19,14 @@ from tests.node.simulation.computers import ATTACHING, PLAIN, SECRET, Computer, 
 from tests.node.simulation.registry import Link
 from tests.node.simulation.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
+from volstore.core.attach.calls import LEASE
 from volstore.core.attach.commands import (
     CancelOperation,
     CloseAttempt,
     ConfirmHosts,
     DrainNode,
     EndAttempt,
-    FenceHost,
+    FenceHostV2,
     FenceNode,
     NoteRecovery,
     PutManagedNode,
@@ -50,6 +51,7 @@ from volstore.core.commands import (
     RestorePiece,
     SetNodeStatus,
     UseVolume,
+    UseVolumeV2,
 )
 from volstore.core.holders import claims
 from volstore.core.levels import LEVEL
@@ -100,7 +102,7 @@ class Fate(NamedTuple):
 def _as_released(command: Command) -> Command | None:
     """The command that a server of an earlier level proposed. Named seeds tell their stories only with those."""
     match command:
-        case FenceHost():
+        case FenceHostV2():
             return FenceNode(*astuple(command))
         case ReportHost():
             return ReportAttachments(*astuple(command))
@@ -128,7 +130,7 @@ class World:
     ) -> None:
         """`restores`: the registry goes back to backups. `forgets`: an agent that is killed loses its records.
         `loses`: it goes back without knowing its later state. `level`: that of the oldest member."""
-        self._level = level
+        self.level = level
         self.draw = Random(seed)
         self._show = show
         self.scheduler = Scheduler()
@@ -171,7 +173,7 @@ class World:
         return self.state.log_time + round((self.scheduler.now - self._measured_at) * SECOND)
 
     def do(self, command: Command) -> Outcome:
-        while level_of(command) > self._level and (older := _as_released(command)) is not None:
+        while level_of(command) > self.level and (older := _as_released(command)) is not None:
             command = older
         outcome = self._machine.do(command)
         self.state.take_events()  # nobody else does, and they grow
@@ -340,8 +342,13 @@ class World:
                 case "delete" if row is not None:
                     self.do(DeleteAllocation(row.id))
                 case _:
-                    force = self._level >= 7 and draw.random() < 0.3  # the seeds of level 6 keep their stories
+                    force = self.level >= 7 and draw.random() < 0.3  # the seeds of level 6 keep their stories
                     self.do(ReleaseClaim("default", one.id, claim.allocation_id, 3, force=force))
+            return
+        leaving = [(one, claim) for one in self.volumes() for claim in one.past_claims.values()]
+        if self.level >= 9 and leaving and draw.random() < 0.3:
+            one, claim = draw.choice(leaving)
+            self.do(UseVolumeV2("default", one.id, claim.allocation_id, draw.choice((READ, WRITE)), resume=True))
             return
         self._count += 1
         id = f"a{self._count}"
@@ -464,16 +471,19 @@ class World:
         if known is not None and known.status == "down":
             computer.isolated = True
             self.note(computer.name, "isolated and fenced")
-            self.do(FenceHost(computer.name, True, "silent"))
-            self.later(60.0, lambda: self._unfence(computer))
+            self.do(FenceHostV2(computer.name, True, "silent"))
+            # The fence ends its calls, so it stays away until it can't begin one of them any more.
+            self.later(LEASE / SECOND if self.level >= 9 else 60.0, lambda: self._unfence(computer))
+            if self.level >= 9:
+                self.rules.restarted(computer)
 
     def _unfence(self, computer: Computer) -> None:
         """As soon as the registry lets the host back, the storage does too."""
         host = self.state.attachments.host(computer.name)
         if host is not None and self._loses and not host.fenced and computer.isolated:
-            self.do(FenceHost(computer.name, True, "again, as the guide says", force=True))
+            self.do(FenceHostV2(computer.name, True, "again, as the guide says", force=True))
             host = self.state.attachments.host(computer.name)
-        if host is not None and host.fenced and self.do(FenceHost(computer.name, False)).status != 200:
+        if host is not None and host.fenced and self.do(FenceHostV2(computer.name, False)).status != 200:
             self.later(60.0, lambda: self._unfence(computer))
             return
         self.note(computer.name, "back")

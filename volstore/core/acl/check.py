@@ -27,6 +27,7 @@ from volstore.core.acl.commands import (
 from volstore.core.attach.commands import (
     CloseAttempt,
     EndAttempt,
+    FinishAttempt,
     PutManagedNode,
     ReportAttachments,
     ReportHost,
@@ -55,6 +56,7 @@ from volstore.core.commands import (
     TakeClaim,
     UpdateVolumes,
     UseVolume,
+    UseVolumeV2,
 )
 from volstore.core.holders import claims_of
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
@@ -265,6 +267,7 @@ ALLOWED: dict[type, Callable[[State, Rights, Any], bool]] = {
     ClaimVolume: _claim,
     TakeClaim: _claim,
     UseVolume: _claim,
+    UseVolumeV2: _claim,
     ReleaseClaim: _claim,
     DetachVolume: _detach,
     PutNode: _put_node,
@@ -282,6 +285,7 @@ ALLOWED: dict[type, Callable[[State, Rights, Any], bool]] = {
     SettleAttempt: _report_outcome,
     EndAttempt: _report_outcome,
     CloseAttempt: _report_outcome,
+    FinishAttempt: _report_outcome,
     ReportHost: _report_attachments,
     SetNodeStatus: _change_node,
     DeleteNode: _change_node,

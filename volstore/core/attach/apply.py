@@ -13,7 +13,9 @@ from volstore.core.attach.commands import (
     DrainNode,
     EndAttempt,
     FenceHost,
+    FenceHostV2,
     FenceNode,
+    FinishAttempt,
     NoteRecovery,
     ReportAttachments,
     ReportHost,
@@ -46,15 +48,24 @@ def departure_refusal(state: State, node_id: str) -> Refusal | None:
     return None
 
 
+def _fence(state: State, command: FenceHostV2) -> Refusal | None:
+    refusal = unlisted.fence(state, command)
+    if refusal is None and command.on:
+        calls.end_attempts(state, command.node_id)
+    return refusal
+
+
 APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     ReportAttachments: reports.take_report,
     ReportOutcome: calls.take_outcome,
     SettleAttempt: calls.take_outcome,
     EndAttempt: calls.take_outcome,
     CloseAttempt: calls.take_outcome,
+    FinishAttempt: calls.take_outcome,
     ReportHost: unlisted.take_report,
     FenceNode: fences.fence,
     FenceHost: unlisted.fence,
+    FenceHostV2: _fence,
     DrainNode: fences.drain,
     CancelOperation: fences.cancel,
     NoteRecovery: losses.note_recovery,

@@ -2,8 +2,8 @@
 succeed.
 
 Everything is decided in `apply`: one entry has an outcome and all its consequences. Each plugin has one assigned call
-at a time. An attempt belongs to its node until it is reported or its lease ends. Before that, no other node makes a
-call for the same volume.
+at a time. An attempt belongs to its node until it is reported, its lease ends or the node is fenced. Before that, no
+other node makes a call for the same volume.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.attach import late
-from volstore.core.attach.commands import CloseAttempt, EndAttempt, ReportOutcome, SettleAttempt
+from volstore.core.attach.commands import CloseAttempt, EndAttempt, FinishAttempt, ReportOutcome, SettleAttempt
 from volstore.core.attach.rows import (
     ASSIGNED,
     ATTACH,
@@ -34,6 +34,8 @@ CALL_SECONDS = 120
 LEASE = (CALL_SECONDS + 30) * SECOND
 CONFIRM_AFTER = 6 * SECOND
 """Log time between a successful detach and the one that confirms it, if an earlier call may still run."""
+NEVER = 2**62
+"""The `not_before` of a call that the driver doesn't have. CSI forbids repeating it; a new driver may have it."""
 DUE_AT_ONCE = 256
 """The most calls that one move of log time may start."""
 _SHOWN = 1024
@@ -179,8 +181,9 @@ def check_outcome(state: State, command: ReportOutcome) -> Refusal | None:
 
 
 def _succeeded(call: ControllerCall, command: ReportOutcome) -> bool:
-    """A detach comes after the node has nothing left or is off, so NOT_FOUND is as good as OK."""
-    return command.code == "OK" or (call.kind == DETACH and command.code == "NOT_FOUND")
+    """In CSI a detach's NOT_FOUND says that the volume may still be attached. Commands before level 9 take it as OK."""
+    lenient = call.kind == DETACH and not isinstance(command, FinishAttempt)
+    return command.code == "OK" or (lenient and command.code == "NOT_FOUND")
 
 
 def take_outcome(state: State, command: ReportOutcome) -> Refusal | None:
@@ -201,6 +204,9 @@ def take_outcome(state: State, command: ReportOutcome) -> Refusal | None:
     else:
         unanswered = not isinstance(command, EndAttempt) or command.unanswered
         _fail(state, call, row, command.code, command.message, unanswered=unanswered)
+        failed = state.attachments.call(call.id)
+        if isinstance(command, FinishAttempt) and command.code == "UNIMPLEMENTED" and failed is not None:
+            state.attachments.put_call(replace(failed, not_before=NEVER), state.index)
     assign(state, call.plugin_id)
     return None
 
@@ -294,7 +300,19 @@ def follow_node(state: State, node_id: str) -> None:
     node = state.node(node_id)
     if node is not None and state.attachments.host(node_id) is not None:
         for plugin_id in sorted(node.controller_plugins):
+            for call in [call for call in state.attachments.calls_of(plugin_id) if call.not_before == NEVER]:
+                state.attachments.put_call(replace(call, not_before=0), state.index)
             assign(state, plugin_id)
+
+
+def end_attempts(state: State, node_id: str) -> None:
+    """The node is off: other nodes repeat its calls. The storage may still execute what it had asked for."""
+    for call in sorted(state.attachments.assigned_to(node_id), key=lambda call: call.id):
+        row = state.attachments.get(call.attachment_key)
+        if row is None:
+            raise ValueError("an operation's attachment is there as long as the operation is")
+        _fail(state, replace(call, failures=0), late.watched(state, call, row), "UNKNOWN", "its node was fenced")
+        assign(state, call.plugin_id)
 
 
 def cancel(state: State, call: ControllerCall) -> None:

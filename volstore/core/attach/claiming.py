@@ -23,8 +23,11 @@ _NOT_IN_PATHS = re.compile(
 different Pythons."""
 
 
-def check_take(state: State, volume: Volume, allocation: Allocation, mode: int, path: str = "") -> Refusal | None:
-    """The refusal of a claim because of other nodes that have the volume, or because of its own node."""
+def check_take(
+    state: State, volume: Volume, allocation: Allocation, mode: int, path: str = "", *, resume: bool = False
+) -> Refusal | None:
+    """The refusal of a claim because of other nodes that have the volume, or because of its own node. `resume`: it may
+    be one that is being unmounted."""
     attachments = state.attachments
     if not attachments.used:
         return None
@@ -34,7 +37,7 @@ def check_take(state: State, volume: Volume, allocation: Allocation, mode: int, 
     for other in attachments.of_volume(volume.plugin_id, volume.external_id):
         if other.node_id != allocation.node_id and (why := _in_the_way(other, volume, mode)):
             return Refusal(409, f"volume max claim reached: {why}")
-    return None if host is None else _check_host(state, volume, allocation, mode, path)
+    return None if host is None else _check_host(state, volume, allocation, mode, path, resume)
 
 
 def _in_the_way(other: Attachment, volume: Volume, mode: int) -> str:
@@ -63,7 +66,9 @@ def words(row: Attachment) -> str:
     )
 
 
-def _check_host(state: State, volume: Volume, allocation: Allocation, mode: int, path: str) -> Refusal | None:
+def _check_host(
+    state: State, volume: Volume, allocation: Allocation, mode: int, path: str, resume: bool
+) -> Refusal | None:
     host, node = state.attachments.host(allocation.node_id), state.node(allocation.node_id)
     if host is None or node is None:
         return Refusal(409, f"node {allocation.node_id} is unknown")
@@ -72,7 +77,7 @@ def _check_host(state: State, volume: Volume, allocation: Allocation, mode: int,
         return Refusal(409, f"unschedulable: node {node.id} doesn't run plugin {volume.plugin_id}")
     row = state.attachments.get((volume.plugin_id, volume.external_id, node.id))
     if row is not None:
-        return _check_row(state, row, allocation, mode, volume)
+        return _check_row(state, row, allocation, mode, volume, resume)
     info = fingerprint.node_info
     if (
         info is not None
@@ -112,7 +117,9 @@ def _unprintable(path: str) -> str:
     return "" if path.isprintable() else _WRONG_PART.format(quoted(path))
 
 
-def _check_row(state: State, row: Attachment, allocation: Allocation, mode: int, volume: Volume) -> Refusal | None:
+def _check_row(
+    state: State, row: Attachment, allocation: Allocation, mode: int, volume: Volume, resume: bool
+) -> Refusal | None:
     if row.state == DETACHING and not comes_back(state, row):
         return Refusal(409, f"volume {volume.id} is being detached from node {row.node_id}: claim it once that is done")
     mine = next((claim for claim in row.claims if claim.allocation_id == allocation.id), None)
@@ -120,7 +127,7 @@ def _check_row(state: State, row: Attachment, allocation: Allocation, mode: int,
         return None
     if (mine.namespace, mine.volume_id) != (volume.namespace, volume.id):
         return Refusal(409, f"allocation {allocation.id} has this disk as volume {mine.volume_id} already")
-    if mine.released:
+    if mine.released and not (resume and mine.mode == mode):
         return Refusal(409, f"allocation {allocation.id} is still unmounting volume {volume.id}")
     if mine.mode != mode:
         return Refusal(409, f"allocation {allocation.id} holds volume {volume.id} in another mode: release it first")
@@ -149,10 +156,10 @@ def take(state: State, volume: Volume, allocation: Allocation, mode: int, path: 
             mode=mode,
             path=path,
         )
-    elif mine.path == path:
+    elif mine.path == path and not mine.released:
         return
     others = tuple(claim for claim in row.claims if claim.allocation_id != allocation.id)
-    settle(state, replace(row, claims=(*others, replace(mine, path=path))))
+    settle(state, replace(row, claims=(*others, replace(mine, path=path, released=0, force=False))))
 
 
 def new_attachment(state: State, volume: Volume, node_id: str) -> Attachment:

@@ -86,6 +86,14 @@ class CloseAttempt(EndAttempt, frozen=True, tag="close-attempt"):
         return f"CloseAttempt({self.id}, {self.attempt}, {self.code}, unanswered={self.unanswered})"
 
 
+class FinishAttempt(CloseAttempt, frozen=True, tag="finish-attempt"):
+    """As CloseAttempt, but NOT_FOUND doesn't end a detach, and a call that is UNIMPLEMENTED is repeated only after a
+    node with the plugin's controller has reported again. Level 9."""
+
+    def __repr__(self) -> str:
+        return f"FinishAttempt({self.id}, {self.attempt}, {self.code}, unanswered={self.unanswered})"
+
+
 class FenceNode(Frozen, frozen=True, tag="fence-node"):
     """Declare that a node is off (`on`), or that it may have volumes again. `force`: even while its agent reports."""
 
@@ -97,6 +105,10 @@ class FenceNode(Frozen, frozen=True, tag="fence-node"):
 
 class FenceHost(FenceNode, frozen=True, tag="fence-host"):
     """As FenceNode, and it also takes the volumes that the registry doesn't list there (unlisted.py). Level 7."""
+
+
+class FenceHostV2(FenceHost, frozen=True, tag="fence-host-v2"):
+    """As FenceHost, and it also ends the controller calls that the node was making. Level 9."""
 
 
 class DrainNode(Frozen, frozen=True, tag="drain-node"):
@@ -127,9 +139,11 @@ AttachCommand = (
     | SettleAttempt
     | EndAttempt
     | CloseAttempt
+    | FinishAttempt
     | ReportHost
     | FenceNode
     | FenceHost
+    | FenceHostV2
     | DrainNode
     | CancelOperation
     | NoteRecovery

@@ -6,6 +6,7 @@ from volstore.core.attach.commands import (
     CancelOperation,
     DrainNode,
     FenceHost,
+    FenceHostV2,
     FenceNode,
     ReportAttachments,
     ReportHost,
@@ -46,6 +47,7 @@ CAUSES: dict[type, int] = {
     ReportHost: NODE_REPORTED,
     FenceNode: NODE_FENCED,
     FenceHost: NODE_FENCED,
+    FenceHostV2: NODE_FENCED,
     DrainNode: NODE_DRAINED,
     CancelOperation: CANCELLED,
 }

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
 from volstore.core.claim_rules import foreseen_refusal, is_held, nothing_to_detach
-from volstore.core.commands import Command, DetachVolume, ReleaseClaim, UseVolume
+from volstore.core.commands import Command, DetachVolume, ReleaseClaim, UseVolume, UseVolumeV2
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
 from volstore.core.model import READY_TO_FREE, RELEASE, TAKEN
@@ -46,7 +46,8 @@ class ModeKind:
 
 
 class ClaimRequest(Struct, frozen=True):
-    """`mode` is None if it wasn't given. `access_mode` and `attachment_mode`: the requested modes of use."""
+    """`mode` is None if it wasn't given. `access_mode` and `attachment_mode`: the requested modes of use. `share` and
+    `resume` are those of UseVolumeV2."""
 
     allocation_id: str = ""
     node_id: str = ""
@@ -56,6 +57,8 @@ class ClaimRequest(Struct, frozen=True):
     force: bool = False
     access_mode: str = ""
     attachment_mode: str = ""
+    share: bool = False
+    resume: bool = False
 
 
 class _RequestKind(Object[ClaimRequest]):
@@ -76,6 +79,8 @@ REQUEST = _RequestKind(
         "Force": ("force", Boolean()),
         "AccessMode": ("access_mode", NAME),
         "AttachmentMode": ("attachment_mode", NAME),
+        "Share": ("share", Boolean()),
+        "Resume": ("resume", Boolean()),
     },
 )
 
@@ -94,7 +99,7 @@ def _claim(call: Call) -> Command:
         )
     if state not in (None, TAKEN):
         raise ApiError(400, f"validation: claim state {state} is for releases: a claim begins as 0 (taken)")
-    return UseVolume(
+    fields = (
         namespace,
         id,
         asked.allocation_id,
@@ -104,6 +109,7 @@ def _claim(call: Call) -> Command:
         asked.access_mode,
         asked.attachment_mode,
     )
+    return UseVolumeV2(*fields, asked.share, asked.resume) if asked.share or asked.resume else UseVolume(*fields)
 
 
 def _claimed(call: Call, command: Command, outcome: Outcome) -> Json:

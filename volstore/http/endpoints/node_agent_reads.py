@@ -7,7 +7,7 @@ from collections.abc import Callable
 from msgspec import Struct
 
 from volstore.core.attach.restored import call_waits, waits
-from volstore.core.attach.rows import ATTACH, ATTACHED, ATTACHING, DETACHING, Attachment, ControllerCall
+from volstore.core.attach.rows import ASSIGNED, ATTACH, ATTACHED, ATTACHING, DETACHING, Attachment, ControllerCall
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.logtime import MAX_STEP
 from volstore.core.model import READ
@@ -100,8 +100,12 @@ def _host_volume(row: HostVolume) -> HostVolumeWorkView:
 
 
 def _attachment(state: State, row: Attachment) -> HostAttachmentView:
-    why = waits(state, row)
+    why, call = waits(state, row), state.attachments.call(row.operation_id)
     return HostAttachmentView(
+        namespace=row.namespace,
+        volume_id=row.volume_id,
+        awaits=_awaited(state, call) if call is not None else "",
+        code=call.code if call is not None and call.state != ASSIGNED else "",
         plugin_id=row.plugin_id,
         external_id=row.external_id,
         state=ATTACHING if why and row.state == ATTACHED else row.state,
@@ -130,6 +134,21 @@ def _attachment(state: State, row: Attachment) -> HostAttachmentView:
         ],
         error=why or (row.error if row.operation_id else ""),
     )
+
+
+def _awaited(state: State, call: ControllerCall) -> str:
+    """The running call that holds a volume up: its own, or another of the plugin. "" while it rests after a failure."""
+    if call.not_before > state.log_time:
+        return ""
+    running = next((one for one in state.attachments.calls_of(call.plugin_id) if one.state == ASSIGNED), None)
+    if running is None:
+        return f"a node with a healthy controller of plugin {call.plugin_id}, for operation {call.id}"
+    name = "ControllerPublishVolume" if running.kind == ATTACH else "ControllerUnpublishVolume"
+    node = state.node(running.executor)
+    by = f"operation {running.id} on node {(node and node.name) or running.executor}"
+    if running.id == call.id:
+        return f"{name} of plugin {call.plugin_id} ({by})"
+    return f"{name} of another volume ({by}), as plugin {call.plugin_id} gets one such call at a time"
 
 
 def _secrets(state: State, row: Attachment) -> dict[str, str]:
@@ -253,6 +272,8 @@ def _is_seen(row: Attachment, sees: Callable[[str], bool]) -> bool:
 def _status(state: State, row: Attachment, sees: Callable[[str], bool]) -> AttachmentStatusView:
     seen = _is_seen(row, sees)
     return AttachmentStatusView(
+        namespace=row.namespace if sees(row.namespace) else "",
+        volume_id=row.volume_id if sees(row.namespace) else "",
         plugin_id=row.plugin_id,
         external_id=row.external_id if seen else "",
         state=row.state,

@@ -39,10 +39,16 @@ class HostClaimView(_Shape, frozen=True, kw_only=True):
 
 
 class HostAttachmentView(_Shape, frozen=True, kw_only=True):
-    """A physical volume that the node has, gets or loses. It includes secrets while it is claimed."""
+    """A physical volume that the node has, gets or loses. It includes secrets while it is claimed. `Awaits`: the
+    controller call that it waits for, in words. `Code`: gRPC's name of the error, until a failed call is
+    repeated. `Namespace` and `VolumeID`: the volume as which it came to the node."""
 
     access_mode: str
     attachment_mode: str
+    awaits: str
+    code: str
+    namespace: str
+    volume_id: str
     claims: list[HostClaimView]
     epoch: int
     error: str
@@ -189,9 +195,11 @@ class AttachmentStatusView(_Shape, frozen=True, kw_only=True):
     claims: list[TargetStatusView]
     error: str
     external_id: str
+    namespace: str
     plugin_id: str
     staged: bool
     state: str
+    volume_id: str
 
 
 class CallStatusView(_Shape, frozen=True, kw_only=True):

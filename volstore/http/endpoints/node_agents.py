@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from volstore.core.acl.callers import Rights
 from volstore.core.attach.commands import (
     CancelOperation,
-    CloseAttempt,
     ConfirmHosts,
-    FenceHost,
+    FenceHostV2,
+    FinishAttempt,
     ReportHost,
     TargetState,
     VolumeState,
@@ -119,7 +119,7 @@ def _outcome(call: Call) -> Command:
         raise ApiError(400, "validation: Result.publish_context: expected an object of strings")
     if sum(len(key) + len(value) for key, value in context.items()) > PUBLISH_CONTEXT_BYTES:
         raise ApiError(400, f"validation: Result.publish_context has more than {PUBLISH_CONTEXT_BYTES} bytes")
-    return CloseAttempt(
+    return FinishAttempt(
         call.path_id("missing operation ID"),
         body.attempt,
         body.code[:64],
@@ -131,11 +131,11 @@ def _outcome(call: Call) -> Command:
 
 def _fence(call: Call) -> Command:
     body = _FENCE.of(call.body or b"{}")
-    return FenceHost(call.path_id(_MISSING), True, body.reason, body.force)
+    return FenceHostV2(call.path_id(_MISSING), True, body.reason, body.force)
 
 
 def _unfence(call: Call) -> Command:
-    return FenceHost(call.path_id(_MISSING), False)
+    return FenceHostV2(call.path_id(_MISSING), False)
 
 
 def _cancel(call: Call) -> Command:
