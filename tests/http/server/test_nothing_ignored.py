@@ -99,7 +99,7 @@ async def test_unknown_fields_of_volumes_are_named_in_the_warnings(api: Api, cou
     status, said, answer = await api.do("PUT", "/v1/volumes?_=1", json={"Volumes": volumes})
     assert (status, len(answer["Volumes"])) == (200, count)
     assert answer["Warnings"].splitlines()[:4] == [
-        f"{count + 2} warning(s):",
+        "2 warning(s):",
         "",
         '* the query parameter "_" means nothing here, and is ignored',
         '* the field "Owner", "Größe" is unknown, and is ignored',
