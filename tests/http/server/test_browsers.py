@@ -27,8 +27,10 @@ OWN: dict[str, Headers] = {
     "an IPv6 address": {"Host": "[fd00::1]:4646"},
     "a name that only this network knows": {"Host": "volstore1:4646"},
     "the same, from Node.js": {"Host": "volstore1:4646", "Accept-Language": "*", "Sec-Fetch-Mode": "cors"},
-    "a name that is configured": {"Host": "Volumes.Example:4646"},
-    "a name that is configured, with its last dot": {"Host": "volumes.example."},
+    "a program that uses any name": {"Host": "volstore.service.consul:4646", "User-Agent": "curl/8.5.0"},
+    "PowerShell": {"Host": "volstore.corp.example", "User-Agent": "Mozilla/5.0 (Windows NT 10.0) PowerShell/7.4.1"},
+    "a name that is configured": {"Host": "Volumes.Example:4646", "Accept-Language": "en"},
+    "a name that is configured, with its last dot": {"Host": "volumes.example.", "Accept-Language": "en"},
 }
 FOREIGN: dict[str, Headers] = {
     "a page of another site": {"Sec-Fetch-Site": "cross-site", "Origin": "http://evil.example"},
@@ -36,7 +38,9 @@ FOREIGN: dict[str, Headers] = {
     "a link on another site": {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"},
     "an older browser's foreign page": {"Origin": "http://evil.example"},
     "a page without an origin": {"Origin": "null"},
-    "a name that leads here": {"Host": "rebind.evil.example:4646"},
+    "a name that leads here": {"Host": "rebind.evil.example:4646", "Accept-Language": "en"},
+    "the same, from a page that empties the language": {"Host": "rebind.evil.example", "Accept-Language": ""},
+    "the same, in a Firefox without one": {"Host": "rebind.evil.example", "User-Agent": "Gecko/20100101 Firefox/128"},
     "a name that leads here, as its own origin": {
         "Host": "rebind.evil.example",
         "Origin": "http://rebind.evil.example",
@@ -44,8 +48,8 @@ FOREIGN: dict[str, Headers] = {
     },
     "a short name, which anybody on the network may answer for": {"Host": "printer:4646", "Accept-Language": "en"},
     "the same, in a headless browser": {"Host": "printer:4646", "User-Agent": "Mozilla/5.0 AppleWebKit/537.36"},
-    "a name that begins like an address": {"Host": "127.0.0.1.evil.example"},
-    "a name that is none": {"Host": "[::1.evil.example"},
+    "a name that begins like an address": {"Host": "127.0.0.1.evil.example", "Accept-Language": "en"},
+    "a name that is none": {"Host": "[::1.evil.example", "Accept-Language": "en"},
 }
 BODY = json.dumps({"Volumes": [volume("v")]}).encode()
 
@@ -99,14 +103,17 @@ async def test_no_page_of_somebody_else_makes_the_first_token(headers: Headers) 
 
 
 @pytest.mark.parametrize("kind", ["text/plain", "Text/Plain;charset=UTF-8"])
-async def test_a_body_of_plain_text_is_refused_whoever_sends_it(api: Api, kind: str) -> None:
+async def test_a_body_of_plain_text_is_refused_only_to_browsers(api: Api, kind: str) -> None:
     await api.report_node()
+    of_browser = {"Content-Type": kind, "Accept-Language": "en"}
     for options in ({}, {"chunked": True}):
-        status, _, text = await api.do("POST", "/v1/volume/csi/v", headers={"Content-Type": kind}, data=BODY, **options)
+        status, _, text = await api.do("POST", "/v1/volume/csi/v", headers=of_browser, data=BODY, **options)
         assert (status, "Content-Type: application/json" in text) == (403, True)
     assert (await api.get("/v1/volumes?type=csi", headers={"Content-Type": kind}))[2] == []
     of_curl = {"Content-Type": "application/x-www-form-urlencoded"}
-    assert (await api.do("POST", "/v1/volume/csi/v", headers=of_curl, data=BODY))[0] == 200
+    of_node = {"Content-Type": kind, "Accept-Language": "*", "Sec-Fetch-Mode": "cors"}
+    for headers in (of_curl, of_node, {"Content-Type": kind}):
+        assert (await api.do("POST", "/v1/volume/csi/v", headers=headers, data=BODY))[0] == 200
 
 
 async def test_a_page_under_another_name_does_not_get_the_rights_of_the_anonymous() -> None:

@@ -21,7 +21,7 @@ _OWN = ("same-origin", "none")
 
 _FOREIGN = "a page of another site may not use this node without a token"
 _PLAIN = (
-    "without access control, a body of text/plain is refused, as any web page may send one: "
+    "without access control, a browser's body of text/plain is refused, as any web page may send one: "
     "say Content-Type: application/json"
 )
 BOOTSTRAP = "/v1/acl/bootstrap"
@@ -30,16 +30,16 @@ BOOTSTRAP = "/v1/acl/bootstrap"
 def refuse_strangers(headers: Mapping[str, str], names: frozenset[str], path: str, access: Access | None) -> None:
     """Raises ApiError 403 for a request from another site's page, and for one to a name that isn't this node's. Call it
     for requests without a token, and for each bootstrap, which ignores a made-up one. `names`: the node's names in
-    lower case, besides its addresses. `access` is None without access control. With it, other names are refused only
-    to browsers, and only where no token is needed. Links from other sites to the console are allowed, as its files have
-    no secrets.
+    lower case, besides its addresses. `access` is None without access control. Other names are refused only to
+    browsers, and only where no token is needed. Links from other sites to the console are allowed, as its files have no
+    secrets.
     """
     host = headers.get("Host", "")
-    if (name := _foreign_name(host, names)) and _refuses_name(name, headers, path, access):
+    if _is_foreign(host, names) and _needs_no_token(path, access) and _is_browser(headers):
         raise ApiError(
             403,
             "this node isn't known by the name in Host: use its address, or add the name to http_names "
-            "(without a token it answers to no others)",
+            "(without a token it answers a browser by no others)",
         )
     site = headers.get("Sec-Fetch-Site")
     if site is not None:
@@ -49,41 +49,43 @@ def refuse_strangers(headers: Mapping[str, str], names: frozenset[str], path: st
     elif (origin := headers.get("Origin")) is not None and origin.partition("://")[2].lower() != host.lower():
         raise ApiError(403, _FOREIGN)
     is_plain = access is None and headers.get("Content-Type", "")[:10].lower() == "text/plain"
-    if is_plain and (headers.get("Content-Length", "0") != "0" or "Transfer-Encoding" in headers):
+    if (
+        is_plain
+        and (headers.get("Content-Length", "0") != "0" or "Transfer-Encoding" in headers)
+        and _is_browser(headers)
+    ):
         raise ApiError(403, _PLAIN)
 
 
-def _refuses_name(name: str, headers: Mapping[str, str], path: str, access: Access | None) -> bool:
-    if access is None:
-        # Programs may use a name without a dot, like a container's. The public DNS has none, but a neighbour on the
-        # local network can answer for one.
-        return "." in name or _is_browser(headers)
-    is_open = path == BOOTSTRAP or (ANONYMOUS in access.policies.rows and path.startswith("/v1/"))
-    return is_open and _is_browser(headers)
+def _needs_no_token(path: str, access: Access | None) -> bool:
+    return access is None or path == BOOTSTRAP or (ANONYMOUS in access.policies.rows and path.startswith("/v1/"))
 
 
 def _is_browser(headers: Mapping[str, str]) -> bool:
     """Over plain HTTP, a page's reads from its own origin show only by `Accept-Language`. The `fetch` of Node.js sends
-    that too, but with `Sec-Fetch-Mode`, which no page can add. A headless Chromium names no language."""
+    that too, but with `Sec-Fetch-Mode`, which no page can add. A headless Chromium names no language, but its engine.
+    """
+    agent = headers.get("User-Agent", "")
     return (
         "Origin" in headers
         or "Sec-Fetch-Site" in headers
         or ("Accept-Language" in headers and "Sec-Fetch-Mode" not in headers)
-        or "AppleWebKit/" in headers.get("User-Agent", "")
+        or "AppleWebKit/" in agent
+        or "Gecko/" in agent
     )
 
 
 @lru_cache(maxsize=256)
-def _foreign_name(host: str, names: frozenset[str]) -> str:
-    """The name in a `Host` header; "" for an address and for this node's names."""
+def _is_foreign(host: str, names: frozenset[str]) -> bool:
+    """Whether a `Host` header has neither an address nor one of this node's names."""
     try:
         name = (urlsplit(f"//{host}").hostname or "").rstrip(".")
     except ValueError:
-        return host
+        return True
     if name.rpartition(".")[2] == "localhost" or name in names:
-        return ""
+        return False
     try:
         ipaddress.ip_address(name.partition("%")[0])
     except ValueError:
-        return name
-    return ""
+        return bool(name)
+    return False
