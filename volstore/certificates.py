@@ -10,7 +10,7 @@ import datetime
 import enum
 import ipaddress
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -158,6 +158,20 @@ def issued_by(chain: Sequence[x509.Certificate], authorities: Iterable[x509.Cert
     return all(_signed(below, above) for below, above in steps) and any(
         chain[-1] == authority or _signed(chain[-1], authority) for authority in authorities
     )
+
+
+def paths_of(
+    certificate: x509.Certificate, between: Sequence[x509.Certificate], authorities: Sequence[x509.Certificate]
+) -> Iterator[list[x509.Certificate]]:
+    """Each path from `certificate` to a root in `authorities`. There are several if an authority was renewed."""
+    if certificate in authorities and certificate.issuer == certificate.subject:
+        yield [certificate]
+        return
+    others = [one for one in authorities if one != certificate]
+    rest = [one for one in between if one != certificate]
+    for above in dict.fromkeys((*others, *rest)):
+        if _signed(certificate, above):
+            yield from ([certificate, *path] for path in paths_of(above, rest, others))
 
 
 def names_of(certificate: x509.Certificate) -> frozenset[str]:

@@ -59,8 +59,10 @@ groups:
         expr: volstore_tls_certificate_expires - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: the certificate of {{ $labels.instance }} expires within two weeks
-          action: make a new one (`volstore tls cert create`), put it in its place, reload the node (SIGHUP)
+          summary: the certificate of {{ $labels.instance }}, or one of its authorities, expires within two weeks
+          action: >-
+            `volstore operator health` says which; make a new one (`volstore tls`), put it in its place, reload the
+            server (SIGHUP)
       - alert: VolstoreNoBackup
         # A node forgets its last backup when it restarts, Prometheus doesn't.
         expr: >-

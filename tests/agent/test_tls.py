@@ -9,7 +9,10 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from cryptography.hazmat.primitives import serialization
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from volstore.agent.tls import Tls, TlsError, TlsFiles
 from volstore.agent.tls_files import load_tls
@@ -126,3 +129,84 @@ def test_a_name_that_every_server_proves_is_no_members(folder: Path, name: str) 
     files = TlsFiles(folder / "ca.pem", folder / "server-s1.pem", folder / "server-s1-key.pem")
     with pytest.raises(TlsError, match="a node with TLS can't be called"):
         load_tls(files, Revocations(), name=name, region="global", verify_https_client=False, now=NOW)
+
+
+SERVER_AUTH = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
+
+
+class OwnPki:
+    """A root, an intermediate authority and a server, as a company's own tools make them."""
+
+    def __init__(self, folder):
+        self.folder = folder
+        self.keys = {name: ec.generate_private_key(ec.SECP256R1()) for name in ("root", "middle", "s1")}
+
+    def pem(self, name, *, begins=-10, ends=365, more=(), authority=True):
+        issuer = "middle" if name == "s1" else "root"
+        builder = x509.CertificateBuilder(
+            issuer_name=x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, issuer)]),
+            subject_name=x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]),
+            public_key=self.keys[name].public_key(),
+            serial_number=1000 + ends,
+            not_valid_before=NOW + datetime.timedelta(days=begins),
+            not_valid_after=NOW + datetime.timedelta(days=ends),
+        )
+        names = x509.SubjectAlternativeName([x509.DNSName("s1"), x509.DNSName("server.global.volstore")])
+        for extension in (names if name == "s1" else x509.BasicConstraints(authority, None), *more):
+            builder = builder.add_extension(extension, critical=False)
+        return builder.sign(self.keys[issuer], hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+
+    def load(self, trusted, shown):
+        key = self.keys["s1"].private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        )
+        for name, content in (("ca", trusted), ("server-s1", shown), ("server-s1-key", key)):
+            (self.folder / f"{name}.pem").write_bytes(content)
+        return load(self.folder)
+
+
+def days_left(tls):
+    return round((tls.expires - NOW) / datetime.timedelta(days=1))
+
+
+@pytest.mark.parametrize("middle_is_trusted", [False, True])
+@pytest.mark.parametrize(("first", "named"), [("root", "CN=root"), ("middle", "CN=middle"), ("s1", "")])
+def test_the_end_is_the_earliest_of_the_whole_path(tmp_path, first, named, middle_is_trusted) -> None:
+    pki = OwnPki(tmp_path)
+    root, middle, own = (pki.pem(name, ends=5 if name == first else 365) for name in pki.keys)
+    tls = pki.load(middle + root, own) if middle_is_trusted else pki.load(root, own + middle)
+    assert (days_left(tls), tls.expiring_authority) == (5, named)
+
+
+@pytest.mark.parametrize("old_ends", [-1, 5])
+def test_a_renewed_root_counts_instead_of_the_old_one(tmp_path, old_ends) -> None:
+    pki = OwnPki(tmp_path)
+    roots = pki.pem("root", ends=old_ends) + pki.pem("root", ends=100)
+    assert days_left(pki.load(roots, pki.pem("s1") + pki.pem("middle"))) == 100
+
+
+@pytest.mark.parametrize(
+    ("name", "fault", "expected"),
+    [
+        ("root", {"ends": -1}, r"the authority CN=root in .*ca\.pem expired on"),
+        ("root", {"begins": 1}, r"the authority CN=root in .*ca\.pem is not valid before"),
+        ("middle", {"ends": -1}, r"the authority CN=middle in .*server-s1\.pem expired on"),
+        ("s1", {"begins": 1}, r"server-s1\.pem is not valid before"),
+        ("s1", {"more": [SERVER_AUTH]}, "lacks the extended key usage clientAuth"),
+        ("s1", {"more": [x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])]}, "usage serverAuth;"),
+        ("middle", {"more": [SERVER_AUTH]}, "would refuse .*purpose"),
+        ("middle", {"authority": False}, "would refuse .*invalid CA"),
+        ("root", {"more": [x509.NameConstraints([x509.DNSName("example.com")], None)]}, "would refuse .*subtree"),
+    ],
+)
+def test_a_path_that_members_would_refuse_is_refused(tmp_path, name, fault, expected) -> None:
+    pki = OwnPki(tmp_path)
+    root, middle, own = (pki.pem(one, **(fault if one == name else {})) for one in pki.keys)
+    with pytest.raises(TlsError, match=expected):
+        pki.load(root, own + middle)
+
+
+def test_an_intermediate_authority_alone_is_not_enough(tmp_path) -> None:
+    pki = OwnPki(tmp_path)
+    with pytest.raises(TlsError, match=r"ca\.pem lacks the root authority"):
+        pki.load(pki.pem("middle"), pki.pem("s1"))

@@ -89,6 +89,12 @@ def with_peer(**changes: Any) -> list[NodeView | str]:
     ("nodes", "text"),
     [
         (changed("s2", fault="the disk is full"), "s2 acknowledges nothing: the disk is full"),
+        (changed("s2", certificate_days=-1.0), "the certificate of s2 has expired: renew it"),
+        (
+            changed("s2", certificate_days=5.0, expiring_authority="CN=root"),
+            "the authority CN=root, on which the certificate of s2 depends, is valid for 5 more days: renew or replace "
+            "that authority",
+        ),
         (changed("s2", certificate_days=12.3), "the certificate of s2 is valid for 12 more days: renew it"),
         (changed("s2", log_fault="Broken pipe"), "the log of s2 can't be written to stderr as it comes: Broken pipe"),
         (changed("s2", last_sync_seconds=0.25), "the disk of s2 is slow: its last sync took 250ms"),

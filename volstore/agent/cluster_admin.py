@@ -149,6 +149,7 @@ class LogAdmin:
             snapshot_fault=status.snapshot_fault,
             join_waits="" if status.members else self._joining.reason,
             certificate_days=None if self.tls is None else (self.tls.expires.timestamp() - clock.time()) / 86_400,
+            expiring_authority="" if self.tls is None else self.tls.expiring_authority,
             revoked_callers=() if self.tls is None else self.tls.revocations.refused(),
             data_key=data_key,
             backup_key=backup_key,

@@ -38,8 +38,11 @@ class TlsFiles(Struct, frozen=True):
 
 
 class Tls(Struct, frozen=True):
-    """Contexts for new connections. `expires` is the end of our certificate. They refuse the certificates in
-    `revocations`, which all contexts of a node share. `revoked`: its next content, set by `enforce`.
+    """Contexts for new connections. They refuse the certificates in `revocations`, which all contexts of a node
+    share. `revoked`: its next content, set by `enforce`.
+
+    `expires` is the earliest end of our certificate and its authorities, the root included. `expiring_authority` names
+    the authority that ends then; it is "" if all outlast our certificate.
 
     `members_host` is the DNS name in every member's certificate. HTTPS requests to members check it, not the host.
     """
@@ -51,6 +54,7 @@ class Tls(Struct, frozen=True):
     expires: datetime.datetime
     revocations: Revocations
     revoked: frozenset[CertificateId]
+    expiring_authority: str = ""
 
     def enforce(self) -> None:
         """Refuse revoked certificates from now on, also on open connections."""
@@ -73,11 +77,12 @@ def tls_of(config: AgentConfig, before: Tls | None = None) -> Tls | None:
 
 
 def warn_of_expiry(tls: Tls, config: AgentConfig) -> None:
-    """Log a warning from thirty days before our certificate expires."""
+    """Log a warning from thirty days before our certificate, or one of its authorities, expires."""
     left = tls.expires - datetime.datetime.now(datetime.UTC)
     if left < _EXPIRES_SOON:
         file, expires = str(config.tls_cert_file), f"{tls.expires:%Y-%m-%d}"
-        _log.warning("certificate_expires_soon", file=file, expires=expires, days_left=left.days)
+        authority = {"authority": tls.expiring_authority} if tls.expiring_authority else {}
+        _log.warning("certificate_expires_soon", file=file, expires=expires, days_left=left.days, **authority)
 
 
 def members_client(config: AgentConfig, tls: Tls | None) -> MembersClient:

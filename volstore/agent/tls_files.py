@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import datetime
 import ssl
+from collections.abc import Sequence
+
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from cluster.net.tcp import TlsContexts
 from volstore.agent.tls import Tls, TlsError, TlsFiles
@@ -14,6 +18,7 @@ from volstore.certificates import (
     identifies,
     issued_by,
     names_of,
+    paths_of,
     read_certificates,
     role_name,
 )
@@ -22,6 +27,8 @@ from volstore.revoked_peers import Revocations
 
 # For TLS 1.2: only forward secrecy and authenticated encryption. All ciphers of TLS 1.3 have both.
 _CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
+_USES = {"serverAuth": ExtendedKeyUsageOID.SERVER_AUTH, "clientAuth": ExtendedKeyUsageOID.CLIENT_AUTH}
+"""A member both accepts and opens connections."""
 
 
 def load_tls(
@@ -35,23 +42,27 @@ def load_tls(
 ) -> Tls:
     """Read the files of the member `name`. Raises TlsError, also for files that other members would refuse."""
     member = role_name(Role.SERVER, region)
-    expires, revoked = _check(files, name, region, member, now)
+    path, revoked = _check(files, name, region, member, now)
     contexts = [_context(files, server=server) for server in (True, False, True, False)]
+    serving, dialling, https, client = contexts
+    _rehearse(files, serving, dialling, member)
     for context in contexts:
         revocations.guard(context)
-    serving, dialling, https, client = contexts
     raft = TlsContexts(serving, dialling, member, ROLES)
     # The certificates name members, not hosts. The handshake of the log compares the names.
     raft.client.check_hostname = False
     https.verify_mode = ssl.CERT_REQUIRED if verify_https_client else ssl.CERT_NONE
     https.set_alpn_protocols(["http/1.1"])
-    return Tls(raft, https, client, member, expires, revocations, revoked)
+    expires = _end(path)
+    first = next(one for one in reversed(path) if one.not_valid_after_utc == expires)
+    authority = "" if first == path[0] else first.subject.rfc4514_string()
+    return Tls(raft, https, client, member, expires, revocations, revoked, authority)
 
 
 def _check(
     files: TlsFiles, name: str, region: str, member: str, now: datetime.datetime
-) -> tuple[datetime.datetime, frozenset[CertificateId]]:
-    """Check the files. Returns the end of our certificate, and the revoked certificates."""
+) -> tuple[list[x509.Certificate], frozenset[CertificateId]]:
+    """Check the files. Returns the path from our certificate to its root, and the revoked certificates."""
     try:
         authorities = read_certificates(files.authorities)
         chain = read_certificates(files.certificate)
@@ -69,12 +80,63 @@ def _check(
             raise TlsError(f"{files.certificate} proves {shown}, but not {wanted!r}, {why}: {how}")
     if not issued_by(chain, authorities):
         raise TlsError(f"{files.certificate} is not signed by an authority in {files.authorities}: {how}")
-    expires = min(certificate.not_valid_after_utc for certificate in chain)
-    if expires <= now:
-        raise TlsError(f"{files.certificate} expired on {expires:%Y-%m-%d}: {how}")
+    paths = list(paths_of(chain[0], chain[1:], authorities))
+    if not paths:
+        raise TlsError(f"{files.authorities} lacks the root authority of {files.certificate}: add its certificate")
+    path = max(paths, key=lambda path: (not any(_out_of_date(one, now) for one in path), _end(path)))
+    for authority in path[1:]:
+        if why := _out_of_date(authority, now):
+            raise TlsError(
+                f"the authority {authority.subject.rfc4514_string()} in "
+                f"{files.authorities if authority in authorities else files.certificate} {why}, so members refuse "
+                f"{files.certificate}: use a valid authority"
+            )
+    if why := _out_of_date(chain[0], now):
+        raise TlsError(f"{files.certificate} {why}: {how}")
+    if lacking := _lacking_uses(chain[0]):
+        raise TlsError(
+            f"{files.certificate} lacks the extended key usage {' and '.join(lacking)}; a server needs both "
+            f"{' and '.join(_USES)}: {how}"
+        )
     if id_of(chain[0]) in revoked:
         raise TlsError(f"{files.certificate} was revoked: {how}")
-    return expires, revoked
+    return path, revoked
+
+
+def _end(path: Sequence[x509.Certificate]) -> datetime.datetime:
+    return min(one.not_valid_after_utc for one in path)
+
+
+def _out_of_date(certificate: x509.Certificate, now: datetime.datetime) -> str:
+    """Why the certificate isn't valid now; "" if it is."""
+    if certificate.not_valid_after_utc <= now:
+        return f"expired on {certificate.not_valid_after_utc:%Y-%m-%d}"
+    if now < certificate.not_valid_before_utc:
+        return f"is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%M:%S} UTC"
+    return ""
+
+
+def _lacking_uses(certificate: x509.Certificate) -> list[str]:
+    try:
+        uses = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    except x509.ExtensionNotFound:  # it is good for every use
+        return []
+    return [name for name, use in _USES.items() if use not in uses]
+
+
+def _rehearse(files: TlsFiles, serving: ssl.SSLContext, dialling: ssl.SSLContext, member: str) -> None:
+    """Shake hands with ourselves, in memory, so that OpenSSL makes every check that it makes at another member."""
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    waiting = [dialling.wrap_bio(back, there, server_hostname=member), serving.wrap_bio(there, back, server_side=True)]
+    while waiting:
+        side = waiting.pop(0)
+        try:
+            side.do_handshake()
+        except ssl.SSLWantReadError:
+            waiting.append(side)
+        except ssl.SSLError as error:
+            why = error.verify_message if isinstance(error, ssl.SSLCertVerificationError) else error.reason
+            raise TlsError(f"members that trust {files.authorities} would refuse {files.certificate}: {why}") from None
 
 
 def _context(files: TlsFiles, *, server: bool) -> ssl.SSLContext:

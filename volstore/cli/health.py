@@ -80,8 +80,9 @@ def _care(nodes: list[dict[str, Any]]) -> list[tuple[str, str]]:
     saved = [(when, node["name"]) for node in nodes if (when := node.get("last_backup")) is not None]
     (days, first), (when, last) = min(ends, default=(0, "")), max(saved, default=(0, ""))
     backup = f"{datetime.fromtimestamp(when):%Y-%m-%d %H:%M:%S} (by {last})" if last else "none since the nodes started"
+    end = f"in {days:.0f} days" if days > 0 else f"{-days:.0f} days ago"
     return [
-        ("Certificates end", f"in {days:.0f} days ({first})" if first else "there are none"),
+        ("Certificates end", f"{end} ({first})" if first else "there are none"),
         ("Key of data", _keys(nodes, "data_key")),
         ("Key of backups", _keys(nodes, "backup_key")),
         ("Last backup", backup),

@@ -50,7 +50,8 @@ class NodeView:
     or couldn't recently; `log_dropped`: the number of dropped lines. `caught_up`: the node has caught up with the
     leader since it started, and isn't receiving a snapshot. `disk_bytes` and `disk_inodes` are the file system's
     totals, 0 if unknown. `has_reserve`: the log has a reserve of disk space. (An older node has none of these.)
-    `certificate_days`: how long its certificate is still valid, None without TLS. `revoked_callers`: the names in
+    `certificate_days`: how long its certificate and all its authorities are still valid, None without TLS.
+    `expiring_authority`: the authority that ends then, "" if all last longer. `revoked_callers`: the names in
     revoked certificates that it refused in the last hour. `data_key` and `backup_key`: the names of the keys that
     encrypt its files and its backups, "" if none does. `last_backup`: when it last made a backup of the current state
     (since 1970), None if it didn't since it started. `schedule`: None if backup_to is not set. `advertised`: the raft
@@ -85,6 +86,7 @@ class NodeView:
     disk_inodes: int = 0
     has_reserve: bool = True
     certificate_days: float | None = None
+    expiring_authority: str = ""
     revoked_callers: tuple[str, ...] = ()
     data_key: str = ""
     backup_key: str = ""

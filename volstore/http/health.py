@@ -118,9 +118,7 @@ def _of_node(node: NodeView) -> list[str]:
     if node.last_sync_seconds > SLOW_SYNC and node.last_sync_age < SLOW_SYNC_COUNTS:
         found.append(f"the disk of {node.name} is slow: its last sync took {format_duration(node.last_sync_seconds)}")
     if node.certificate_days is not None and node.certificate_days < CERTIFICATE_DAYS:
-        found.append(
-            f"the certificate of {node.name} is valid for {max(node.certificate_days, 0):.0f} more days: renew it"
-        )
+        found.append(_of_certificate(node, node.certificate_days))
     if node.revoked_callers:
         found.append(
             f"{node.name} refused revoked certificates in the last hour, those of {', '.join(node.revoked_callers)}: "
@@ -130,6 +128,16 @@ def _of_node(node: NodeView) -> list[str]:
         found.append(f"{node.name} can't save or remove backups as its settings say: {node.schedule.fault}")
     found += _of_disk(node)
     return found
+
+
+def _of_certificate(node: NodeView, days: float) -> str:
+    left = f"is valid for {days:.0f} more days" if days > 0 else "has expired"
+    if node.expiring_authority:
+        return (
+            f"the authority {node.expiring_authority}, on which the certificate of {node.name} depends, {left}: "
+            "renew or replace that authority"
+        )
+    return f"the certificate of {node.name} {left}: renew it"
 
 
 def _of_disk(node: NodeView) -> list[str]:
