@@ -335,6 +335,21 @@ async def test_metrics_count_requests_by_their_routes(node: Node) -> None:
     assert found["volstore_raft_peer_lag_entries", "server1"] == 0
 
 
+@pytest.mark.parametrize(
+    ("accept", "is_text"),
+    [
+        ("application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5,*/*;q=0.1", True),
+        ("text/plain; version=0.0.4", True),
+        ("application/json, text/plain, */*", False),
+        ("*/*", False),
+    ],
+)
+async def test_a_scraper_gets_text_without_asking_for_a_format(node: Node, accept: str, is_text: bool) -> None:
+    status, answer = await node.do("GET", "/v1/metrics", headers={"Accept": accept})
+    assert status == 200
+    assert ("# TYPE volstore_raft_term gauge" if is_text else "Gauges") in answer
+
+
 async def test_metrics_have_nomads_shape_in_json(node: Node) -> None:
     await node.do("GET", "/v1/regions")
     status, answer = await node.do("GET", "/v1/metrics")

@@ -22,10 +22,16 @@ def _may_read(call: Call, state: State, rights: Rights) -> bool:
     return not call.service.settings.metrics_require_token or rights.acl.allows_area("agent", "read")
 
 
+def _is_scraper(accept: str) -> bool:
+    """Whether an `Accept` header asks for Prometheus' text. Clients that name JSON, too, get JSON."""
+    kinds = {one.partition(";")[0].strip() for one in accept.lower().split(",")}
+    return "application/json" not in kinds and not kinds.isdisjoint(("text/plain", "application/openmetrics-text"))
+
+
 def metrics_route(families: Callable[[], Iterable[Metric]]) -> Route:
     def reply(call: Call) -> Reply:
         kind = call.query.text("format")
-        if kind == "prometheus":
+        if kind == "prometheus" or (not kind and _is_scraper(call.origin.headers.get("Accept", ""))):
             return Reply(content=as_text(families()), headers={"Content-Type": CONTENT_TYPE_LATEST})
         if kind:
             raise ApiError(400, f'Invalid format: "{printable(kind, 32)}"; expected prometheus, or none for JSON')

@@ -38,7 +38,7 @@ from volstore.http.server.call import NO_ORIGIN, Call, Service
 from volstore.http.server.caller import HttpCaller, secret_of
 from volstore.http.server.connection import Connection
 from volstore.http.server.crowds import HEALTH, has_costly_head, waits_first
-from volstore.http.server.declaration import Operation, Read, Streaming, Write, is_noted
+from volstore.http.server.declaration import Read, Write, is_noted
 from volstore.http.server.denials import text_of
 from volstore.http.server.ignored import Ignored
 from volstore.http.server.incoming import (
@@ -266,7 +266,7 @@ class HttpServer:
         if caller.restricted and not path.startswith(HEALTH):
             self._rate.take(caller.name(self._registry.state))
         audited.begins(endpoint.name, caller, ids, query, always=is_noted(endpoint, method))
-        origin = origin_of(request, path, raw_query) if isinstance(endpoint, (Operation, Streaming)) else NO_ORIGIN
+        origin = origin_of(request, path, raw_query) if not isinstance(endpoint, (Read, Write)) else NO_ORIGIN
         limit = endpoint.body_limit(self._settings.max_body_bytes)
         stray = not limit and has_body(request)
         if caller.restricted and (endpoint.body is not None or stray or not isinstance(endpoint, Read)):
