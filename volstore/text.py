@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import re
+import shlex
 from collections.abc import Iterable
 from typing import Any
 
 _HOST = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9._-]*[A-Za-z0-9_])?", re.ASCII)
 _ADDRESS = re.compile(r"(?:\[(?P<six>[0-9A-Fa-f:.]+(?:%[\w.-]+)?)\]|(?P<host>[^\[\]:]*)):(?P<port>\d{1,5})", re.ASCII)
+_ESCAPES = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
 
 def host_and_port(address: str) -> tuple[str, int]:
@@ -43,6 +46,37 @@ def printable(text: str, also: str = "") -> str:
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() or c in also else c.encode("unicode_escape").decode() for c in text)
+
+
+def printable_json(text: str) -> str:
+    """The same JSON, with the unprintable characters in its strings escaped. `text` may be any piece of it."""
+    if text.replace("\n", "").isprintable():
+        return text
+    return "".join(c if c < "\x7f" or c.isprintable() else json.dumps(c)[1:-1] for c in text)
+
+
+def json_text(value: Any, **form: Any) -> str:
+    """`value` as JSON that is safe on a terminal. Letters of all scripts stay readable. `form` is for `json.dumps`."""
+    return printable_json(json.dumps(value, ensure_ascii=False, **form))
+
+
+def in_quotes(text: str) -> str:
+    """`text` as a string of HCL or YAML. JSON's `\\b`, `\\f` and pairs of surrogates aren't valid in both."""
+    return '"' + "".join(_ESCAPES.get(c) or (c if c.isprintable() else _code(c)) for c in text) + '"'
+
+
+def _code(character: str) -> str:
+    number = ord(character)
+    return f"\\u{number:04x}" if number <= 0xFFFF else f"\\U{number:08x}"
+
+
+def command_line(words: str, *ids: str, **options: str) -> str:
+    """A `volstore` command for people to copy. `words` are our own; `ids` and the values of `options` may be any text.
+
+    IDs follow `--`, so that none can pass for an option, as "-address=HOST" would.
+    """
+    flags = [f"-{name}={shlex.quote(value)}" for name, value in options.items()]
+    return " ".join(["volstore", words, *flags, *(["--", *map(shlex.quote, ids)] if ids else [])])
 
 
 def shortened(text: str, most: int) -> str:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import codecs
 import json
 import os
 import shlex
 import stat
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from http.client import HTTPException, HTTPResponse
 from urllib.parse import parse_qs, quote, urlsplit
 
@@ -18,6 +19,7 @@ from volstore.cli.output import Failed, complain, echo, failing
 from volstore.client import Connection, SyncClient
 from volstore.client.connection import servers_of
 from volstore.client.exchange import Request, request_of
+from volstore.text import json_text, printable_json
 
 _CREDENTIALS = ("X-Nomad-Token", "Authorization")
 _LONGEST_WAIT = 700.0
@@ -119,15 +121,23 @@ def _curl(connection: Connection, asked: Request, data: str | None) -> str:
 
 
 def _print(answer: HTTPResponse) -> None:
-    if answer.length and answer.headers.get_content_type() == "application/json":
+    kind = "" if answer.headers["Content-Encoding"] else answer.headers.get_content_type()
+    if answer.length and kind == "application/json":
         whole = b"".join(_pieces(answer))
         try:
-            echo(json.dumps(json.loads(whole), indent=4, ensure_ascii=False))
-        except ValueError:  # compressed, if a header asked for that
-            _write(whole)
-        return
-    for piece in _pieces(answer):
-        _write(piece)
+            echo(json_text(json.loads(whole), indent=4))
+        except ValueError:  # lines of JSON, or no JSON at all
+            _write_json([whole])
+    elif kind in ("application/json", "text/event-stream"):
+        _write_json(_pieces(answer))
+    else:
+        for piece in _pieces(answer):
+            _write(piece)
+
+
+def _write_json(pieces: Iterable[bytes]) -> None:
+    for text in codecs.iterdecode(pieces, "utf-8", "replace"):
+        _write(printable_json(text).encode())
 
 
 def _pieces(answer: HTTPResponse) -> Iterator[bytes]:

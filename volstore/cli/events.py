@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from datetime import datetime
 from typing import Any
 
@@ -11,7 +10,7 @@ import click
 from volstore.cli.arguments import SingleDash, connected
 from volstore.cli.output import complain, echo
 from volstore.client import SyncClient
-from volstore.text import printable
+from volstore.text import json_text, printable
 from volstore.topics import TOPICS
 
 _HELP = f"""Follow the changes in the registry, until you interrupt it.
@@ -34,7 +33,7 @@ def events(client: SyncClient, topics: tuple[str, ...], index: int | None, as_js
 
     for line in Follower(client, topics, index, lambda why: complain(f"# {why}")).lines():
         if as_json:
-            echo(json.dumps(line, separators=(",", ":"), ensure_ascii=False))
+            echo(json_text(line, separators=(",", ":")))
         elif "Missed" in line:
             missed = line["Missed"]
             complain(f"# no member has the events of the indexes {missed['From']} to {missed['To']} any more")

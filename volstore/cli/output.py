@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -15,7 +14,7 @@ import click
 
 from volstore.client import ClientError
 from volstore.private_files import replace_private
-from volstore.text import printable
+from volstore.text import json_text, printable
 
 if TYPE_CHECKING:
     from volstore.cli.template import Template
@@ -90,7 +89,11 @@ class CanNotPrint(Exception):
 
 
 def echo(text: str = "") -> None:
-    """Print a line. Raises CanNotPrint, BrokenPipeError."""
+    """Print lines, with control characters escaped: `text` may quote users. Raises CanNotPrint, BrokenPipeError."""
+    _write(printable(text, also="\n\t"))
+
+
+def _write(text: str) -> None:
     try:
         click.echo(text)
     except BrokenPipeError:
@@ -110,6 +113,7 @@ def _in_colour() -> bool:
 
 def fields(pairs: Sequence[tuple[str, object]]) -> None:
     """Print `Name = value` lines, with the equals signs aligned."""
+    pairs = [(printable(name), value) for name, value in pairs]
     width = max(len(name) for name, _ in pairs)
     for name, value in pairs:
         text = _cell(value)
@@ -117,7 +121,7 @@ def fields(pairs: Sequence[tuple[str, object]]) -> None:
         if _in_colour():
             label = click.style(label, bold=True)
             text = click.style(text, fg="red") if text in _BAD else text
-        echo(f"{label} = {text}")
+        _write(f"{label} = {text}")
 
 
 def describe(item: Mapping[str, Any]) -> None:
@@ -155,7 +159,7 @@ def _rich_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
 
 def print_json(value: Any) -> None:
     """Print JSON as Nomad's -json does: keys sorted, indented by four."""
-    echo(json.dumps(value, indent=4, sort_keys=True, ensure_ascii=False))
+    echo(json_text(value, indent=4, sort_keys=True))
 
 
 FORMS = ("table", "wide", "json", "jsonl", "yaml", "template")
@@ -183,7 +187,7 @@ class Form:
                 print_json(value)
             case "jsonl":
                 for item in value if isinstance(value, list) else [value]:
-                    echo(json.dumps(item, separators=(",", ":"), sort_keys=True, ensure_ascii=False))
+                    echo(json_text(item, separators=(",", ":"), sort_keys=True))
             case "yaml":
                 from volstore.cli.yaml import to_yaml
 
@@ -193,7 +197,7 @@ class Form:
                 from volstore.cli.template import TemplateError
 
                 try:
-                    echo(self.template.render(value))
+                    _write(self.template.render(value))  # scripts need the exact values
                 except TemplateError as error:
                     raise Failed(f"-t: {error}") from None
         return not self.for_people

@@ -6,10 +6,11 @@ import json
 import re
 from typing import Any
 
+from volstore.text import in_quotes
+
 _PLAIN = re.compile(r"[A-Za-z_/][\w./-]*( [\w./-]+)*", re.ASCII)
 _NO_STRINGS = frozenset(("true", "false", "yes", "no", "on", "off", "y", "n", "null"))
 """Words that YAML 1.1 reads as other values, in capitals, too."""
-_UNPRINTABLE = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff\ud800-\udfff]")
 
 
 def to_yaml(value: Any) -> str:
@@ -38,4 +39,4 @@ def _scalar(value: Any) -> str:
     """As in JSON, but without quotes if a string can't be mistaken for another value."""
     if isinstance(value, str) and _PLAIN.fullmatch(value) and value.lower() not in _NO_STRINGS:
         return value
-    return _UNPRINTABLE.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(value, ensure_ascii=False))
+    return in_quotes(value) if isinstance(value, str) else json.dumps(value)

@@ -7,6 +7,8 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
+from volstore.text import in_quotes, json_text
+
 Body = list[tuple[str, Any]]
 """The items of a block, in order: a text, a number, a list of texts, or the body of a block."""
 
@@ -22,7 +24,7 @@ _INTERPOLATION = re.compile(r"\$(?=\{)")
 
 def as_json(volumes: Sequence[dict[str, Any]]) -> str:
     """A body for `PUT /v1/volumes`."""
-    return json.dumps({"Volumes": volumes}, indent=4, sort_keys=True, ensure_ascii=False) + "\n"
+    return json_text({"Volumes": volumes}, indent=4, sort_keys=True) + "\n"
 
 
 def as_hcl(volume: dict[str, Any]) -> str:
@@ -103,5 +105,5 @@ def _value(value: Any) -> str:
 
 
 def _quoted(text: str) -> str:
-    """JSON's escapes are HCL's. `${` would begin an expression, in which quotes don't end the string."""
-    return _INTERPOLATION.sub(r"\\u0024", json.dumps(text, ensure_ascii=False))
+    """`${` would begin an expression, in which quotes don't end the string."""
+    return _INTERPOLATION.sub(r"\\u0024", in_quotes(text))

@@ -8,8 +8,26 @@ import { copying, section } from './pieces.js'
 /** @param {string} text */
 export const forShell = (text) => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`)
 
-/** A string in HCL, in which `${` and `%{` begin templates. @param {string} text */
-export const forHcl = (text) => JSON.stringify(text).replace(/[$%](?=\{)/g, (sign) => sign + sign)
+/** Characters that a terminal obeys or that can't be seen. */
+const UNPRINTABLE = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu
+/** @type {Record<string, string>} */
+const ESCAPES = { '\n': '\\n', '\r': '\\r', '\t': '\\t' }
+
+/** @param {string} character */
+function escaped(character) {
+  const digits = (character.codePointAt(0) ?? 0).toString(16)
+  return ESCAPES[character] ?? (digits.length > 4 ? `\\U${digits.padStart(8, '0')}` : `\\u${digits.padStart(4, '0')}`)
+}
+
+/** A string in HCL. It lacks JSON's `\b` and `\f`, and `${` and `%{` begin templates. @param {string} text */
+export function forHcl(text) {
+  const inner = text.replace(/["\\]/g, '\\$&').replace(UNPRINTABLE, escaped)
+  return `"${inner.replace(/[$%](?=\{)/g, '$&$&')}"`
+}
+
+/** JSON escapes a character beyond U+FFFF as its two halves. @param {unknown} value */
+const forJson = (value) =>
+  JSON.stringify(value, null, 2).replace(UNPRINTABLE, (one) => (one === '\n' ? one : one.split('').map(escaped).join('')))
 
 /** @param {Volume} volume */
 export function snippets(volume) {
@@ -19,10 +37,10 @@ export function snippets(volume) {
   const url = `${address}/v1/volume/csi/${encodeURIComponent(id)}?namespace=${encodeURIComponent(namespace)}`
   return section(
     'The same elsewhere',
-    snippet('volstore', `volstore volume status -address=${forShell(address)}${elsewhere} ${forShell(id)}`),
+    snippet('volstore', `volstore volume status -address=${forShell(address)}${elsewhere} -- ${forShell(id)}`),
     snippet('curl', `curl -H "X-Nomad-Token: $VOLSTORE_TOKEN" ${forShell(url)}`),
     snippet('Terraform', terraform(volume)),
-    snippet('JSON', JSON.stringify(volume, null, 2)),
+    snippet('JSON', forJson(volume)),
   )
 }
 
