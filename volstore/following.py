@@ -8,17 +8,21 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from http import HTTPStatus
 from http.client import HTTPException
 from itertools import count
 from typing import Any
 
 from volstore.client import ClientError, HttpError, SyncClient, members_of
+from volstore.client.connection import servers_of
 from volstore.client.members import LEARN_AGAIN, pause_after
 
 STREAM = "/v1/event/stream"
 SILENCE = 30.0
 """Seconds without a line after which a member counts as lost. It sends a heartbeat every 10."""
 _MOST_MEMBERS = 16
+_QUIET_ATTEMPTS = 4
 _NEVER = 2**64 - 1
 """An unreachable index: only the headers are needed."""
 
@@ -35,7 +39,8 @@ class Follower:
         start: int | None,
         lost: Callable[[str], None] = lambda why: None,
     ) -> None:
-        self._clients = [SyncClient(client.connection, SILENCE)]
+        given = client.connection
+        self._clients = [SyncClient(replace(given, address=one), SILENCE) for one in servers_of(given.address)]
         self._topics = [("topic", topic) for topic in topics]
         self._start = start
         self._next = 0
@@ -44,16 +49,28 @@ class Follower:
         self._may_learn = True
 
     def lines(self) -> Iterator[dict[str, Any]]:
-        """Yields lines without an end. Raises ClientError if the first member can't be reached, or if any refuses."""
-        newest, first = self._look(self._clients[0])
+        """Yields lines without an end. Raises ClientError if no member serves at the start, or if any refuses."""
+        client, newest, first = self._begin()
         self._next = newest + 1 if self._start is None else self._start or first
-        client = self._clients[0]
         self._learn_members(client)
         while True:
             before, client = client, self._choose()
             if client.connection != before.connection:
                 self._learn_members(client)
             yield from self._read(client)
+
+    def _begin(self) -> tuple[SyncClient, int, int]:
+        """The first member that serves streams, and its indexes. One without a leader still knows the others."""
+        errors: dict[str, ClientError] = {}
+        while client := next((one for one in self._clients if one.connection.address not in errors), None):
+            try:
+                return client, *self._look(client)
+            except ClientError as error:
+                _raise_if_final(error)
+                errors[client.connection.address] = error
+                if isinstance(error, HttpError) and error.status == HTTPStatus.SERVICE_UNAVAILABLE:
+                    self._learn_members(client)
+        raise next(iter(errors.values()))
 
     def _read(self, client: SyncClient) -> Iterator[dict[str, Any]]:
         """Read from one member until it is lost, or lacks events that another one has."""
@@ -63,10 +80,11 @@ class Follower:
                     if time.monotonic() - self._learned_at >= LEARN_AGAIN:
                         self._learn_members(client)
                     line = json.loads(read)
-                    if line.get("Index", 0) < self._next:
-                        continue
-                    if "Missed" in line and any(first <= self._next for first, _ in self._able()):
-                        return
+                    if "UnknownIndex" not in line.get("Missed", ()):
+                        if line.get("Index", 0) < self._next:
+                            continue
+                        if "Missed" in line and any(first <= self._next for first, _ in self._able()):
+                            return
                     self._next = line["Index"] + 1
                     yield line
             self._lost(f"{client.connection.address} ended the stream")
@@ -79,6 +97,8 @@ class Follower:
         for attempt in count():
             if able := self._able():
                 return able[0][1]
+            if attempt == _QUIET_ATTEMPTS:
+                self._lost("no member serves events now: each is away or has no leader; trying on")
             time.sleep(pause_after(attempt + 1))
         raise AssertionError("counting has no end")
 

@@ -76,3 +76,23 @@ async def test_members_that_join_are_learned_while_the_stream_runs(api: Api, mon
         await api.register(name)
         await lines(stream)
     assert [one.connection.address for one in follower._clients] == [api.url, "b", "a"]
+
+
+async def test_an_index_that_the_cluster_never_had_is_said_and_left(api):
+    stream = Follower(SyncClient(Connection(api.url)), (), 66).lines()
+    assert (await lines(stream))[0]["Missed"]["UnknownIndex"] == 65
+    index = await api.register("new")
+    assert (await lines(stream))[0]["Index"] == index
+
+
+async def test_it_begins_at_another_member_if_its_own_has_no_leader(api, monkeypatch):
+    index = await api.register("v")
+    async for alone in serve():
+        alone.registry.events.cut_off = True
+        monkeypatch.setattr("volstore.following.members_of", lambda asked: {})
+        with pytest.raises(ClientError, match="No cluster leader"):
+            await lines(Follower(SyncClient(Connection(alone.url)), (), index).lines())
+        found = await lines(Follower(SyncClient(Connection(f"{alone.url},{api.url}")), (), index).lines())
+        monkeypatch.setattr("volstore.following.members_of", lambda asked: {"s2": SyncClient(Connection(api.url))})
+        found += await lines(Follower(SyncClient(Connection(alone.url)), (), index).lines())
+        assert [line["Index"] for line in found] == [index, index]

@@ -17,7 +17,7 @@ _HELP = f"""Follow the changes in the registry, until you interrupt it.
 
 Topics: {", ".join(TOPICS)}. A key is an ID or a name; of volumes also a plugin's ID.
 
-When its server is lost, it goes on at another member, and misses nothing.
+When its server is lost or has no leader, it goes on at another member, and misses nothing.
 """
 
 
@@ -34,6 +34,11 @@ def events(client: SyncClient, topics: tuple[str, ...], index: int | None, as_js
     for line in Follower(client, topics, index, lambda why: complain(f"# {why}")).lines():
         if as_json:
             echo(json_text(line, separators=(",", ":")))
+        elif unknown := line.get("Missed", {}).get("UnknownIndex"):
+            complain(
+                f"# this cluster has never had index {unknown}: it is new, or has lost changes; "
+                f"going on after its index {line['Index']}"
+            )
         elif "Missed" in line:
             missed = line["Missed"]
             complain(f"# no member has the events of the indexes {missed['From']} to {missed['To']} any more")

@@ -136,13 +136,15 @@ async function read(stream, body) {
  * @param {Stream} stream @param {any} line
  */
 function eventsOf(stream, line) {
-  if (line.Index) stream.index = line.Index
+  if (line.Index !== undefined) stream.index = line.Index
   if (line.Missed)
     return [
       {
         Topic: 'Missed',
         Index: line.Index,
-        Summary: `changes ${line.Missed.From} to ${line.Missed.To} are no longer kept here`,
+        Summary: line.Missed.UnknownIndex
+          ? `this cluster has never had index ${line.Missed.UnknownIndex}: it is new, or has lost changes`
+          : `changes ${line.Missed.From} to ${line.Missed.To} are no longer kept here`,
       },
     ]
   return (line.Events ?? []).map((/** @type {any} */ { Payload: _, FilterKeys: __, ...event }) => ({

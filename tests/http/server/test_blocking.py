@@ -255,5 +255,5 @@ async def test_waits_are_capped_and_jittered(api: Api, monkeypatch: pytest.Monke
     ):
         monkeypatch.setattr(api.server._pipeline, "_random", lambda draw=draw: draw)
         monkeypatch.setattr(api.registry.watch, "_closed", False)
-        await api.get(f"{READ}?index=5{wait}")
+        await api.get(f"{READ}?index={max(api.registry.state.index, 1)}{wait}")
         assert waited[-1] == pytest.approx(expected, abs=0.5)

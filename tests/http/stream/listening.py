@@ -14,6 +14,10 @@ from tests.http.conftest import Api
 STREAM = "/v1/event/stream"
 
 
+async def caught_up() -> None:
+    """For an `EventStream` of a server that never lags."""
+
+
 class Listener:
     def __init__(self, response: aiohttp.ClientResponse) -> None:
         self.response = response

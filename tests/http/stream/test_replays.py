@@ -10,6 +10,7 @@ from contextlib import closing
 import pytest
 
 from tests.http.conftest import Api
+from tests.http.stream.listening import caught_up
 from volstore.http.server.caller import ANYBODY
 from volstore.http.stream import reading
 from volstore.http.stream.buffer import Entry
@@ -26,7 +27,9 @@ def stream_of(
 ) -> closing[EventStream]:
     registry, asked = api.registry, Topics(topics, "*")
     return closing(
-        EventStream(registry.events, lambda: registry.state, ANYBODY, asked, 0, turn, lambda: crowd, framed=False)
+        EventStream(
+            registry.events, lambda: registry.state, ANYBODY, asked, 0, turn, lambda: crowd, caught_up, framed=False
+        )
     )
 
 

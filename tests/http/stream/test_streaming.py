@@ -13,7 +13,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from tests.http.conftest import SETTINGS, Api, serve
-from tests.http.stream.listening import STREAM, listen
+from tests.http.stream.listening import STREAM, caught_up, listen
 from tests.process.agents import until
 from volstore.core.commands import BeginRestore, DeleteAllocation, ReplaceState, RestorePiece
 from volstore.http.server.caller import ANYBODY
@@ -95,14 +95,9 @@ async def test_an_index_begins_in_the_past_and_none_begins_with_all_that_is_ther
             assert [(await stream.told())["Index"] for _ in indexes[first:]] == indexes[first:]
 
 
-async def test_a_reader_that_is_ahead_of_this_node_hears_nothing_twice(api: Api) -> None:
-    await api.report_node()
-    index = api.registry.state.index
-    async with listen(api, f"index={index + 2}&topic=CSIVolume") as stream:
-        assert await stream.line() == {}
-        await api.register("seen-elsewhere")
-        await api.register("new")
-        assert (await stream.told())["Index"] == index + 2
+async def test_no_proxy_is_to_hold_a_stream_back(api: Api) -> None:
+    async with listen(api) as stream:
+        assert stream.response.headers["X-Accel-Buffering"] == "no"
 
 
 async def test_an_event_that_left_the_buffer_is_said_first(api: Api) -> None:
@@ -289,6 +284,7 @@ async def test_a_reader_that_falls_behind_the_buffer_is_let_go(api: Api) -> None
         0,
         partial(Pace().work.wait, ""),
         lambda: False,
+        caught_up,
         framed=False,
     )
     assert await stream.read() == b"{}\n"
@@ -315,6 +311,7 @@ async def test_others_have_their_turn_while_large_events_are_rendered_that_a_rea
         0,
         partial(Pace().work.wait, ""),
         lambda: False,
+        caught_up,
         framed=False,
     )
     assert await stream.read() == b"{}\n"

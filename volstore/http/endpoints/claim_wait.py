@@ -40,7 +40,7 @@ async def until_attached(call: Call, command: Command, outcome: Outcome) -> None
         why = waits(registry.state, row)
         if row.state == ATTACHED and not why:
             return
-        if loop.time() >= until or registry.watch.closed:
+        if loop.time() >= until or registry.watch.closed or registry.watch.cut_off:
             why = why or row.error or f"operation {row.operation_id} goes on"
             raise ApiError(
                 503,

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from volstore.core.acl.callers import Rights
-from volstore.core.errors import ApiError
+from volstore.core.errors import ApiError, NoLeader
 from volstore.core.state import State
 from volstore.http.json.replies import Reply
 from volstore.http.server.call import Call
@@ -38,6 +40,10 @@ def _start(call: Call) -> int:
 def _open(call: Call) -> Reply:
     registry = call.service.registry
     framed = _SERVER_SENT in call.origin.headers.get("Accept", "")
+
+    async def catch_up() -> None:
+        await registry.barrier(stale=False, deadline=asyncio.get_running_loop().time() + call.service.settings.deadline)
+
     stream = EventStream(
         registry.events,
         lambda: registry.state,
@@ -46,8 +52,12 @@ def _open(call: Call) -> Reply:
         _start(call),
         call.turn,
         call.is_in_a_crowd,
+        catch_up,
         framed=framed,
+        stale=call.query.stale,
     )
+    if registry.events.cut_off and not call.query.stale:
+        raise NoLeader
     registry.events.check_room()
     return Reply(
         stream=stream,
@@ -69,6 +79,7 @@ STREAM = Streaming(
     need=_allowed,
     summary="Follow changes: a line of JSON for each index",
     answer=LineView,
-    parameters=("topic", "index"),
+    parameters=("topic", "index", "stale"),
+    statuses=(503,),
     open=_open,
 )

@@ -76,6 +76,7 @@ def _unpacked(reply: Reply) -> Answer:
         return Answer(reply.status, {**reply.headers, **_JSON_HEADERS}, reply.json.raw)
     headers = {**reply.headers, "Server": "volstore"}
     if reply.stream is not None:
+        headers["X-Accel-Buffering"] = "no"  # Otherwise nginx holds the lines back until its buffer is full.
         return Answer(reply.status, headers, b"", reply.stream)
     if reply.content is not None:
         return Answer(reply.status, headers, reply.content)

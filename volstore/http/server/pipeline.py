@@ -37,6 +37,11 @@ Foresee = Callable[[State, Command], Refusal | None]
 _WRITTEN = Contact(last_contact=0, known_leader=True)
 _IN_STEP = 150
 """Milliseconds: a node with an older state lags. By default three heartbeats come in this time."""
+UNKNOWN_INDEX = "X-Volstore-Unknown-Index"
+"""Header with the index of a blocking query, if the cluster has never had it."""
+UNKNOWN_INDEX_WAIT = 10.0
+"""The most seconds that such a query waits. Nomad's clients may wait for an index that is still to come, and would ask
+in a tight loop if they were answered at once."""
 
 
 class Pipeline:
@@ -95,8 +100,14 @@ class Pipeline:
         blocks = index and endpoint.blocking
         if not (blocks and await self._may_wait_at_once(endpoint, call)):
             contact = await self._authorized(endpoint, call)
+        began = _now() if blocks else 0.0
+        unknown = blocks and index > registry.state.index and await _never_had(call, index, wait)
+        if unknown:
+            if "changes" in endpoint.known and call.query.flag("changes"):
+                raise ApiError(410, f"this cluster has never had index {index}: read the whole list again")
+            wait = min(wait, UNKNOWN_INDEX_WAIT)
         if blocks and call.caller.may_wait(registry.state):
-            until = _now() + wait * (1 + self._random() * WAIT_JITTER)
+            until = began + wait * (1 + self._random() * WAIT_JITTER)
             with self._waiters.one(call.caller.name(registry.state)):
                 contact = await self._wait(endpoint, question, index, until, call) or contact
             if contact is not None:
@@ -107,6 +118,8 @@ class Pipeline:
             await call.audited.attempted()
         state = registry.state
         headers = freshness(max(state.index, 1), contact)
+        if unknown and index > state.index:
+            headers[UNKNOWN_INDEX] = str(index)
         try:
             if endpoint.is_costly:
                 with call.in_slices():
@@ -166,6 +179,8 @@ class Pipeline:
             if moved and not registry.watch.defers(registry.state, topic, plugin_id, index):
                 break
             await registry.watch.wait(topic, until, plugin_id, caller.sources(registry.state))
+            if registry.watch.cut_off and not _takes_any_age(call):
+                raise NoLeader
             # Any barrier since the query began makes its answer linearizable. "Nothing changed" gets a new one, and so
             # does a node that lags: such answers could be minutes old.
             is_news = loop.time() < until and await _is_in_step(call)
@@ -305,7 +320,7 @@ class Pipeline:
             # 0 means that this node leads. After a pause it may no longer lead, so it must ask.
             if contact.known_leader and 0 < contact.last_contact <= max_stale * 1000:
                 return contact
-        return await registry.barrier(stale=call.query.stale and max_stale is None, deadline=deadline, began=began)
+        return await registry.barrier(stale=_takes_any_age(call), deadline=deadline, began=began)
 
 
 def _now() -> float:
@@ -315,6 +330,22 @@ def _now() -> float:
 async def _is_in_step(call: Call) -> bool:
     contact = await call.service.registry.barrier(stale=True, deadline=0.0)
     return contact.known_leader and contact.last_contact <= _IN_STEP
+
+
+def _takes_any_age(call: Call) -> bool:
+    return call.query.stale and call.query.max_stale is None
+
+
+async def _never_had(call: Call, index: int, wait: float) -> bool:
+    """Whether `index` is ahead of the cluster, not only of this server. The call has passed its barrier. If that allows
+    an old state, the leader is asked for at most `wait` seconds; without an answer, the index counts as known."""
+    registry = call.service.registry
+    if call.query.stale or call.query.max_stale is not None:
+        try:
+            await registry.barrier(stale=False, deadline=_now() + min(wait, call.service.settings.deadline))
+        except NoLeader:
+            return False
+    return index > max(registry.state.index, 1)
 
 
 def _foreseen(state: State, foresee: Foresee, command: Command, key: Idempotency | None) -> Refusal | None:

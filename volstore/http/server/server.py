@@ -52,6 +52,7 @@ from volstore.http.server.incoming import (
     target_of,
     too_large,
 )
+from volstore.http.server.leaderless import watch_for_leader
 from volstore.http.server.limits import RequestRate, WaitersOfCallers
 from volstore.http.server.listener import HttpListener, listen, room_for
 from volstore.http.server.openapi import document_route
@@ -107,6 +108,7 @@ class HttpServer:
         self._runner: web.ServerRunner | None = None
         self._plain: PlainConnections | None = None
         self._listener: HttpListener | None = None
+        self._leaderless: asyncio.Task[None] | None = None
         self.admission = Admission(room_for(settings.max_connections), settings.max_connections_per_client)
 
     async def start(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> str:
@@ -133,6 +135,7 @@ class HttpServer:
         self._listener = HttpListener(
             listening, self.admission, connection, tls, self._pace, handshake_timeout=self._settings.head_deadline
         )
+        self._leaderless = loop.create_task(watch_for_leader(self._registry, lambda: self._settings.deadline))
         bound = listening.getsockname()
         return join_address(bound[0], bound[1])
 
@@ -140,6 +143,10 @@ class HttpServer:
         """Answer blocking queries with the present state, finish running requests, and close the connections."""
         self._registry.watch.close()
         self._registry.events.close()
+        if self._leaderless is not None:
+            self._leaderless.cancel()
+            await asyncio.wait([self._leaderless])
+            self._leaderless = None
         if self._listener is not None:
             await self._listener.close()
             self._listener = None

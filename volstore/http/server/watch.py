@@ -115,6 +115,8 @@ class Watch:
     """All waiters of this server, at most `limit`; a further one is refused with `Overloaded`."""
 
     def __init__(self, limit: int = MAX_WAITERS) -> None:
+        self.cut_off = False
+        """This server has had no leader for some seconds (leaderless.py)."""
         self._limit = limit
         self._count = 0
         self._closed = False
@@ -214,7 +216,7 @@ class Watch:
         return [cause]
 
     def wake_all(self) -> None:
-        """Wake all waiters: a snapshot replaced the state, so any answer may have changed."""
+        """Wake all waiters: any answer may have changed, as when a snapshot replaced the state."""
         self._only_recounts_after = math.inf
         self._recounts.clear()
         for topic in list(self._groups):

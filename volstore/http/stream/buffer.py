@@ -85,6 +85,8 @@ class EventBuffer:
         self.installed = 0
         """How often a snapshot replaced the state: listeners missed the changes in between."""
         self.closed = False
+        self.cut_off = False
+        """This server has had no leader for some seconds (server/leaderless.py)."""
         self.streams = 0
         self._entries: dict[int, Entry] = {}
         self._date = 0
@@ -182,6 +184,9 @@ class EventBuffer:
         if not self._sleepers.groups:
             self._sleepers.place, self._subjects_of = Place(self.end, 0), subjects_of
         return self._sleepers.sleep(subjects, until)
+
+    def wake_all(self) -> None:
+        self._sleepers.wake_all()
 
     def close(self) -> None:
         """End all streams: the node stops."""

@@ -67,10 +67,12 @@ class EventView(View):
 
 
 class MissedView(View, kw_only=True):
-    """A range of indexes whose events this node doesn't have, both ends included."""
+    """A range of indexes whose events this node doesn't have, both ends included. `UnknownIndex`: the client has
+    seen this index, but the cluster has never had it. So the client's data are another cluster's, or lost."""
 
     from_: int = field(name="From")
     to: int
+    unknown_index: int | UnsetType = UNSET
 
 
 class LineView(View, kw_only=True):
@@ -159,6 +161,12 @@ def line_of(entry: Entry, shown: list[Rendered]) -> bytes:
 def missed_line(first: int, last: int) -> bytes:
     """The line about indexes that aren't in this node's buffer, from `first` to `last`."""
     return b'{"Events":[],"Index":%d,"Missed":{"From":%d,"To":%d}}\n' % (last, first, last)
+
+
+def unknown_index_line(unknown: int, newest: int) -> bytes:
+    """The line for a client that has seen an index after the cluster's `newest`: it has missed everything."""
+    missed = b'{"From":%d,"To":%d,"UnknownIndex":%d}' % (min(1, newest), newest, unknown)
+    return b'{"Events":[],"Index":%d,"Missed":%b}\n' % (newest, missed)
 
 
 def _end(entry: Entry) -> bytes:

@@ -8,10 +8,11 @@ from collections.abc import Awaitable, Callable, Iterable
 import structlog
 
 from volstore.core.acl.rights import Acl
+from volstore.core.errors import NoLeader
 from volstore.core.state import State
 from volstore.http.server.caller import Denied, HttpCaller
 from volstore.http.stream.buffer import ENTRIES_AT_ONCE, PIECE_BYTES, Entry, EventBuffer
-from volstore.http.stream.lines import HEARTBEAT, line_of, missed_line, render
+from volstore.http.stream.lines import HEARTBEAT, line_of, missed_line, render, unknown_index_line
 from volstore.http.stream.sleepers import Subject
 from volstore.http.stream.topics import Topics, marks_at_a_glance, marks_of, sees, subjects_at_a_glance, subjects_of
 
@@ -25,13 +26,16 @@ _log = structlog.get_logger("volstore.http")
 
 class EventStream:
     """`start`: the first FSM index; 0: everything in the buffer. `framed`: as server-sent events. Call `read` until it
-    returns nothing, then `close`. Each piece checks the reader's rights; without them the stream ends.
+    returns nothing, then `close`. Each piece checks the reader's rights; without them the stream ends. It also ends
+    when the server is cut off from the leader, unless it may be `stale`. `catch_up` waits until the state has all that
+    the cluster has committed, or raises NoLeader.
     """
 
     __slots__ = (
         "_acl",
         "_buffer",
         "_caller",
+        "_catch_up",
         "_framed",
         "_greeted",
         "_installed",
@@ -41,6 +45,7 @@ class EventStream:
         "_opened",
         "_seen",
         "_sending",
+        "_stale",
         "_state",
         "_told",
         "_topics",
@@ -56,14 +61,18 @@ class EventStream:
         start: int,
         turn: Callable[[], Awaitable[None]],
         is_in_a_crowd: Callable[[], bool],
+        catch_up: Callable[[], Awaitable[None]],
         *,
         framed: bool,
+        stale: bool = False,
     ) -> None:
         self._buffer = buffer
         self._state = state
         self._caller = caller
         self._topics = topics
+        self._catch_up = catch_up
         self._framed = framed
+        self._stale = stale
         self._next = buffer.place_of(start)
         self._turn = turn
         self._is_in_a_crowd = is_in_a_crowd
@@ -94,8 +103,10 @@ class EventStream:
         while True:
             if self._next < self._news or (self._next < buffer.end and (lags or self._is_in_a_crowd())):
                 await self._turn()
-            if buffer.closed or not self._may_go_on():
+            if buffer.closed or (buffer.cut_off and not self._stale) or not self._may_go_on():
                 return b""
+            if self._is_ahead():
+                return await self._check_start()
             if self._installed != buffer.installed:
                 self._installed, self._next = buffer.installed, buffer.first
                 if missed := self._missed():
@@ -116,6 +127,23 @@ class EventStream:
             else:
                 place = await buffer.wait(self._topics.subjects, self._subjects_of, until)
                 self._next, self._seen = max(self._next, place.number), max(self._seen, place.seen)
+
+    def _is_ahead(self) -> bool:
+        """Whether the reader has seen an index that this server lacks. Reads of an empty state name index 1."""
+        return self._seen > max(self._state().index, 1)
+
+    async def _check_start(self) -> bytes:
+        """Either this server lags, or the cluster has never had the reader's index. Then the reader is told so, and the
+        stream goes on from the present."""
+        try:
+            await self._catch_up()
+        except NoLeader:
+            return self._frame(HEARTBEAT)
+        if not self._is_ahead():
+            return self._frame(HEARTBEAT)
+        unknown, self._seen = self._seen, self._state().index
+        self._next, self._installed = self._buffer.end, self._buffer.installed
+        return self._frame(unknown_index_line(unknown, self._seen), self._seen)
 
     def _subjects_of(self, entry: Entry) -> Iterable[Subject] | None:
         if (subjects := subjects_at_a_glance(entry)) is not None:
