@@ -16,7 +16,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.backup.archive import BackupMeta, BadBackup, digest_header, pack, unpack
+from volstore.backup.archive import BARE_LAYOUT, BackupMeta, BadBackup, digest_header, pack, unpack
 
 STATE = b"some state " * 500
 META = BackupMeta("2-7-1", 7, 2, len(STATE), cluster_id="c", time="2023-11-14T22:13:20Z", build="0.1.0")
@@ -33,8 +33,8 @@ def archive(entries: dict[str, bytes], kind: bytes = tarfile.REGTYPE) -> bytes:
     return packed.getvalue()
 
 
-def entries() -> dict[str, bytes]:
-    with tarfile.open(fileobj=io.BytesIO(PACKED), mode="r:gz") as read:
+def entries(packed: bytes = PACKED) -> dict[str, bytes]:
+    with tarfile.open(fileobj=io.BytesIO(packed), mode="r:gz") as read:
         # None is for folders alone, of which it has none.
         return {entry.name: read.extractfile(entry).read() for entry in read}  # type: ignore[union-attr]
 
@@ -75,8 +75,24 @@ def test_the_state_is_built_like_one_of_nomad() -> None:
     assert rows.tell() == len(state)
 
 
-def test_a_backup_from_before_that_is_read() -> None:
-    assert unpack(summed({"state.bin": STATE})) == (META, STATE)
+@pytest.mark.parametrize("bare", [True, False])
+def test_a_backup_that_names_no_layout_is_read(bare: bool) -> None:
+    said = {name: value for name, value in json.loads(META.encode()).items() if name != "Layout"}
+    changes = {"meta.json": json.dumps(said).encode(), **({"state.bin": STATE} if bare else {})}
+    assert unpack(summed(changes)) == (META, STATE)
+
+
+def test_the_bare_layout_has_the_state_alone() -> None:
+    packed = pack(META, [STATE], BARE_LAYOUT)
+    found = entries(packed)
+    assert (found["state.bin"], json.loads(found["meta.json"])["Layout"]) == (STATE, 1)
+    assert unpack(packed) == (META, STATE)
+
+
+@pytest.mark.parametrize(("layout", "text"), [(3, "layout 3, this volstore reads 1 and 2"), (1, "have layout 1")])
+def test_a_layout_that_is_unknown_or_untrue_is_refused(layout: int, text: str) -> None:
+    with pytest.raises(BadBackup, match=text):
+        unpack(described(Layout=layout))
 
 
 def test_nothing_follows_the_end_of_the_archive() -> None:

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from cluster.storage.sealing import Keyring, key_id_of, key_name
 from tests.backup.test_archive import META, PACKED, STATE, archive
 from volstore.backup import sealed as sealed_backup
-from volstore.backup.archive import BackupMeta, BadBackup, pack, unpack
+from volstore.backup.archive import BARE_LAYOUT, BackupMeta, BadBackup, pack, unpack
 from volstore.backup.sealed import BLOCK_BYTES, BackupKeys
 
 KEY, OTHER = bytes(32), bytes([1]) * 32
@@ -35,7 +35,7 @@ def entries(packed: bytes) -> dict[str, bytes]:
 
 def forged(meta: BackupMeta, state: bytes) -> bytes:
     """A backup with this content, whose sums and size are correct."""
-    described = replace(meta, size=len(state)).encode()
+    described = replace(meta, size=len(state)).encode(BARE_LAYOUT)
     sums = "".join(f"{sha256(d).hexdigest()}  {n}\n" for n, d in (("meta.json", described), ("state.bin", state)))
     return archive({"meta.json": described, "state.bin": state, "SHA256SUMS": sums.encode()})
 

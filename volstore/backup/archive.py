@@ -1,9 +1,12 @@
 """A backup as one file: the gzipped tar that Nomad's `operator snapshot` commands read, made and checked here.
 
 It holds `meta.json`, `state.bin` and `SHA256SUMS`. `state.bin` has the state as `volstore.core.snapshot` writes it,
-secrets included, or that state encrypted by `volstore.backup.sealed`. It begins like a snapshot of Nomad's, because
-`nomad operator snapshot inspect` of Nomad 1.11 decodes it. Packing and unpacking hash and compress the whole state:
-don't do it on the event loop.
+secrets included, or that state encrypted by `volstore.backup.sealed`. Packing and unpacking hash and
+compress the whole state: don't do it on the event loop.
+
+`Layout` in `meta.json` says how the state lies in `state.bin`. In layout 1 it is alone. In layout 2 it is the one row
+of a snapshot of Nomad's, because `nomad operator snapshot inspect` of Nomad 1.11 decodes the file. Where `Layout` is
+missing, the first bytes tell.
 """
 
 from __future__ import annotations
@@ -22,6 +25,10 @@ from typing import Any
 
 FORMAT, SEALED_FORMAT = 1, 2
 """A sealed backup has its own version, so that an older volstore refuses it clearly."""
+BARE_LAYOUT, LAYOUT = 1, 2
+"""The layout that every release reads, and the newest."""
+LAYOUT_HEADER = "X-Volstore-Backup-Layout"
+"""In a request, the newest layout that the client reads. In the answer, that of the file."""
 LARGEST_STATE = (4 << 30) - 1
 """The most bytes that a backup's state may unpack to; more is an attack."""
 _LARGEST_TEXT = 1 << 20
@@ -55,12 +62,13 @@ class BackupMeta:
     build: str = ""
     key: str = ""
 
-    def encode(self) -> bytes:
+    def encode(self, layout: int = LAYOUT) -> bytes:
         said = {
             "Build": self.build,
             "ClusterID": self.cluster_id,
             "ID": self.id,
             "Index": self.index,
+            "Layout": layout,
             "Size": self.size,
             "Term": self.term,
             "Time": self.time,
@@ -71,15 +79,15 @@ class BackupMeta:
         return json.dumps(said, sort_keys=True).encode()
 
 
-def pack(meta: BackupMeta, chunks: Iterable[bytes]) -> bytes:
+def pack(meta: BackupMeta, chunks: Iterable[bytes], layout: int = LAYOUT) -> bytes:
     """The whole file. `meta.size` must be the total size of the chunks."""
-    state = bytearray(_ROW + _length.pack(meta.size))
+    state = bytearray(b"" if layout == BARE_LAYOUT else _ROW + _length.pack(meta.size))
     before = len(state)
     for chunk in chunks:
         state += chunk
     if len(state) - before != meta.size:
         raise ValueError(f"the state has {len(state) - before} bytes, its meta says {meta.size}")
-    described = meta.encode()
+    described = meta.encode(layout)
     sums = f"{sha256(described).hexdigest()}  {_META}\n{sha256(state).hexdigest()}  {_STATE}\n".encode()
     packed = io.BytesIO()
     # mtime 0 and fixed owners: the same state gives the same file.
@@ -149,8 +157,11 @@ def _checked(entries: dict[str, _Entry]) -> tuple[BackupMeta, int]:
     for name in (_META, _STATE):
         if expected.get(name) != entries[name].digest:
             raise BadBackup(f"the backup is damaged: the SHA-256 of {name} is not what SHA256SUMS says")
-    meta, state = _meta(entries[_META].head), entries[_STATE]
-    before = len(_ROW) + _length.size if state.head.startswith(_ROW) else 0  # older backups have only the state
+    (meta, layout), state = _meta(entries[_META].head), entries[_STATE]
+    in_row = state.head.startswith(_ROW)
+    if layout is not None and in_row != (layout != BARE_LAYOUT):
+        raise BadBackup(f"the backup is damaged: {_STATE} doesn't have layout {layout}, as {_META} says")
+    before = len(_ROW) + _length.size if in_row else 0
     if meta.size != state.size - before:
         raise BadBackup(f"the backup is damaged: its state has {state.size - before} bytes, not {meta.size}")
     return meta, state.start + before
@@ -186,13 +197,19 @@ def _sums(text: bytes) -> dict[str, str]:
     return sums
 
 
-def _meta(text: bytes) -> BackupMeta:
+def _meta(text: bytes) -> tuple[BackupMeta, int | None]:
+    """The meta, and the layout if it names one."""
     try:
         value: Any = json.loads(text)
         version = value["Version"]
         if version not in (FORMAT, SEALED_FORMAT):
             raise BadBackup(
                 f"the backup has version {version}, this volstore reads {FORMAT} and {SEALED_FORMAT}: upgrade it"
+            )
+        layout = value.get("Layout")
+        if layout not in (None, BARE_LAYOUT, LAYOUT):
+            raise BadBackup(
+                f"the backup has layout {layout!r:.20}, this volstore reads {BARE_LAYOUT} and {LAYOUT}: upgrade it"
             )
         numbers = [value["Index"], value["Term"], value["Size"]]
         if not all(isinstance(number, int) and number >= 0 for number in numbers):
@@ -205,4 +222,4 @@ def _meta(text: bytes) -> BackupMeta:
             raise
         raise BadBackup("the backup's meta.json can't be read") from None
     index, term, size = numbers
-    return BackupMeta(texts[0], index, term, size, version, *texts[1:])
+    return BackupMeta(texts[0], index, term, size, version, *texts[1:]), layout

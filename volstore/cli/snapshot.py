@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 
 import click
 
-from volstore.backup.archive import BackupMeta, BadBackup, digest_header, unpack
+from volstore.backup.archive import LAYOUT, LAYOUT_HEADER, BackupMeta, BadBackup, digest_header, unpack
 from volstore.cli.arguments import Group, connected, output_options, reading
 from volstore.cli.moment import MOMENT, read_moment
 from volstore.cli.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
@@ -24,6 +24,8 @@ BUILDING = 660.0
 """Seconds to wait for a server to build a state from its log."""
 INCOMPLETE = 3
 """The exit code if the backup may lack writes that its server has."""
+_NEWEST = {LAYOUT_HEADER: str(LAYOUT)}
+"""Asked for in a header: a server that has only one layout would refuse a parameter."""
 
 
 @click.group(cls=Group)
@@ -95,7 +97,7 @@ def fetch(
     elif transient:
         content, headers = _uncounted(client, path)
     else:
-        content, headers = client.transfer("GET", path)
+        content, headers = client.transfer("GET", path, headers=_NEWEST)
     if headers.get("Digest", "") != digest_header(content):
         raise Failed("Error saving the snapshot: it was damaged in transit; try again")
     return content, _checked(content, "what the server sent"), int(headers.get("X-Volstore-Unapplied", "0"))
@@ -104,23 +106,23 @@ def fetch(
 def _uncounted(client: SyncClient, path: str) -> tuple[bytes, Headers]:
     """Fetch it so that it doesn't silence the alert about old backups. Older servers refuse the parameter."""
     try:
-        return client.transfer("GET", f"{path}?transient=true")
+        return client.transfer("GET", f"{path}?transient=true", headers=_NEWEST)
     except HttpError as error:
         if error.status != HTTPStatus.BAD_REQUEST:
             raise
-        return client.transfer("GET", path)
+        return client.transfer("GET", path, headers=_NEWEST)
 
 
 def _of_past(client: SyncClient, path: str) -> tuple[bytes, Headers]:
     """Fetch it from the first server whose log reaches back that far."""
     try:
-        return SyncClient(client.connection, timeout=BUILDING).transfer("GET", path)
+        return SyncClient(client.connection, timeout=BUILDING).transfer("GET", path, headers=_NEWEST)
     except HttpError as error:
         if error.status != HTTPStatus.GONE:
             raise
         for member in members_of(client).values():
             with suppress(ClientError):
-                return SyncClient(member.connection, timeout=BUILDING).transfer("GET", path)
+                return SyncClient(member.connection, timeout=BUILDING).transfer("GET", path, headers=_NEWEST)
         raise
 
 

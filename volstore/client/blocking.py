@@ -101,9 +101,11 @@ class SyncClient:
         found, headers = self.ask("GET", path, parameters)
         return found, headers.get("X-Nomad-NextToken", "")
 
-    def transfer(self, method: str, path: str, content: bytes | None = None) -> tuple[bytes, Headers]:
+    def transfer(
+        self, method: str, path: str, content: bytes | None = None, *, headers: Mapping[str, str] | None = None
+    ) -> tuple[bytes, Headers]:
         """Send or fetch bytes: the answer's body and headers. `path` may have a query; no namespace is added."""
-        answer = _run(self._client.ask(method, path, {"namespace": ""}, content))
+        answer = _run(self._client.ask(method, path, {"namespace": ""}, content, headers=headers))
         return answer.body, answer.headers
 
     def endless(self, path: str, parameters: Sequence[tuple[str, str]]) -> AbstractContextManager[HTTPResponse]:

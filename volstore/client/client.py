@@ -192,9 +192,20 @@ class Client:
         """
         return (await self.ask(method, path, parameters, body)).json
 
-    async def ask(self, method: str, path: str, parameters: Mapping[str, str] = _NONE, body: Any = None) -> Answer:
-        """As `request`, but the answer as it came, with its headers. A `body` of bytes is sent as it is."""
+    async def ask(
+        self,
+        method: str,
+        path: str,
+        parameters: Mapping[str, str] = _NONE,
+        body: Any = None,
+        *,
+        headers: Mapping[str, str] | None = None,
+    ) -> Answer:
+        """As `request`, but the answer as it came, with its headers. A `body` of bytes is sent as it is.
+        `headers`: further ones of the request."""
         asked = request_of(self.connection, method, path, parameters.items(), body, self._timeout)
+        if headers:
+            asked = asked._replace(headers={**asked.headers, **headers})
         return accepted(await self._members.ask(asked), self.connection)
 
     async def _claim(self, volume_id: str, body: Mapping[str, str], namespace: str, key: str = "") -> Any:

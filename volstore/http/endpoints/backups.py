@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import time
 from collections.abc import Iterable
 from dataclasses import replace
@@ -74,7 +75,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
 
     async def save(call: Call) -> Reply:
         registry, moment = call.service.registry, call.query.text("as_of")
-        transient = call.query.flag("transient")
+        transient, layout = call.query.flag("transient"), _layout(call)
         if call.query.flag("from_log"):
             await admin.replayed()
         deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
@@ -91,12 +92,13 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             chunks, index, nanoseconds = registry.state.capture().chunks(), registry.state.index, time.time_ns()
         meta = _meta(node, index, nanoseconds)
         call.audited.concerns((meta.id,))
-        content, digest = await asyncio.to_thread(_packed, meta, chunks, keys)
+        content, digest = await asyncio.to_thread(_packed, meta, chunks, keys, layout)
         if not moment and not transient:
             admin.backup_made()
         headers = {
             "Content-Type": "application/gzip",
             "Digest": digest,
+            backup.LAYOUT_HEADER: str(layout),
             "X-Nomad-Index": str(max(index, 1)),
             "X-Nomad-KnownLeader": "true" if contact.known_leader else "false",
             "X-Nomad-LastContact": str(contact.last_contact),
@@ -175,14 +177,27 @@ def _meta(node: NodeView, index: int, nanoseconds: int) -> BackupMeta:
     )
 
 
-def _packed(meta: BackupMeta, pieces: Iterable[bytes], keys: BackupKeys) -> tuple[bytes, str]:
+def _layout(call: Call) -> int:
+    """The newest layout that the client reads. The first release's command line reads only the bare one. It asks for
+    none, and unlike curl and Nomad's it sends no User-Agent. Raises ApiError 400."""
+    asked = call.origin.headers.get(backup.LAYOUT_HEADER)
+    if asked is None:
+        return backup.LAYOUT if call.origin.headers.get("User-Agent") else backup.BARE_LAYOUT
+    if not re.fullmatch(r"[1-9][0-9]{0,8}", asked):
+        raise ApiError(400, f"validation: {backup.LAYOUT_HEADER} takes a whole number from 1")
+    return min(int(asked), backup.LAYOUT)
+
+
+def _packed(
+    meta: BackupMeta, pieces: Iterable[bytes], keys: BackupKeys, layout: int = backup.LAYOUT
+) -> tuple[bytes, str]:
     """The file, and its `Digest` header."""
     chunks = list(pieces)
     meta = replace(meta, size=sum(map(len, chunks)))
     if keys.seals:
         meta, sealed = keys.seal(meta, chunks)
         chunks = [sealed]
-    content = backup.pack(meta, chunks)
+    content = backup.pack(meta, chunks, layout)
     _log.info("backup_made", index=meta.index, bytes=len(content), sealed=keys.seals)
     return content, backup.digest_header(content)
 

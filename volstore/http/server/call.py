@@ -46,8 +46,8 @@ class Service:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Origin:
-    """The original request, for forwarding. `target`: path and query. `headers`: those that identify the caller.
-    `hops`: the number of nodes that forwarded it already.
+    """The original request, for forwarding. `target`: path and query. `headers`: those that identify the caller,
+    or choose the answer's form. `hops`: the number of nodes that forwarded it already.
     """
 
     method: str = "GET"

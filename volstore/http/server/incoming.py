@@ -8,6 +8,7 @@ import hashlib
 from aiohttp import HttpVersion10, web
 from aiohttp.web_request import BaseRequest
 
+from volstore.backup.archive import LAYOUT_HEADER
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Idempotency
 from volstore.http.json.parameters import Query
@@ -27,7 +28,7 @@ _LARGE_BODY_DEADLINE = 600.0
 _JOINED_APART = 1024 * 1024
 """From this number of bytes on, `bytes.join` lets other threads run."""
 _WHO_ASKS = ("X-Nomad-Token", "Authorization", "X-Request-Id")
-_HOW_TO_STREAM = ("Accept", "Last-Event-ID")
+_HOW_TO_ANSWER = ("Accept", "Last-Event-ID", "User-Agent", LAYOUT_HEADER)
 
 
 def check_head(request: BaseRequest, settings: HttpSettings) -> None:
@@ -77,7 +78,7 @@ def origin_of(request: Incoming, path: str, raw_query: str) -> Origin:
     return Origin(
         request.method,
         f"{path}?{raw_query}" if raw_query else path,
-        {name: request.headers[name] for name in (*_WHO_ASKS, *_HOW_TO_STREAM) if name in request.headers},
+        {name: request.headers[name] for name in (*_WHO_ASKS, *_HOW_TO_ANSWER) if name in request.headers},
         int(hops) if hops in ("1", "2") else 0,
     )
 
