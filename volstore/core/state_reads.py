@@ -103,6 +103,9 @@ class StateReads:
     def namespace(self, name: str) -> Namespace | None:
         return self._namespaces.get(name)
 
+    def namespace_count(self) -> int:
+        return len(self._namespaces)
+
     def namespaces(self) -> list[Namespace]:
         """By name."""
         return sorted(self._namespaces, key=lambda row: row.name)

@@ -20,6 +20,7 @@ from volstore.core.acl.rights import (
     NamedRule,
     Rules,
     glob_matches,
+    most_specific,
 )
 
 NAMES = ("default", "prod", "prod-web", "prod-db", "test")
@@ -155,3 +156,23 @@ def test_nothing_is_granted_beside_a_denial(policies: list[Rules], name: str) ->
 def test_a_right_that_no_policy_names_is_granted_nowhere(policies: list[Rules], name: str, capability: str) -> None:
     named = any(capability in rule.capabilities for policy in policies for rule in policy.namespaces)
     assert named or not Acl(policies).allows(capability, name)
+
+
+@given(st.lists(st.text("ab*", max_size=6), max_size=60), st.lists(st.text("ab*", max_size=7), unique=True))
+def test_the_tree_of_globs_chooses_what_trying_each_one_does(globs, names):
+    policies = [
+        Rules(tuple(NamedRule(glob, capabilities=(f"of {glob}",)) for glob in globs[half::2])) for half in (0, 1)
+    ]
+    cold, prepared = Acl(policies), Acl(policies)
+    list(prepared.prepare([*names, "gone"]))
+    list(prepared.prepare(names))
+    assert prepared.is_prepared(len(names))
+    for name in names:
+        chosen = most_specific(globs, name)
+        assert cold.capabilities(name) == prepared.capabilities(name) == (set() if chosen is None else {f"of {chosen}"})
+
+
+@pytest.mark.parametrize("shape", ["team{}-*", "*m{}-prod", "*team{}-*", "t*m{}-*d", "**a*m{}-**"])
+def test_among_many_globs_of_one_shape_the_right_one_is_found(shape):
+    made = Acl([Rules(tuple(NamedRule(shape.format(n), capabilities=(str(n),)) for n in range(1000)))])
+    assert [made.capabilities(f"team{n}-prod") for n in (0, 7, 999, 1000)] == [{"0"}, {"7"}, {"999"}, set()]

@@ -7,8 +7,9 @@ most specific glob counts: the one whose stars match the fewest characters.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 
+from volstore.core.acl.globs import Globs
 from volstore.core.frozen import Frozen
 
 DENY, LIST, READ, WRITE, SCALE = "deny", "list", "read", "write", "scale"
@@ -165,21 +166,27 @@ def level_of_rules(rules: Rules) -> int:
 
 
 class Acl:
-    """The combined rights of all policies of a token. Anything not granted is denied."""
+    """The combined rights of all policies of a token. Anything not granted is denied.
 
-    __slots__ = ("_areas", "_exact", "_globs", "_known", "_operator", "management")
+    The rules for namespaces are compiled at the first question, or in steps by `prepare`.
+    """
+
+    __slots__ = ("_areas", "_existing", "_globs", "_granted", "_known", "_operator", "_unread", "management")
 
     def __init__(self, policies: Iterable[Rules] = (), *, management: bool = False) -> None:
         self.management = management
-        self._exact: dict[str, frozenset[str]] = {}
-        self._globs: dict[str, frozenset[str]] = {}
-        self._areas: dict[str, int] = {}
+        self._unread: list[tuple[NamedRule, ...]] = []
+        self._granted: dict[str, frozenset[str]] = {}
+        """By the name or glob of a rule."""
+        self._globs: Globs | None = None
+        self._existing: dict[str, frozenset[str]] = {}
+        """The answers for the namespaces that `prepare` was given."""
         self._known: dict[str, frozenset[str]] = {}
+        self._areas: dict[str, int] = {}
         self._operator: set[str] = set()
         for rules in policies:
-            for rule in rules.namespaces:
-                table = self._globs if "*" in rule.name else self._exact
-                table[rule.name] = _with_deny(table.get(rule.name, frozenset()) | granted_by(rule))
+            if rules.namespaces:
+                self._unread.append(rules.namespaces)
             for area, levels in AREAS.items():
                 for stated in getattr(rules, area).split():
                     if stated in levels:
@@ -210,23 +217,52 @@ class Acl:
 
     def capabilities(self, namespace: str) -> frozenset[str]:
         """The capabilities granted in a namespace. (A management token needs none.)"""
-        exact = self._exact.get(namespace)
-        if exact is not None or not self._globs:
-            return exact or frozenset()
-        known = self._known.get(namespace)
-        if known is None:
+        while self._unread:
+            self._read(self._unread.pop())
+        exact = self._granted.get(namespace)
+        if exact is not None or self._globs is None:
+            return exact or _NONE
+        known = self._existing.get(namespace)
+        if known is None and (known := self._known.get(namespace)) is None:
             if len(self._known) >= _KNOWN_AT_MOST:
                 self._known.clear()
-            known = self._known[namespace] = self._by_glob(namespace)
+            glob = _closest(self._globs.matching(namespace), namespace)
+            known = self._known[namespace] = _NONE if glob is None else self._granted[glob]
         return known
 
-    def _by_glob(self, namespace: str) -> frozenset[str]:
-        glob = most_specific(self._globs, namespace)
-        return frozenset() if glob is None else self._globs[glob]
+    def is_prepared(self, namespaces: int) -> bool:
+        """Whether it is cheap to ask about all existing namespaces, of which there are so many."""
+        if not self._unread and (self._globs is None or len(self._existing) == namespaces):
+            return True
+        return (len(self._granted) + sum(map(len, self._unread))) * namespaces <= _MATCHES_AT_ONCE
+
+    def prepare(self, namespaces: Sequence[str]) -> Iterator[None]:
+        """Work out the answers for all existing namespaces, in short steps. Several preparations share the work."""
+        while self._unread:
+            self._read(self._unread.pop())
+            yield
+        if self._globs is None:
+            return
+        for name in namespaces:
+            if name not in self._existing:
+                self._existing[name] = self.capabilities(name)
+                yield
+        if len(self._existing) != len(namespaces):
+            self._existing = {name: self.capabilities(name) for name in namespaces}
+
+    def _read(self, rules: tuple[NamedRule, ...]) -> None:
+        for rule in rules:
+            self._granted[rule.name] = _with_deny(self._granted.get(rule.name, _NONE) | granted_by(rule))
+            if "*" in rule.name:
+                self._globs = self._globs or Globs()
+                self._globs.add(rule.name)
 
 
+_NONE: frozenset[str] = frozenset()
+_MATCHES_AT_ONCE = 500
+"""Up to so many rules times namespaces need no preparation."""
 _KNOWN_AT_MOST = 1024
-"""The most namespaces whose glob is cached: requests can name any number of them."""
+"""The most other namespaces whose glob is cached: requests can name any number of them."""
 
 MANAGEMENT = Acl(management=True)
 
@@ -238,10 +274,11 @@ def granted_by(rule: NamedRule) -> frozenset[str]:
 
 def most_specific(names: Iterable[str], namespace: str) -> str | None:
     """The one name or glob that counts for a namespace; None if none matches."""
-    matching = [name for name in names if glob_matches(name, namespace)]
-    if not matching:
-        return None
-    return min(matching, key=lambda name: (name != namespace, _matched_by_stars(name, namespace), name))
+    return _closest((name for name in names if glob_matches(name, namespace)), namespace)
+
+
+def _closest(matching: Iterable[str], namespace: str) -> str | None:
+    return min(matching, key=lambda name: (name != namespace, _matched_by_stars(name, namespace), name), default=None)
 
 
 def _with_deny(capabilities: frozenset[str]) -> frozenset[str]:

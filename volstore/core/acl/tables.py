@@ -157,7 +157,7 @@ class Access(Credentials):
         self._policy_changed(removed, gone=True)
 
     def _policy_changed(self, policy: AclPolicy, *, gone: bool = False) -> None:
-        self._acls.clear()
+        self._acls = {names: acl for names, acl in self._acls.items() if policy.name not in names}
         self._note(AccessChanged(POLICY, policy.name, policy, gone))
 
     def put_role(self, role: AclRole) -> None:

@@ -8,7 +8,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from volstore.core.acl.rights import AREAS, CAPABILITIES, DENY, OPERATOR_CAPABILITIES, granted_by, most_specific
+from volstore.core.acl.rights import (
+    AREAS,
+    CAPABILITIES,
+    DENY,
+    OPERATOR_CAPABILITIES,
+    glob_matches,
+    granted_by,
+    most_specific,
+)
 from volstore.core.acl.rows import MANAGEMENT_TYPE, AclPolicy, AclToken
 from volstore.core.acl.tables import ANONYMOUS, Access
 
@@ -88,13 +96,17 @@ def _held(access: Access, token: AclToken | None) -> Iterator[tuple[AclPolicy, s
 
 
 def _of_namespace(held: tuple[tuple[AclPolicy, str], ...], capability: str, namespace: str) -> Iterator[Spoken]:
-    stated = [(policy, role, rule) for policy, role in held for rule in policy.rules.namespaces]
+    stated = [
+        (policy, role, rule)
+        for policy, role in held
+        for rule in policy.rules.namespaces
+        if glob_matches(rule.name, namespace)
+    ]
     chosen = most_specific((rule.name for _, _, rule in stated), namespace)
     for policy, role, rule in stated:
-        if most_specific((rule.name,), namespace) is not None:
-            granted = granted_by(rule)
-            says = DENIES if DENY in granted else GRANTS if capability in granted else SILENT
-            yield Spoken(policy.name, role, f'namespace "{rule.name}"', says, rule.name == chosen)
+        granted = granted_by(rule)
+        says = DENIES if DENY in granted else GRANTS if capability in granted else SILENT
+        yield Spoken(policy.name, role, f'namespace "{rule.name}"', says, rule.name == chosen)
 
 
 def _of_area(held: tuple[tuple[AclPolicy, str], ...], capability: str) -> Iterator[Spoken]:

@@ -30,6 +30,7 @@ from volstore.http.server.forward import on_leader
 from volstore.http.server.lanes import Lanes
 from volstore.http.server.limits import WRITTEN_A_SECOND, RequestRate, WaitersOfCallers
 from volstore.http.server.pace import LIGHT
+from volstore.http.server.rights import prepare_rights
 from volstore.http.server.shares import has_quota, is_repeated, key_of
 
 Foresee = Callable[[State, Command], Refusal | None]
@@ -111,6 +112,7 @@ class Pipeline:
             with self._waiters.one(call.caller.name(registry.state)):
                 contact = await self._wait(endpoint, question, index, until, call) or contact
             if contact is not None:
+                await _prepare_rights(call)
                 authorize(call, endpoint, registry.state)
         if contact is None:
             contact = await self._authorized(endpoint, call)
@@ -138,6 +140,7 @@ class Pipeline:
         contact = await self._barrier(call)
         if endpoint.is_costly or (call.caller.restricted and call.is_in_a_crowd()):
             await call.turn()
+        await _prepare_rights(call)
         try:
             authorize(call, endpoint, call.service.registry.state)
         except Denied:
@@ -154,6 +157,7 @@ class Pipeline:
             return False
         if endpoint.is_costly or call.is_in_a_crowd():
             await call.turn()
+        await _prepare_rights(call)
         try:
             authorize(call, endpoint, call.service.registry.state)
         except Denied:
@@ -286,6 +290,7 @@ class Pipeline:
         if not call.caller.restricted:
             return
         registry = call.service.registry
+        await _prepare_rights(call)
         try:
             allow(registry.state)
         except Denied as denied:
@@ -297,6 +302,7 @@ class Pipeline:
                 if patient:
                     raise
                 raise denied from None
+            await _prepare_rights(call)
             allow(registry.state)
 
     async def _refuse_here(self, call: Call, foresee: Foresee, command: Command, key: Idempotency | None) -> None:
@@ -330,6 +336,10 @@ def _now() -> float:
 async def _is_in_step(call: Call) -> bool:
     contact = await call.service.registry.barrier(stale=True, deadline=0.0)
     return contact.known_leader and contact.last_contact <= _IN_STEP
+
+
+def _prepare_rights(call: Call) -> Awaitable[None]:
+    return prepare_rights(call.caller, lambda: call.service.registry.state, call.turn)
 
 
 def _takes_any_age(call: Call) -> bool:

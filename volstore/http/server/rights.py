@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import time
+from bisect import bisect_left
+from collections.abc import Awaitable, Callable
 
 from msgspec import Struct
 
@@ -11,6 +13,8 @@ from volstore.core.acl.rights import Acl
 from volstore.core.errors import ApiError
 from volstore.core.state import State
 from volstore.http.server.call import Call
+from volstore.http.server.caller import Denied, HttpCaller
+from volstore.http.server.turns import SLICE
 
 LIST_VOLUMES = ("csi-list-volume", "csi-read-volume", "csi-mount-volume", "list-jobs")
 READ_VOLUME = ("csi-read-volume", "csi-mount-volume", "read-job")
@@ -65,13 +69,43 @@ def allows_somewhere(state: State, acl: Acl, capabilities: tuple[str, ...], name
     return acl.management or any(acl.allows_one(capabilities, row.name) for row in state.namespaces())
 
 
+class _Sorted(tuple[str, ...]):
+    """Sorted names. Lists ask it about each volume's namespace."""
+
+    __slots__ = ()
+
+    def __contains__(self, name: object) -> bool:
+        place = bisect_left(self, str(name))
+        return place < len(self) and self[place] == name
+
+
 def visible_namespaces(state: State, acl: Acl, capabilities: tuple[str, ...]) -> tuple[str, ...] | None:
     """The namespaces in which one of `capabilities` is granted; None: all, also future ones."""
     if acl.management:
         return None
-    return tuple(row.name for row in state.namespaces() if acl.allows_one(capabilities, row.name))
+    return _Sorted(row.name for row in state.namespaces() if acl.allows_one(capabilities, row.name))
 
 
 def sees_namespace(acl: Acl, name: str) -> bool:
     """Whether the caller has any right in the namespace."""
     return acl.management or bool(acl.capabilities(name) - {"deny"})
+
+
+async def prepare_rights(caller: HttpCaller, state: Callable[[], State], turn: Callable[[], Awaitable[None]]) -> None:
+    """Match the caller's rules against all namespaces, a slice in each of its turns. Checks of rights can't yield, and
+    with many of both one of them would hold the loop for longer than followers wait for their leader."""
+    while caller.restricted:
+        try:
+            acl = caller.rights(state()).acl
+        except Denied:
+            return  # The check itself refuses.
+        if acl.is_prepared(state().namespace_count()):
+            return
+        await turn()
+        if acl.is_prepared(state().namespace_count()):  # by another request
+            continue
+        steps, end = acl.prepare([row.name for row in state().namespaces()]), time.perf_counter() + SLICE
+        for _ in steps:
+            if time.perf_counter() >= end:
+                await turn()
+                end = time.perf_counter() + SLICE

@@ -11,6 +11,7 @@ from volstore.core.acl.rights import Acl
 from volstore.core.errors import NoLeader
 from volstore.core.state import State
 from volstore.http.server.caller import Denied, HttpCaller
+from volstore.http.server.rights import prepare_rights
 from volstore.http.stream.buffer import ENTRIES_AT_ONCE, PIECE_BYTES, Entry, EventBuffer
 from volstore.http.stream.lines import HEARTBEAT, line_of, missed_line, render, unknown_index_line
 from volstore.http.stream.sleepers import Subject
@@ -103,6 +104,7 @@ class EventStream:
         while True:
             if self._next < self._news or (self._next < buffer.end and (lags or self._is_in_a_crowd())):
                 await self._turn()
+            await prepare_rights(self._caller, self._state, self._turn)
             if buffer.closed or (buffer.cut_off and not self._stale) or not self._may_go_on():
                 return b""
             if self._is_ahead():
