@@ -61,7 +61,17 @@ async def test_nodes_of_their_own_machines_differ_by_name_alone_and_are_secured(
 async def test_a_trusted_network_needs_no_certificates(cli: Cli) -> None:
     assert (await cli("init", "cluster", "-host", "10.0.0.1", "-insecure")).code == 0
     assert loaded("s1/volstore.toml").insecure_bind
-    assert files() == {"s1/volstore.toml"}
+    assert files() == {"s1/volstore.toml", "s1.toml"}
+
+
+async def test_the_files_of_machines_are_also_where_a_script_copies_them_one_by_one(cli: Cli) -> None:
+    write("s2.toml", "mine")
+    result = await cli("init", "cluster", "-host", "10.0.0.1", "-host", "10.0.0.2")
+    assert (result.code, result.stderr) == (0, "Warning: s2.toml is not the new s2/volstore.toml: File exists\n")
+    assert (read("s1.toml"), read("s2.toml")) == (read("s1/volstore.toml"), "mine")
+    for name in ("server-s2.pem", "server-s2-key.pem"):
+        assert (read(f"tls/{name}"), mode(f"tls/{name}")) == (read(f"s2/tls/{name}"), 0o600)
+    assert f"volstore acl bootstrap --secret-file {Path.cwd() / 'token'}\n" in result.stdout
 
 
 async def test_one_more_node_joins_with_a_certificate_of_the_same_authority(

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import click
 
 from volstore.cli.acl_login import auth_method, binding_rule
 from volstore.cli.acl_role import role
-from volstore.cli.acl_token import show_token, token
+from volstore.cli.acl_token import SECRET_FILE, show_token, token
 from volstore.cli.arguments import Group, connected, output_options, read_file, reading
 from volstore.cli.output import Form, complain, echo, failing, fields, table
 from volstore.cli.paging import Paging, list_options
@@ -29,9 +30,10 @@ def acl() -> None:
 
 @acl.command()
 @click.argument("file", metavar="[FILE]", default="")
+@SECRET_FILE
 @output_options
 @connected
-def bootstrap(client: SyncClient, file: str, form: Form) -> None:
+def bootstrap(client: SyncClient, file: str, secret_file: Path | None, form: Form) -> None:
     """Create the first management token. This works once.
 
     Its secret is drawn, or the UUID in FILE (- is stdin).
@@ -41,7 +43,7 @@ def bootstrap(client: SyncClient, file: str, form: Form) -> None:
     # No token is needed, and an old one (of another cluster, or from before a reset) would be refused.
     anonymous = SyncClient(replace(client.connection, token=""))
     body = {"BootstrapSecret": read_file(file)[0].strip()} if file else {}
-    show_token(lambda: anonymous.put("/v1/acl/bootstrap", body), "bootstrapping", form)
+    show_token(lambda: anonymous.put("/v1/acl/bootstrap", body), "bootstrapping", form, secret_file)
 
 
 @acl.command()

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import os
+import tempfile
 from collections.abc import Callable, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import click
 
 from volstore.cli.arguments import Group, connected, output_options, reading
-from volstore.cli.output import Form, complain, echo, failing, fields, table
+from volstore.cli.output import Failed, Form, complain, echo, failing, fields, table
 from volstore.cli.paging import Paging, list_options
 from volstore.cli.short_ids import find_token, with_whole_id
 from volstore.client import SyncClient, segment
+from volstore.private_files import create_private
 
 
 @click.group(cls=Group)
@@ -25,6 +29,11 @@ _POLICIES = click.option("--policy", "policies", metavar="NAME", multiple=True, 
 
 
 ROLES = click.option("--role", "roles", metavar="NAME", multiple=True, help="A role; repeat for others.")
+SECRET_FILE = click.option(
+    "--secret-file",
+    type=click.Path(path_type=Path),
+    help="Write the secret to this new file, for its owner only, instead of printing it. A failure leaves no file.",
+)
 
 
 @token.command("list")
@@ -69,6 +78,7 @@ def token_self(client: SyncClient, form: Form) -> None:
 @click.option("--node", "node_id", metavar="ID", default="", help="Let this node register: nothing else, and once.")
 @click.option("--global", "is_global", is_flag=True, help="Stored and shown for compatibility with Nomad.")
 @click.option("--ttl", metavar="DURATION", default="", help="Expire after this time, for example 8h.")
+@SECRET_FILE
 @output_options
 @connected
 def create_token(
@@ -80,6 +90,7 @@ def create_token(
     node_id: str,
     is_global: bool,
     ttl: str,
+    secret_file: Path | None,
     form: Form,
 ) -> None:
     """Create a token. Its secret is shown now, and again only where the servers have acl_readable_secrets.
@@ -96,7 +107,7 @@ def create_token(
         "Global": is_global,
         "ExpirationTTL": ttl or ("1h" if node_id else ""),
     }
-    show_token(lambda: client.put("/v1/acl/token", body), "creating token", form)
+    show_token(lambda: client.put("/v1/acl/token", body), "creating token", form, secret_file)
 
 
 @token.command("update")
@@ -155,12 +166,38 @@ def _token(client: SyncClient, accessor_id: str) -> Any:
     )
 
 
-def show_token(request: Callable[[], Any], doing: str, form: Form) -> None:
-    """Send `request`, and print the token in its answer."""
+def show_token(request: Callable[[], Any], doing: str, form: Form, secret_file: Path | None = None) -> None:
+    """Send `request`, and print the token in its answer. Its secret goes to `secret_file` instead, which must be new.
+    If that fails the secret is printed after all, as nobody could read it again."""
+    if secret_file is not None:
+        _check_new(secret_file)
     with failing(doing):
         found = request()
+    unwritten = ""
+    if secret_file is not None:
+        try:
+            create_private(secret_file, f"{found['SecretID']}\n".encode())
+            found["SecretID"] = ""
+            complain(f"Wrote the secret to {secret_file}")
+        except OSError as error:
+            unwritten, form = error.strerror or str(error), Form()
     if not form.prints(found):
         fields(_token_fields(found))
+    if unwritten:
+        raise Failed(
+            f"The token was made, but {secret_file} can't be written: {unwritten}. Keep the secret shown above"
+        )
+
+
+def _check_new(file: Path) -> None:
+    """Raises Failed if the file exists, or can't be made. No token is made then."""
+    if os.path.lexists(file):
+        raise Failed(f"{file} exists already, and may hold another token's secret: name a new file")
+    try:
+        with tempfile.TemporaryFile(dir=file.parent):
+            pass
+    except OSError as error:
+        raise Failed(f"can't write {file}: {error.strerror}") from None
 
 
 def _token_fields(found: dict[str, Any]) -> list[tuple[str, object]]:

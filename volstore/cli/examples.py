@@ -14,7 +14,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "volume delete": ("volstore volume delete -type=host 0b2f7a1c",),
     "volume deregister": ("volstore volume deregister db1",),
     "volume detach": ("volstore volume detach db1 d5000001",),
-    "volume export": ("volstore volume export db1 > db1.hcl", "volstore volume export -namespace='*' -o volumes"),
+    "volume export": ("volstore volume export db1", "volstore volume export -namespace='*' -o volumes"),
     "volume init": ("volstore volume init", "volstore volume init -json db1.json", "volstore volume init -type=host"),
     "volume register": (
         "volstore volume register db1.hcl",
@@ -78,7 +78,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "namespace inspect": ("volstore namespace inspect prod",),
     "namespace list": ("volstore namespace list",),
     "namespace status": ("volstore namespace status prod",),
-    "acl bootstrap": ("volstore acl bootstrap",),
+    "acl bootstrap": ("volstore acl bootstrap", "volstore acl bootstrap -secret-file token"),
     "acl policy apply": ("volstore acl policy apply -description 'Reads volumes' readers readers.hcl",),
     "acl policy delete": ("volstore acl policy delete readers",),
     "acl policy info": ("volstore acl policy info readers",),

@@ -14,7 +14,7 @@ from pathlib import Path
 import click
 
 from volstore.cli.arguments import Group
-from volstore.cli.output import Failed, echo
+from volstore.cli.output import Failed, complain, echo
 from volstore.private_files import create_private
 from volstore.text import host_and_port, join_address
 
@@ -66,8 +66,10 @@ def cluster(
 
     With a --host for each node, the nodes have their own machines: the folder DIR/s1 becomes /etc/volstore on the first
     one, and so on. DIR/tls keeps the authority of their certificates. The commands that install and start the nodes are
-    printed. With --servers the nodes run on this machine, on ports 4646, 4656, 4666 and so on, with Raft on the next
-    port of each; their files are DIR/s1.toml and so on.
+    printed. The same files are also linked as DIR/s1.toml, DIR/tls/server-s1.pem and DIR/tls/server-s1-key.pem.
+
+    With --servers the nodes run on this machine, on ports 4646, 4656, 4666 and so on, with Raft on the next port of
+    each; their files are DIR/s1.toml and so on.
     """
     if hosts and servers is not None:
         raise click.UsageError("give --host for each node, or --servers for nodes on this machine")
@@ -88,6 +90,7 @@ def cluster(
     if not insecure:
         _write_authority(directory / "tls")
         _write_certificates(directory, nodes, region)
+    _name_flat(directory, nodes)
     echo("\nWhere volstore is installed on the machines, this installs the files and starts the nodes:")
     for node in nodes:
         echo(f"  {_install(directory, node)}")
@@ -266,6 +269,28 @@ def _write_certificates(directory: Path, nodes: Sequence[_Node], region: str) ->
         echo(f"Wrote {made.certificate} and its key, valid until {made.until:%Y-%m-%d}")
 
 
+def _name_flat(directory: Path, nodes: Sequence[_Node]) -> None:
+    """Give the nodes' files second names, for scripts that copy them one by one. A name that is taken stays so."""
+    for node in nodes:
+        names = {_file_of(directory, node): directory / f"{node.name}.toml"}
+        names |= {file: directory / "tls" / file.name for file in (directory / node.name).glob("tls/server-*.pem")}
+        for file, name in names.items():
+            try:
+                _link(file, name)
+            except OSError as error:
+                complain(f"Warning: {name} is not the new {file}: {error.strerror}")
+
+
+def _link(file: Path, name: Path) -> None:
+    """A hard link survives `mv` and `cp -r`. On a file system without them, a copy does."""
+    try:
+        name.hardlink_to(file)
+    except FileExistsError:
+        raise
+    except OSError:
+        create_private(name, file.read_bytes())
+
+
 def _install(directory: Path, node: _Node, *, joins: bool = False) -> str:
     """The command that makes the node's folder its /etc/volstore, and starts it. The unit runs as the user volstore."""
     there = f"cd {_CONFIGURATION} && tar -x && chown -R volstore: . && systemctl enable --now volstore"
@@ -284,6 +309,6 @@ def _show_first_steps(directory: Path, first: _Node, insecure: bool) -> None:
     secret = shlex.quote(str((directory / "token").absolute()))
     echo("Then, from here, make the first token, which may do everything, and use it:")
     echo(f"  export VOLSTORE_ADDR=https://{address} VOLSTORE_CACERT={authority}")
-    echo(f"  (umask 077; volstore acl bootstrap -t '{{{{.SecretID}}}}' > {secret})")
+    echo(f"  volstore acl bootstrap --secret-file {secret}")
     echo(f"  export VOLSTORE_TOKEN=$(cat {secret})")
     echo("  volstore operator health")
