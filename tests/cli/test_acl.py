@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
 import re
@@ -11,7 +12,8 @@ from pathlib import Path
 import pytest
 import structlog
 
-from tests.cli.conftest import Cli, write
+from tests.cli.conftest import Cli, read, write
+from tests.cli.test_init import files, mode
 from tests.http.registry import InProcessRegistry
 from volstore.agent.sample import sample_nodes
 from volstore.http.server.server import HttpServer
@@ -46,6 +48,44 @@ async def management(registry: InProcessRegistry, cli: Cli, monkeypatch: pytest.
 def shown(text: str) -> dict[str, str]:
     """`Name = value` lines."""
     return {name.strip(): value for name, _, value in (line.partition(" = ") for line in text.splitlines())}
+
+
+async def test_a_secret_file_is_written_on_success_and_never_over_another(
+    registry: InProcessRegistry, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await asyncio.to_thread(Path("link").symlink_to, "nowhere")
+    for unusable in ("link", "no-folder/token"):
+        assert (await cli("acl", "bootstrap", "-secret-file", unusable)).code == 1
+    first = await cli("acl", "bootstrap", "-secret-file", "token")
+    secret = read("token")
+    assert (first.code, secret.strip() in first.stdout + first.stderr) == (0, False)
+    assert mode("token") == 0o600
+    for name in ("token", "other"):
+        assert (await cli("acl", "bootstrap", "-secret-file", name)).code == 1
+    assert (read("token"), "other" in files()) == (secret, False)
+    monkeypatch.setenv("VOLSTORE_TOKEN", secret.strip())
+    assert (await cli("acl", "token", "create", "-type=management", "-secret-file", "other")).code == 0
+    assert (await cli("acl", "token", "self", "-token", read("other").strip())).code == 0
+
+
+async def test_a_secret_that_its_file_does_not_take_is_shown(
+    registry: InProcessRegistry, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def full(descriptor: int) -> None:
+        raise OSError(28, "No space left on device")
+
+    monkeypatch.setattr("os.fsync", full)
+    result = await cli("acl", "bootstrap", "-secret-file", "token", "-t", "{{.AccessorID}}")
+    assert (result.code, "No space left" in result.stderr, "token" in files()) == (1, True, False)
+    assert (await cli("acl", "token", "self", "-token", shown(result.stdout)["Secret ID"])).code == 0
+
+
+async def test_what_a_server_ignores_is_printed_as_a_warning(management: str, cli: Cli) -> None:
+    result = await cli("operator", "api", "status/leader?probe=1")
+    assert (result.code, result.stderr) == (
+        0,
+        'Warning: the query parameter "probe" means nothing here, and is ignored\n',
+    )
 
 
 async def test_bootstrap_shows_the_token_once_and_again_only_with_the_reset_file(

@@ -11,7 +11,7 @@ import pytest
 
 from tests.http.conftest import Api, serve, volume
 from volstore.client import BadAddress, Client, Connection, HttpError, Unreachable, Volume
-from volstore.client.errors import broken
+from volstore.client.errors import broken, refused
 from volstore.client.exchange import Answer, Request
 from volstore.client.over_aiohttp import OverAiohttp
 
@@ -49,6 +49,58 @@ async def test_a_write_whose_answer_is_lost_is_repeated_but_not_done_again(api: 
         with pytest.raises(HttpError, match=r"\(404\)"):
             await client.deregister("v")
     assert transport.lost == 3
+
+
+class Listens(OverAiohttp):
+    """Only `at` takes connections, and `api` answers there."""
+
+    def __init__(self, api: Api, at: str) -> None:
+        super().__init__(None)
+        self._url, self._at = api.url, at
+        self.tried: list[str] = []
+
+    async def send(self, server: str, request: Request) -> Answer:
+        self.tried.append(server)
+        if server != self._at:
+            raise refused(server, ConnectionRefusedError(), sent=False)
+        return await super().send(self._url, request)
+
+
+@pytest.mark.parametrize(
+    ("address", "tried"),
+    [
+        ("http://host", ["http://host:80"]),
+        ("http://host", ["http://host:80", "http://host:4646"]),
+        ("https://host/", ["https://host:443", "https://host:4646"]),
+    ],
+)
+async def test_a_url_without_a_port_means_its_schemes_or_else_ours(api: Api, address: str, tried: list[str]) -> None:
+    transport = Listens(api, tried[-1])
+    async with Client(Connection(address), patience=0, transport=transport) as client:
+        await client.register(volume("v"))
+        await client.deregister("v")
+    assert transport.tried == [*tried, tried[-1]]
+
+
+@pytest.mark.parametrize(("address", "tried"), [("http://host", 2), ("http://host:80", 1)])
+async def test_the_error_names_each_port_that_was_tried(api: Api, address: str, tried: int) -> None:
+    transport = Listens(api, "")
+    async with Client(Connection(address), patience=0, transport=transport) as client:
+        with pytest.raises(Unreachable) as failed:
+            await client.register(volume("v"))
+    assert (sum(one in str(failed.value) for one in transport.tried), failed.value.sent) == (tried, False)
+
+
+async def test_a_client_also_serves_code_without_an_event_loop(api: Api) -> None:
+    def program() -> tuple[str, bytes, None]:
+        client = Client(Connection(api.url), 5.0, warn=warnings.append)
+        client.put("/v1/volume/csi/v", volume("v", Owner="ana"))
+        found = client.get("/v1/volume/csi/v", type="csi")["ID"]
+        return found, client.transfer("GET", "/v1/regions")[0], client.delete("/v1/volume/csi/v", force="true")
+
+    warnings: list[str] = []
+    assert await asyncio.to_thread(program) == ("v", b'["global"]', None)
+    assert warnings == ['the query parameter "type" means nothing here, and is ignored']
 
 
 class DelaysAClaim(OverAiohttp):

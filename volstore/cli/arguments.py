@@ -14,7 +14,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from volstore.cli import contexts
-from volstore.cli.output import FORMS, Failed, read_form
+from volstore.cli.output import FORMS, Failed, read_form, show_warnings
 from volstore.client import ClientError, Connection, SyncClient, from_environment
 
 _LONGEST_SENTENCE = 10_000
@@ -189,7 +189,7 @@ def connected(function: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(function)
     def command(*args: Any, **kwargs: Any) -> Any:
-        client = SyncClient(_connection(kwargs))
+        client = SyncClient(_connection(kwargs), warn=show_warnings)
         for name in (*_FIELDS, "context", "no_color"):
             del kwargs[name]
         return function(*args, client=client, **kwargs)

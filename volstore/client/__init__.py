@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from volstore.client.blocking import SyncClient, members_of
-from volstore.client.client import Client, segment
-from volstore.client.connection import Connection, from_environment
+from volstore.client.client import TIMEOUT, Client, segment
+from volstore.client.connection import DEFAULT_ADDRESS, DEFAULT_PORT, Connection, from_environment
 from volstore.client.errors import BadAddress, BadAnswer, ClientError, HttpError, Unreachable
 from volstore.client.exchange import Answer, Headers
 
@@ -14,6 +14,9 @@ if TYPE_CHECKING:
     from volstore.client.rows import Allocation, Claim, MountOptions, Node, Plugin, Row, Volume
 
 __all__ = [
+    "DEFAULT_ADDRESS",
+    "DEFAULT_PORT",
+    "TIMEOUT",
     "Allocation",
     "Answer",
     "BadAddress",

@@ -6,16 +6,16 @@ from start to end in one step.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import replace
 from http.client import HTTPResponse
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from volstore.client.client import TIMEOUT, Client, Kind, Mode
-from volstore.client.connection import Connection, from_environment, servers_of
+from volstore.client.connection import Connection, from_environment, ports_of, servers_of
 from volstore.client.errors import Unreachable
-from volstore.client.exchange import Answer, Headers, Request, accepted, request_of
+from volstore.client.exchange import WARNING, Answer, Headers, Request, accepted, request_of
 from volstore.client.members import MEMBERS, addresses
 from volstore.client.over_http_client import OverHttpClient
 
@@ -28,12 +28,19 @@ T = TypeVar("T")
 class SyncClient:
     """As `Client`, whose methods say more. It opens a connection for each request, and needn't be closed."""
 
-    def __init__(self, connection: Connection | None = None, timeout: float = TIMEOUT, patience: float = 0.0) -> None:
+    def __init__(
+        self,
+        connection: Connection | None = None,
+        timeout: float = TIMEOUT,
+        patience: float = 0.0,
+        *,
+        warn: Callable[[str], None] | None = None,
+    ) -> None:
         """`patience` is none by default: people at a terminal want to see at once what is wrong."""
         self.connection = from_environment() if connection is None else connection
-        self._timeout = timeout
+        self._timeout, self._warn = timeout, warn
         self._transport = OverHttpClient(self.connection)
-        self._client = Client(self.connection, timeout, patience, transport=self._transport)
+        self._client = Client(self.connection, timeout, patience, transport=self._transport, warn=warn)
 
     def __enter__(self) -> Self:
         return self
@@ -115,7 +122,7 @@ class SyncClient:
     @contextmanager
     def opened(self, asked: Request) -> Iterator[HTTPResponse]:
         """The unread answer of the first server that can be reached. The request is sent as it is, and only once."""
-        servers = servers_of(self.connection.address)
+        servers = [server for ports in ports_of(self.connection.address) for server in ports]
         with ExitStack() as stack:
             for server in servers:
                 try:
@@ -126,6 +133,8 @@ class SyncClient:
                         raise
             if response.status >= 300:
                 accepted(Answer(server, response.status, response.headers, response.read()), self.connection)
+            if self._warn is not None and (ignored := response.headers.get(WARNING)):
+                self._warn(ignored)
             yield response
 
 

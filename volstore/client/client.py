@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
 from urllib.parse import quote
 
 from volstore.client.connection import Connection, from_environment, servers_of, tls_context
 from volstore.client.errors import BadAnswer, ClientError, HttpError, Unreachable
-from volstore.client.exchange import Answer, Transport, accepted, request_of
+from volstore.client.exchange import WARNING, Answer, Headers, Transport, accepted, request_of
 from volstore.client.members import Members, new_key
 
 if TYPE_CHECKING:
+    from volstore.client.blocking import SyncClient
     from volstore.client.rows import Row, Volume
 
 Kind = TypeVar("Kind", bound="Row")
@@ -47,16 +49,20 @@ class Client:
         patience: float = PATIENCE,
         *,
         transport: Transport | None = None,
+        warn: Callable[[str], None] | None = None,
     ) -> None:
         """`connection`: by default the environment's. `timeout`: seconds after which a silent member is left.
 
         `patience`: seconds, from its first failure on, for which a request is repeated, at all members of the cluster.
         With 0 it is tried once at each address that the connection has.
 
-        `transport`: by default aiohttp's, which belongs to the event loop of the first request. Raises BadAddress.
+        `transport`: by default aiohttp's, which belongs to the event loop of the first request.
+
+        `warn` gets the server's words for the parts of a request that it ignored, unless the answer's `Warnings` have
+        them. Raises BadAddress.
         """
         self.connection = from_environment() if connection is None else connection
-        self._timeout = timeout
+        self._timeout, self._warn = timeout, warn
         if transport is None:
             from volstore.client.over_aiohttp import OverAiohttp  # imported here, as the command line doesn't need it
 
@@ -206,7 +212,33 @@ class Client:
         asked = request_of(self.connection, method, path, parameters.items(), body, self._timeout)
         if headers:
             asked = asked._replace(headers={**asked.headers, **headers})
-        return accepted(await self._members.ask(asked), self.connection)
+        answer = accepted(await self._members.ask(asked), self.connection)
+        if (
+            self._warn is not None
+            and (ignored := answer.headers.get(WARNING, ""))
+            and b'"Warnings":' not in answer.body
+        ):
+            self._warn(ignored)
+        return answer
+
+    def get(self, path: str, **parameters: str) -> Any:
+        """`SyncClient.get`. Like `put`, `delete` and `transfer` it blocks: within an event loop, use `request`."""
+        return self._blocking.get(path, **parameters)
+
+    def put(self, path: str, body: Any, **parameters: str) -> Any:
+        return self._blocking.put(path, body, **parameters)
+
+    def delete(self, path: str, **parameters: str) -> Any:
+        return self._blocking.delete(path, **parameters)
+
+    def transfer(self, method: str, path: str, content: bytes | None = None) -> tuple[bytes, Headers]:
+        return self._blocking.transfer(method, path, content)
+
+    @cached_property
+    def _blocking(self) -> SyncClient:
+        from volstore.client.blocking import SyncClient  # imported here, as it is made of this class
+
+        return SyncClient(self.connection, self._timeout, warn=self._warn)
 
     async def _claim(self, volume_id: str, body: Mapping[str, str], namespace: str, key: str = "") -> Any:
         path = f"/v1/volume/csi/{segment(volume_id)}/claim"

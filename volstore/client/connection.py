@@ -26,7 +26,8 @@ class Connection:
     `cacert` may have lists of revoked certificates, too. `capath` is a folder of such files; as in Nomad, `cacert`
     wins. `skip_verify`: "true" accepts any server, so that anybody on the way can read the token.
 
-    `address`: the URL of a member, or of several, with commas between them. A bare host means http://HOST:4646.
+    `address`: the URL of a member, or of several, with commas between them. A bare host means http://HOST:4646. A URL
+    without a port means that of its scheme, or 4646 if no connection can be made there.
     """
 
     address: str = DEFAULT_ADDRESS
@@ -80,10 +81,15 @@ def from_environment(
 
 def servers_of(addresses: str) -> tuple[str, ...]:
     """The servers that a Connection's address names, each as "http://HOST:PORT", or https. Raises BadAddress."""
-    return tuple(_server(address.strip()) for address in addresses.split(","))
+    return tuple(ports[0] for ports in ports_of(addresses))
 
 
-def _server(address: str) -> str:
+def ports_of(addresses: str) -> list[tuple[str, ...]]:
+    """As `servers_of`, but each server with all ports at which it may be, in the order in which to try them."""
+    return [_ports(address.strip()) for address in addresses.split(",")]
+
+
+def _ports(address: str) -> tuple[str, ...]:
     try:
         parts = urlsplit(address if "://" in address else "http://" + address)
         host, port = parts.hostname, parts.port
@@ -91,8 +97,8 @@ def _server(address: str) -> str:
         raise BadAddress(f"bad address {address!r}: {error}") from None
     if parts.scheme not in SCHEME_PORTS or not host or parts.path.strip("/") or parts.query or parts.username:
         raise BadAddress(f"bad address {address!r}: write one like {DEFAULT_ADDRESS}")
-    usual = SCHEME_PORTS[parts.scheme] if "://" in address else DEFAULT_PORT
-    return f"{parts.scheme}://{join_address(host, port or usual)}"
+    usual = (SCHEME_PORTS[parts.scheme], DEFAULT_PORT) if "://" in address else (DEFAULT_PORT,)
+    return tuple(f"{parts.scheme}://{join_address(host, one)}" for one in ((port,) if port else usual))
 
 
 def tls_context(connection: Connection) -> ssl.SSLContext:

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from itertools import count
 from typing import Any
 
-from volstore.client.connection import Connection, servers_of
+from volstore.client.connection import Connection, ports_of, servers_of
 from volstore.client.errors import BadAddress, Unreachable
 from volstore.client.exchange import Answer, Request, Transport
 from volstore.text import join_address
@@ -41,6 +41,8 @@ class Members:
         """Whether the last answer came from volstore, and not from Nomad."""
         self._given = self._known = servers_of(connection.address)
         self._at = self._given[0]
+        self._ports = {ports[0]: ports for ports in ports_of(connection.address) if len(ports) > 1}
+        """The servers that were given without a port: their two URLs, the one that answered last first."""
         self._connection = connection
         self._transport = transport
         self._patience = patience
@@ -83,7 +85,7 @@ class Members:
             server = self._at
             tried: Answer | Unreachable | BadAddress
             try:
-                tried = await self._transport.send(server, request)
+                tried = await self._send(server, request)
             except Unreachable as error:
                 tried, asked, had_no_effect = error, 0, not error.sent
             except BadAddress as error:  # one member's certificate says nothing about the others
@@ -110,6 +112,22 @@ class Members:
                 return last
             await self._transport.pause(pause)
         raise AssertionError("counting has no end")
+
+    async def _send(self, server: str, request: Request) -> Answer:
+        if server not in self._ports:
+            return await self._transport.send(server, request)
+        first, second = self._ports[server]
+        try:
+            return await self._transport.send(first, request)
+        except Unreachable as error:
+            if error.sent:
+                raise
+            try:
+                answer = await self._transport.send(second, request)
+            except Unreachable as again:
+                raise again if again.sent else Unreachable(f"{error} Nor does {second} answer", sent=False) from None
+        self._ports[server] = second, first
+        return answer
 
     def _leave(self, server: str) -> None:
         """Switch to the next member, unless another task did so already. Then read the list of members again."""

@@ -11,7 +11,7 @@ from volstore.http.registry import ClusterView
 _SHARED = {
     "Access-Control-Allow-Headers": "Content-Type, X-Nomad-Token",
     "Access-Control-Allow-Methods": "GET, PUT, POST, DELETE",
-    "Access-Control-Expose-Headers": "X-Nomad-Index, X-Nomad-NextToken",
+    "Access-Control-Expose-Headers": "X-Nomad-Index, X-Nomad-NextToken, X-Volstore-Warning",
     "Access-Control-Max-Age": "600",
 }
 
