@@ -158,9 +158,20 @@ class Faulty(DirPlugin):
         if self._settings.stages_below:  # and leaves that directory behind
             staging += "/inner"
             os.makedirs(staging, exist_ok=True)  # noqa: PTH103
-        if self._settings.stage_mounts and not mountinfo.read().at(staging):
+        if self._image(request).exists():
+            self._mount_disk(request, staging)
+        elif self._settings.stage_mounts and not mountinfo.read().at(staging):
             syscalls.bind(str(self.volumes.find(request["volume_id"])), staging)
         return {}
+
+    def _image(self, request: dict[str, Any]) -> Path:
+        """The file system that stands in for a volume's directory, if a test has made one."""
+        return self._settings.volumes / f"{request['volume_id']}.disk"
+
+    def _mount_disk(self, request: dict[str, Any], point: str) -> None:
+        Path(point).mkdir(exist_ok=True)
+        if not mountinfo.read().at(point):
+            subprocess.run(["mount", "-o", "loop", self._image(request), point], check=True)
 
     async def node_unstage_volume(self, request: dict[str, Any]) -> dict[str, Any]:
         if mountinfo.read().at(request["staging_target_path"]):
@@ -171,6 +182,9 @@ class Faulty(DirPlugin):
         self._check_secret(request)
         if self._settings.makes_parents:
             os.makedirs(os.path.dirname(request["target_path"]), exist_ok=True)  # noqa: PTH103, PTH120
+        if self._image(request).exists():
+            self._mount_disk(request, request["target_path"])
+            return {}
         return await super().node_publish_volume(request)
 
     async def node_unpublish_volume(self, request: dict[str, Any]) -> dict[str, Any]:

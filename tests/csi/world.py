@@ -235,7 +235,7 @@ class World:
                 process.send_signal(signal.SIGCONT)
                 process.kill()
                 process.wait()
-        for point in reversed([*mountinfo.read().below(str(self.root))]):
+        for point in (str(self.root), *mountinfo.read().below(str(self.root))):
             while mountinfo.read().at(point):
                 syscalls.unmount(point, detach=True)
         for device in loops_below(self.root, leaving=False):

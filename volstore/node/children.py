@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ctypes
 import errno
+import gc
 import os
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+
+from volstore.node import syscalls
 
 TIMEOUT_SECONDS = 5.0
 _PIDFD_OPEN = 434
+
+_stuck: dict[int, str] = {}
+"""What each killed child is about, until the kernel lets it end."""
 
 
 class TookTooLong(OSError):
@@ -28,40 +35,71 @@ def pidfd_open(pid: int) -> int:
     return descriptor
 
 
-async def in_child(call: Callable[[], object], *, timeout_seconds: float = TIMEOUT_SECONDS) -> None:
+async def in_child(
+    call: Callable[[], object], *, timeout_seconds: float = TIMEOUT_SECONDS, about: str = "", keep: Collection[int] = ()
+) -> None:
     """Make the call in a fork of this process, which must have one thread. Raises the call's OSError, or TookTooLong.
 
-    The child does nothing else: it neither logs nor cleans up, and its memory is never written back.
+    The child does nothing else: it neither logs nor cleans up, and its memory is never written back. `keep`: the
+    descriptors that it needs. While a child `about` something is stuck, calls about the same fail without a new one.
     """
+    if about and about in _stuck.values():
+        raise TookTooLong(errno.ETIMEDOUT, "the kernel hasn't answered an earlier call yet")
     pid = os.fork()
     if pid == 0:
-        code = 255
-        try:
-            call()
-            code = 0
-        except OSError as error:
-            code = error.errno or 255
-        finally:
-            os._exit(code)
+        os._exit(_as_child(call, keep))
     loop = asyncio.get_running_loop()
     ended = asyncio.Event()
     status: list[int] = []
     descriptor = pidfd_open(pid)
 
     def reap() -> None:
-        loop.remove_reader(descriptor)
-        os.close(descriptor)
-        status.append(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
-        ended.set()
+        found, result = os.waitpid(pid, os.WNOHANG)
+        if found:
+            loop.remove_reader(descriptor)
+            os.close(descriptor)
+            _stuck.pop(pid, None)
+            status.append(os.waitstatus_to_exitcode(result))
+            ended.set()
 
     loop.add_reader(descriptor, reap)
     try:
-        async with asyncio.timeout(timeout_seconds):
-            await ended.wait()
-    except TimeoutError:
-        # The child stays until the kernel lets it end, and is reaped then.
-        os.kill(pid, signal.SIGKILL)
-        raise TookTooLong(errno.ETIMEDOUT, f"the kernel hasn't answered within {timeout_seconds:g} s") from None
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_seconds):
+                await ended.wait()
+    finally:
+        if not status:
+            reap()  # on a busy machine it may be this process that was late
+        if not status:
+            os.kill(pid, signal.SIGKILL)
+            _stuck[pid] = about
+    if not status:
+        raise TookTooLong(errno.ETIMEDOUT, f"the kernel hasn't answered within {timeout_seconds:g} s")
     if status[0] != 0:
         number = status[0] if 0 < status[0] < 255 else errno.EIO
         raise OSError(number, os.strerror(number))
+
+
+async def ask_child(call: Callable[[], bytes], *, timeout_seconds: float = TIMEOUT_SECONDS, about: str = "") -> bytes:
+    """As `in_child`, with the call's result."""
+    with os.fdopen(syscalls.memory_file(), "w+b", buffering=0) as answer:
+        await in_child(
+            lambda: answer.write(call()), timeout_seconds=timeout_seconds, about=about, keep=[answer.fileno()]
+        )
+        answer.seek(0)
+        return answer.read()
+
+
+def _as_child(call: Callable[[], object], keep: Collection[int]) -> int:
+    """The exit code. A stuck child must not keep the agent's sockets open: the next agent couldn't start."""
+    try:
+        gc.disable()  # a collected file would close a number that is another file's by then
+        for descriptor in map(int, os.listdir("/proc/self/fd")):  # noqa: PTH208  # names are enough
+            if descriptor > 2 and descriptor not in keep:
+                os.closerange(descriptor, descriptor + 1)
+        call()
+    except OSError as error:
+        return error.errno or 255
+    except BaseException:  # the parent raises for this code, and the child must not go on as a second agent
+        return 255
+    return 0

@@ -16,8 +16,9 @@ from typing import Any
 import structlog
 
 from volstore.libraries import UnfitLibrary, check_node_agent
-from volstore.node import mountinfo, place
+from volstore.node import mountinfo, place, syscalls
 from volstore.node.agent import Agent
+from volstore.node.children import pidfd_open
 from volstore.node.control import Control
 from volstore.node.device_links import DeviceLinks
 from volstore.node.discovery import Discovery
@@ -48,6 +49,7 @@ class CannotRun(Exception):
 
 async def run(settings: NodeSettings) -> None:
     """Run until SIGTERM or SIGINT. Raises CannotRun."""
+    _check_system()
     _keep_out_of_core_dumps()
     try:
         check_node_agent()
@@ -130,6 +132,19 @@ async def run(settings: NodeSettings) -> None:
         os.close(lock)
     for task in ended:
         _raise(task.exception())
+
+
+def _check_system() -> None:
+    """Raises CannotRun."""
+    try:
+        os.close(pidfd_open(os.getpid()))
+    except OSError as error:
+        raise CannotRun(
+            f"the node agent needs pidfd_open of Linux 5.3 or later, and no filter of system calls may forbid it: this "
+            f"is Linux {os.uname().release} ({error.strerror})"
+        ) from None
+    if not syscalls.has_statx():
+        raise CannotRun("the node agent needs a C library with statx: glibc 2.28, musl 1.2.5, or later")
 
 
 def _lock(directory: Path, setting: str) -> int:

@@ -10,10 +10,11 @@ import os
 import stat
 from pathlib import Path
 
-from volstore.node import mountinfo, syscalls, users
+from volstore.node import disks, mountinfo, syscalls, users
 from volstore.node.children import in_child
 from volstore.node.mountinfo import MountTable
 from volstore.node.paths import Paths, VolumeKey
+from volstore.node.record import Disk, Record
 
 UNMOUNT_SECONDS = 30.0
 """The time limit for an unmount, which first writes all buffers."""
@@ -50,12 +51,15 @@ class Host:
         base = self.paths.base
         for directory in (base, f"{base}/s", f"{base}/p"):
             self.make_directory(directory)
-        if not self.table().at(base):
+        table = self.table()
+        found = table.holding(base)
+        if found is not None and found.point == base:
+            if not found.shared:
+                await in_child(lambda: syscalls.make_shared(base))
+        # A bind would cover the mounts below, and all that come from containers that share the base already.
+        elif not (found is not None and found.shared) and not table.below(base):
             await in_child(lambda: _mount_base(base))
-        found = self.table().at(base)[-1]
-        if not found.shared:
-            await in_child(lambda: syscalls.make_shared(base))
-        if "nodev" in found.options:
+        if found is not None and "nodev" in found.options:
             raise Refused(f"{base} is mounted with nodev: no block device could be opened there; mount it without")
 
     def make_directory(self, path: str) -> None:
@@ -101,6 +105,13 @@ class Host:
     async def other_mount(self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool) -> str:
         return await users.other_mount(self.paths, key, item, path, idle=idle, last=last)
 
+    def disks(self, record: Record) -> list[Disk]:
+        """The devices that a volume's mounts show now."""
+        return list(disks.behind(self.table(), self.paths, record))
+
+    async def why_held(self, record: Record, disk: Disk) -> str:
+        return await disks.why_held(self.table(), self.paths, record, disk)
+
     def may_detach(self, path: str) -> bool:
         """Whether a forced unmount may leave the mount to its readers. Raises Refused if there are writers."""
         mounts = self.table().at(path)
@@ -137,8 +148,9 @@ class Host:
         table = self.table()
         if found := table.at(path):
             return found[-1].origin
-        base = table.at(self.paths.base)[-1]
-        return base.device, base.root.rstrip("/") + path.removeprefix(self.paths.base)
+        if (holder := table.holding(path)) is None:
+            raise Refused(f"{path} lies on no mount")
+        return holder.device, holder.root.rstrip("/") + path.removeprefix(holder.point.rstrip("/"))
 
     def remove_mount_point(self, path: str, stop: str) -> None:
         """Remove a mount point, and empty directories above it up to `stop`, which stays. Nothing may be mounted there.
@@ -169,7 +181,6 @@ class Host:
 
 def _mount_base(base: str) -> None:
     syscalls.bind(base, base)
-    # Make it a peer group of its own: in that of `/`, each mount below would appear a second time.
     syscalls.make_private(base)
     syscalls.make_shared(base)
 

@@ -20,7 +20,7 @@ class Mount(NamedTuple):
     """One mount. `device` is "major:minor"; `root` is the directory of its file system that shows at `point`.
 
     `options` are those of this mount (proc(5), field 6), where `ro` stands for a read-only bind mount; `shared` says
-    that it propagates, and `slave` that another one propagates to it.
+    that it propagates, and `slave` that another one propagates to it. `parent` is the `id` of the mount under it.
     """
 
     device: str
@@ -30,6 +30,10 @@ class Mount(NamedTuple):
     fs_type: str
     shared: bool
     slave: bool = False
+    id: int = 0
+    parent: int = 0
+    source: str = ""
+    fs_read_only: bool = False
 
     @property
     def read_only(self) -> bool:
@@ -57,8 +61,26 @@ class MountTable:
         self._points = sorted(self._at)
 
     def at(self, path: str) -> tuple[Mount, ...]:
-        """The mounts on exactly this path; the visible one is the last."""
+        """The mounts on exactly this path; the topmost one is the last. They may be covered: see `shows`."""
         return tuple(self._at.get(path, ()))
+
+    def holding(self, path: str) -> Mount | None:
+        """The mount in which a path ends. The table also lists mounts that a later one above them covers."""
+        found = self._at["/"][-1] if "/" in self._at else None
+        on = {mount.id for mount in self.at("/")}
+        above = ""
+        for name in path.split("/")[1:]:
+            above += f"/{name}"
+            left = list(self.at(above))
+            while top := next((mount for mount in left if not on or mount.parent in on), None):
+                found, on = top, {top.id}
+                left.remove(top)
+        return found
+
+    def shows(self, path: str) -> bool:
+        """Whether this path leads to a mount on it."""
+        found = self.holding(path)
+        return found is not None and found.point == path
 
     def within(self, path: str) -> tuple[Mount, ...]:
         """The mounts on this path and below it."""
@@ -106,6 +128,10 @@ def _mount(line: bytes) -> Mount:
             fs_type=plain(fields[dash + 1]),
             shared=any(field.startswith(b"shared:") for field in fields[6:dash]),
             slave=any(field.startswith(b"master:") for field in fields[6:dash]),
+            id=int(fields[0]),
+            parent=int(fields[1]),
+            source=plain(fields[dash + 2]),
+            fs_read_only=not {b"ro", b"emergency_ro"}.isdisjoint(fields[dash + 3].split(b",")),
         )
     except (IndexError, ValueError):
         raise ValueError(f"this is no line of mountinfo: {line[:200]!r}") from None

@@ -15,7 +15,7 @@ from operator import itemgetter
 from pathlib import Path
 
 from volstore.node import mountinfo, processes, syscalls
-from volstore.node.children import in_child
+from volstore.node.children import ask_child
 from volstore.node.mountinfo import Mount
 
 _GONE = (errno.ENOENT, errno.ESRCH)
@@ -111,23 +111,19 @@ def _through_a_process(number: int, some: list[Path]) -> Namespace | None:
 
 async def _visited(number: int, enter: _Enter) -> Namespace | None:
     """Let a child read the table there. None if the namespace has ended."""
-    with os.fdopen(syscalls.memory_file(), "w+b") as copy:
 
-        def read() -> None:
-            own = os.open("/proc/self", os.O_PATH)  # there may be no /proc in there
-            enter()
-            with os.fdopen(os.open("mountinfo", os.O_RDONLY, dir_fd=own), "rb") as table:
-                copy.write(table.read())
-            copy.flush()
+    def read() -> bytes:
+        own = os.open("/proc/self", os.O_PATH)  # there may be no /proc in there
+        enter()
+        with os.fdopen(os.open("mountinfo", os.O_RDONLY, dir_fd=own), "rb") as table:
+            return table.read()
 
-        try:
-            await in_child(read)
-        except OSError as error:
-            if error.errno in _GONE:
-                return None
-            raise OSError(error.errno, f"mount namespace {number} can't be looked into: {error.strerror}") from None
-        copy.seek(0)
-        return Namespace(number, [], copy.read(), enter)
+    try:
+        return Namespace(number, [], await ask_child(read), enter)
+    except OSError as error:
+        if error.errno in _GONE:
+            return None
+        raise OSError(error.errno, f"mount namespace {number} can't be looked into: {error.strerror}") from None
 
 
 async def _held() -> list[tuple[int, _Enter]]:

@@ -53,8 +53,19 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     made: bool = False
 
 
+class Disk(msgspec.Struct, frozen=True, kw_only=True):
+    """A device behind a volume. `device` and `file_system` are "major:minor", the second as in the table of mounts.
+    `life` tells it from later devices with that number. `sources`: where it was mounted before the volume was."""
+
+    device: str
+    life: str
+    file_system: str = ""
+    sources: tuple[str, ...] = ()
+
+
 class Record(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a volume on this host. `stage_mounts`: staging made a mount, which not all drivers do."""
+    """The record of a volume on this host. `stage_mounts`: staging made a mount, which not all drivers do. `disks`: its
+    devices, until the kernel has said that they are free."""
 
     plugin_id: str
     external_id: str
@@ -63,6 +74,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     stage: Progress = Progress()
     stage_mounts: bool = False
     targets: dict[str, Target] = {}
+    disks: tuple[Disk, ...] = ()
 
     @property
     def key(self) -> VolumeKey:
@@ -80,8 +92,16 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
         return self.stage.unanswered or any(target.progress.unanswered for target in self.targets.values())
 
     @property
+    def lingers(self) -> bool:
+        """Whether its mounts are gone, but a disk may still be in use."""
+        parts = [self.stage, *(target.progress for target in self.targets.values())]
+        return bool(self.disks) and all(part.phase == ABSENT for part in parts)
+
+    @property
     def nothing_left(self) -> bool:
         """Whether nothing is there, no call is owed, and no earlier call can still take effect."""
+        if self.disks:
+            return False
         parts = [self.stage, *(target.progress for target in self.targets.values())]
         return all(part.phase == ABSENT and not part.doubt and not part.owed for part in parts) and not any(
             target.bound for target in self.targets.values()

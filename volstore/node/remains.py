@@ -31,7 +31,7 @@ def _of(agent: Agent, record: Record) -> list[Remnant]:
         for item, target in record.targets.items()
         if target.progress.phase != ABSENT and item not in listed
     ]
-    if found or listed or record.stage.phase == ABSENT:
+    if found or listed or (record.stage.phase == ABSENT and not record.lingers):
         return found
     nameless = Target(allocation_id="", namespace="", volume_id=record.external_id, read_only=False)
     return [Remnant(record.key, STAGING, next(reversed(record.targets.values()), nameless))]
@@ -51,6 +51,7 @@ def goes(agent: Agent, one: Remnant) -> bool:
     """Whether the agent removes it on its own."""
     progress = agent.records[one.key].progress(one.item)
     undoing = progress is not None and (progress.phase == UNDOING or progress.force)
+    undoing = undoing or agent.records[one.key].lingers
     return undoing or one.key in agent.revoked or (one.item == STAGING and one.key in agent.wanted)
 
 

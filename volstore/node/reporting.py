@@ -70,7 +70,7 @@ def _attachment(
         if claim.allocation_id in why and claim.allocation_id not in mounted
     ]
     coming = record is not None and record.unanswered
-    staged = coming or (record is not None and record.stage.phase != ABSENT)
+    staged = coming or (record is not None and (record.stage.phase != ABSENT or record.lingers))
     if not targets and not staged and STAGING not in why:
         return None
     return AttachmentReport(

@@ -72,6 +72,6 @@ def unlisted(seen: Seen, paths: Paths, key: VolumeKey, record: Record, desired: 
         if item not in claims
     ]
     found += [Unexpected(path=point, plugin_id=key.plugin_id, external_id=key.external_id) for point in seen.foreign]
-    if desired is None and (seen.staging or record.stage.phase != ABSENT):
+    if desired is None and (seen.staging or record.stage.phase != ABSENT or record.lingers):
         found.append(Unexpected(path=paths.staging(key), plugin_id=key.plugin_id, external_id=key.external_id))
     return found

@@ -23,6 +23,7 @@ UNSTACK = "unstack"
 MAKE_READ_ONLY = "make_read_only"
 CLEAN_UP = "clean_up"
 TELL = "tell"
+CHECK_FREE = "check_free"
 FORGET = "forget"
 
 STAGING = ""
@@ -33,7 +34,8 @@ ONE_WRITER = frozenset({"single-node-writer", "single-node-single-writer", "mult
 @dataclass(frozen=True, slots=True)
 class Step:
     """The kinds of steps. `CLEAN_UP` is `UNPUBLISH` or `UNSTAGE` without the driver, at the user's request. `TELL`
-    makes that call later, so that the driver frees what only it knows of."""
+    makes that call later, so that the driver frees what only it knows of. `CHECK_FREE` asks the kernel again
+    whether a disk without mounts is free."""
 
     kind: str
     item: str = STAGING
@@ -154,7 +156,9 @@ def _unstage(desired: Attachment | None, record: Record, seen: Seen, plugin: Plu
     stage = record.stage
     if stage.phase == ABSENT:
         waits = plugin.why_not or seen.foreign or any(one.progress.owed for one in record.targets.values())
-        return Step(TELL) if stage.owed and not waits else ""
+        if stage.owed and not waits:
+            return Step(TELL)
+        return Step(CHECK_FREE) if record.lingers else ""
     if not (must or stage.force or (desired is not None and desired.state == LEAVING)):
         return "" if desired else "staged here, and the registry lists no attachment: nothing is unstaged for that"
     left = [item for item in (*seen.targets, *seen.devices) if seen.shows(item)]

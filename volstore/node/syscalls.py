@@ -31,7 +31,15 @@ _AT_STATX_DONT_SYNC: Final = 0x4000
 _STATX_TYPE_INO_MNT_ID: Final = 0x1101
 _STATX: Final = struct.Struct("=28xH2xQ88xIIIIQ104x")
 # Options that a remount would otherwise remove.
-_KEPT: Final = {"nosuid": 2, "nodev": 4, "noexec": 8, "noatime": 1024, "nodiratime": 2048, "relatime": 1 << 21}
+_KEPT: Final = {
+    "nosuid": 2,
+    "nodev": 4,
+    "noexec": 8,
+    "nosymfollow": 256,
+    "noatime": 1024,
+    "nodiratime": 2048,
+    "relatime": 1 << 21,
+}
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -118,6 +126,10 @@ class FileFacts(NamedTuple):
     mount_id: int
     stands_for: int
     """The device of a device node."""
+
+
+def has_statx() -> bool:
+    return hasattr(_libc, "statx")
 
 
 def file_facts(link: str) -> FileFacts | None:

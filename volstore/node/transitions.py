@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from volstore.node.codes import DONE as CERTAIN
 from volstore.node.codes import FINAL, NOT_SENT, WAITS
-from volstore.node.record import ABSENT, DONE, STARTED, UNDOING, Progress, Record, Seen, Target
+from volstore.node.record import ABSENT, DONE, STARTED, UNDOING, Disk, Progress, Record, Seen, Target
 from volstore.node.steps import CLEAN_UP, PUBLISH, STAGE, STAGING, TELL, UNBIND, UNPUBLISH, UNSTAGE, Step
 from volstore.node.work import BLOCK_DEVICE, LEAVING, READ, Attachment, Claim
 
@@ -104,6 +104,7 @@ def loaded(record: Record, boot_id: str) -> Record:
         boot_id=boot_id,
         stage=read(record.stage),
         stage_mounts=record.stage_mounts and not rebooted,
+        disks=() if rebooted else record.disks,
         targets={
             item: replace(
                 target,
@@ -190,6 +191,23 @@ def bound(record: Record, item: str, origin: tuple[str, str], *, made: bool) -> 
     return _with(record, replace(record.targets[item], bound=origin, made=made or record.targets[item].made))
 
 
+def with_disks(record: Record, step: Step, found: Iterable[Disk]) -> Record:
+    """The record with the devices that its mounts show, and those that they showed before."""
+    known = {disk.device: disk for disk in record.disks}
+    # A mount keeps its device's number from other disks. An old device node doesn't.
+    certain = not record.block or step.kind == PUBLISH
+    for disk in found:
+        if disk.device not in known or (certain and known[disk.device].life != disk.life):
+            known[disk.device] = disk
+    return replace(record, disks=tuple(known.values()))
+
+
+def freed(record: Record) -> Record:
+    """The kernel has said that the disks are free. Removed targets were kept to name the volume until then."""
+    kept = {item: target for item, target in record.targets.items() if record.stage.owed or not _is_former(target)}
+    return replace(record, disks=(), targets=kept)
+
+
 def finish(record: Record, step: Step, outcome: Outcome) -> Record:
     """The record to write after the step was done."""
     if step.kind == STAGE:
@@ -250,7 +268,7 @@ def _torn_down(progress: Progress, outcome: Outcome, *, owed: bool = False) -> P
 def _unstaged(record: Record, outcome: Outcome) -> Record:
     stage = _torn_down(record.stage, outcome)
     if stage.phase == ABSENT:
-        kept = {item: target for item, target in record.targets.items() if not _is_former(target)}
+        kept = {item: target for item, target in record.targets.items() if record.disks or not _is_former(target)}
         return replace(record, stage=stage, stage_mounts=False, targets=kept)
     targets = record.targets
     if outcome.kind not in (CERTAIN, NOT_SENT):
@@ -275,7 +293,7 @@ def _with(record: Record, target: Target) -> Record:
 
 def _with_former(record: Record, target: Target) -> Record:
     """The record with a removed target added, and without the oldest ones."""
-    if record.stage.phase == ABSENT and not record.stage.owed and _is_former(target):
+    if record.stage.phase == ABSENT and not record.stage.owed and not record.disks and _is_former(target):
         return replace(record, targets={k: v for k, v in record.targets.items() if k != target.allocation_id})
     targets: Mapping[str, Target] = {**record.targets, target.allocation_id: target}
     former = [item for item, one in targets.items() if _is_former(one)]

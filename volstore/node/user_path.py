@@ -96,7 +96,7 @@ async def show(host: Host, target: str, path: str, *, read_only: bool) -> None:
         raise Refused(f"something else is mounted at {path} already")
     descriptor = _opened(path)
     try:
-        await in_child(partial(_bind_privately, target, path, descriptor))
+        await in_child(partial(_bind_privately, target, path, descriptor), keep=[descriptor])
     except OSError as error:
         raise Refused(f"{path} can't be mounted on: {error.strerror}") from None
     finally:

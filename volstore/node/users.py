@@ -6,7 +6,6 @@ import asyncio
 import errno
 import os
 import stat
-from collections.abc import Collection
 from functools import partial
 from pathlib import Path
 
@@ -14,7 +13,7 @@ import structlog
 
 from volstore.node import mountinfo, namespaces, processes, syscalls
 from volstore.node.children import in_child
-from volstore.node.mountinfo import Mount
+from volstore.node.mountinfo import Mount, MountTable
 from volstore.node.namespaces import Namespace
 from volstore.node.paths import NAMELESS, Paths, VolumeKey
 from volstore.node.processes import named
@@ -86,37 +85,12 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
     readers = last and volume.is_of_a_disk
     if volume.read_only and not readers and not item.startswith(NAMELESS):
         return ""
-    here = [mount for mount in table if _shows(mount, volume)]
-    # The table is in the order of mounting: earlier mounts are the driver's sources.
-    drivers = tuple(mount.point for mount in here[: here.index(volume)])
-    others = {one.origin for one in here if one.point.startswith(paths.base + "/") and key.hash not in one.point}
-    own_end = target.removeprefix(paths.base)
+    search = _Search(table, paths, key, volume, path, idle=idle, readers=readers, nameless=item.startswith(NAMELESS))
     visible: list[tuple[list[Path], set[int]]] = []
     async for namespace in namespaces.every():
-        home = namespace.is_home
-        visible.append((namespace.processes, {int(line.split()[0]) for line in namespace.lines(volume.device)}))
-        mounts = [mount for mount in namespace.mounts(volume.device) if _shows(mount, volume)]
-        # A namespace with the target is the host's, a copy of it, or the driver's.
-        start = next((at for at, mount in enumerate(mounts) if mount.point.endswith(own_end)), None)
-        if start is None and any(key.hash in mount.point for mount in mounts):
-            continue  # it belongs to another agent on this kernel
-        if idle and (point := _overlay_on(namespace, target, path)):
-            return f"an overlay at {point} writes to the volume, for {', '.join(_users(namespace))}"
-        for at, mount in enumerate(mounts):
-            # Without a record, any bind on this host may be the user's path.
-            harmless = mount.read_only and not readers and not (home and item.startswith(NAMELESS))
-            if harmless or mount.origin in others or mount.point.endswith(drivers):
-                continue
-            ours = key.hash in mount.point or bool(path and mount.point.endswith(path))
-            if ours and home:
-                continue  # the kernel refuses to unmount it while it is used
-            if start is not None and at < start and not ours and mounts[start].shared:
-                continue  # the driver's source: only a namespace that shares the target can have mounted it
-            # A copy of our mount ends with it. One that has outlasted it counts as any other mount.
-            follows = ours and start is not None and (key.hash in mount.point or bool(table.at(path)))
-            follows = follows or (bool(table.at(path)) and _is_propagated(table, path, namespace, mount.point))
-            if who := _users(namespace) if idle and not follows else _writers(namespace.processes, mount.point):
-                return f"the volume is also mounted at {mount.point}, for {', '.join(who)}"
+        visible.append((namespace.processes, {mount.id for mount in namespace.mounts(volume.device)}))
+        if found := search.through(namespace):
+            return found
     if not idle or any(mount.origin == volume.origin for mount in table.at(path)):
         return ""  # the costly search of all open files comes once, after the user's path is gone
     for some, mount_ids in visible:
@@ -125,6 +99,113 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
             if unseen and (who := named(Path.exists, [process])):
                 return f"a lazily unmounted or foreign mount of the volume is open in {who[0]}"
     return ""
+
+
+class _Search:
+    """Judges the mounts that show the target `volume`, a namespace at a time. The rest is as for `other_mount`."""
+
+    def __init__(
+        self,
+        table: MountTable,
+        paths: Paths,
+        key: VolumeKey,
+        volume: Mount,
+        path: str,
+        *,
+        idle: bool,
+        readers: bool,
+        nameless: bool,
+    ) -> None:
+        self._table = table
+        self._hash = key.hash
+        self._volume = volume
+        self._path = path
+        self._idle = idle
+        self._readers = readers
+        self._nameless = nameless
+        here = [mount for mount in table if _shows(mount, volume)]
+        # The table is in the order of mounting: earlier mounts are the driver's sources. Its own programs may use
+        # those, but nobody may keep a disk's file system through a copy of its staging path.
+        earlier = (mount.point for mount in here[: here.index(volume)])
+        self._sources = tuple(point for point in earlier if not (readers and key.hash in point))
+        self._neighbours = {
+            one.origin for one in here if one.point.startswith(paths.base + "/") and key.hash not in one.point
+        }
+        self._end = volume.point.removeprefix(paths.base)
+        self._all_ends = tuple(point.removeprefix(paths.base) for point in table.below(paths.volume(key)))
+
+    def through(self, namespace: Namespace) -> str:
+        mounts = [mount for mount in namespace.mounts(self._volume.device) if _shows(mount, self._volume)]
+        # A namespace with the target is the host's, a copy of it, or the driver's.
+        start = next((at for at, mount in enumerate(mounts) if mount.point.endswith(self._end)), None)
+        if start is None and any(map(self._is_another_agents, mounts)):
+            return ""
+        if self._idle and (point := _overlay_on(namespace, self._volume.point, self._path)):
+            return f"an overlay at {point} writes to the volume, for {', '.join(_users(namespace))}"
+        for at, mount in enumerate(mounts):
+            # The driver's source: only a namespace that shares the target can have mounted it.
+            is_source = start is not None and at < start and mounts[start].shared and not self._is_ours(mount)
+            if is_source or self._is_harmless(mount, namespace):
+                continue
+            if who := self._holders(mount, namespace, has_target=start is not None):
+                return f"the volume is also mounted at {mount.point}, for {', '.join(who)}"
+        return ""
+
+    def _is_another_agents(self, mount: Mount) -> bool:
+        """Whether it is the target of another agent on this kernel. A staging path alone may be a copy of ours."""
+        return f"/p/{self._hash}/" in mount.point and not mount.point.endswith(self._all_ends)
+
+    def _is_ours(self, mount: Mount) -> bool:
+        return self._hash in mount.point or bool(self._path and mount.point.endswith(self._path))
+
+    def _is_harmless(self, mount: Mount, namespace: Namespace) -> bool:
+        if mount.origin in self._neighbours or mount.point.endswith(self._sources):
+            return True
+        if namespace.is_home and self._is_ours(mount):
+            return True  # the kernel refuses to unmount it while it is used
+        # Without a record, any bind on this host may be the user's path.
+        return mount.read_only and not self._readers and not (namespace.is_home and self._nameless)
+
+    def _holders(self, mount: Mount, namespace: Namespace, *, has_target: bool) -> list[str]:
+        if self._idle and not self._ends_with_ours(mount, namespace, has_target=has_target):
+            return _users(namespace)
+        uses = _has_open if self._idle and self._readers else _writes
+        return named(lambda process: uses(process, mount.point), namespace.processes)
+
+    def _ends_with_ours(self, mount: Mount, namespace: Namespace, *, has_target: bool) -> bool:
+        """A copy of our mount ends with it. One that has outlasted it counts as any other mount."""
+        if self._hash in mount.point:
+            return True
+        if not self._table.at(self._path):
+            return False
+        return (has_target and self._is_ours(mount)) or _is_propagated(self._table, self._path, namespace, mount.point)
+
+
+async def of_disk(device: str, file_system: str) -> str:
+    """Names what holds a device or the file system on it, as "for ..."; "" if nothing is visible."""
+    number = os.makedev(*map(int, device.split(":")))
+
+    def is_on_it(link: str) -> bool:
+        found = syscalls.file_facts(link) if processes.link(link).startswith("/") else None
+        if found is None:
+            return False
+        return found.device == file_system or (stat.S_ISBLK(found.mode) and found.stands_for == number)
+
+    def holds(process: Path) -> bool:
+        mapped = processes.entries(process, "map_files")
+        return any(map(is_on_it, (*processes.handles(process), *mapped)))
+
+    who = ["/dev/" + one.rpartition("/")[2] for one in processes.entries(Path("/sys/dev/block", device), "holders")]
+    for process in processes.every():
+        await asyncio.sleep(0)
+        who += named(holds, [process])
+    try:
+        async for namespace in namespaces.every():
+            for mount in namespace.mounts(file_system or device)[:1]:
+                who.append(f"a mount at {mount.point} of {', '.join(_users(namespace))}")
+    except OSError as error:
+        log.warning("holders_not_found", device=device, reason=error.strerror)
+    return f"for {', '.join(who[: processes.MOST_NAMED])}" if who else ""
 
 
 async def _device_user(target: str, key: VolumeKey) -> str:
@@ -152,7 +233,7 @@ async def _device_user(target: str, key: VolumeKey) -> str:
     return ""
 
 
-def _is_propagated(table: mountinfo.MountTable, path: str, namespace: Namespace, point: str) -> bool:
+def _is_propagated(table: MountTable, path: str, namespace: Namespace, point: str) -> bool:
     """Whether the kernel copies mounts and unmounts from our path to a point. Services that began before the agent,
     like logind, get users' paths in this way, although they get no targets."""
     ours, theirs = table.under(path), mountinfo.parse(namespace.table).under(point)
@@ -222,16 +303,17 @@ async def copies(paths: Paths, target: str, path: str, origin: tuple[str, str]) 
     return found
 
 
-def _writers(among: Collection[Path], path: str) -> list[str]:
-    return named(lambda process: _writes(process, path), among)
-
-
 def _shows(mount: Mount, volume: Mount) -> bool:
     return mount.device == volume.device and _is_in(mount.root, volume.root)
 
 
 def _is_in(path: str, directory: str) -> bool:
     return path == directory or path.startswith(directory.rstrip("/") + "/")
+
+
+def _has_open(process: Path, path: str) -> bool:
+    links = (*processes.handles(process), *processes.shared_mappings(process))
+    return any(_is_in(processes.link(link), path) for link in links)
 
 
 def _writes(process: Path, path: str) -> bool:

@@ -17,6 +17,7 @@ from volstore.node.plugins import Plugin
 from volstore.node.record import ABSENT, Progress, Record, Seen
 from volstore.node.steps import (
     BIND,
+    CHECK_FREE,
     CLEAN_UP,
     MAKE_READ_ONLY,
     PUBLISH,
@@ -70,7 +71,7 @@ class Worker:
         the record before the call: from then on the node must report that the call may have been made. This record is
         on disk already, in case this is cancelled or the process dies.
         """
-        begun = transitions.begin(record, step, desired, seen)
+        begun = self._with_disks(transitions.begin(record, step, desired, seen), step)
         if step.kind == BIND:
             return await self._bind(step, begun)
         self._write(begun, record)
@@ -81,9 +82,23 @@ class Worker:
             outcome = Outcome(UNKNOWN, str(refusal))
         except OSError as error:
             outcome = Outcome(UNKNOWN, f"{error.strerror or error}")
-        finished = transitions.finish(begun, step, outcome)
+        finished = transitions.finish(self._with_disks(begun, step), step, outcome)
+        if finished.lingers:
+            if not (held := await self._why_held(finished)):
+                finished = transitions.freed(finished)
+            elif step.kind == CHECK_FREE:
+                outcome = Outcome(UNKNOWN, held)
         self._write(finished, finished)
         return finished, outcome
+
+    def _with_disks(self, record: Record, step: Step) -> Record:
+        return transitions.with_disks(record, step, self.host.disks(record))
+
+    async def _why_held(self, record: Record) -> str:
+        for disk in record.disks:
+            if why := await self.host.why_held(record, disk):
+                return why
+        return ""
 
     def _write(self, record: Record, otherwise: Record) -> None:
         try:
@@ -93,6 +108,8 @@ class Worker:
 
     async def _perform(self, step: Step, record: Record, desired: Attachment | None, plugin: Plugin | None) -> Outcome:
         paths, key = self.host.paths, record.key
+        if step.kind == CHECK_FREE:
+            return Outcome()  # each step ends with that check
         if step.kind == STAGE:
             assert desired is not None
             assert plugin is not None
@@ -139,6 +156,12 @@ class Worker:
             return Outcome(WAITS, str(error))
         request = requests.publish(desired, record, self.host.paths, item, _rpcs(plugin))
         outcome = await self._call(plugin, "NodePublishVolume", request)
+        if outcome.kind == DONE and (table := self.host.table()).at(target) and not table.shows(target):
+            return Outcome(
+                NOT_MOUNTED,
+                f"the plugin's mount at {target} is covered by a later mount above it: start the plugin again, so that "
+                f"it shares {self.host.paths.base} as it is now",
+            )
         if outcome.kind == DONE and plugin.settings.verify_mounts and not self._is_there(target, record):
             return Outcome(
                 NOT_MOUNTED,

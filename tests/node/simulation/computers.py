@@ -24,7 +24,7 @@ from volstore.node.fingerprint import Fingerprint
 from volstore.node.mountinfo import Mount, MountTable
 from volstore.node.paths import Paths, VolumeKey
 from volstore.node.plugins import PluginSettings
-from volstore.node.record import PluginView, Record
+from volstore.node.record import Disk, PluginView, Record
 
 if TYPE_CHECKING:
     from tests.node.simulation.world import World
@@ -301,6 +301,13 @@ class HostSide:
         computer = self._computer
         dead = {key for key in computer.staged if not computer.drivers[key.plugin_id].up}
         computer.staged -= {key for key in dead if PATHS.staging(key) == path}
+
+    def disks(self, record: Record) -> list[Disk]:
+        """A disk is in use for as long as it is mounted, and no longer."""
+        return [Disk(device="8:1", life="1")] if self.table().below(PATHS.volume(record.key)) else []
+
+    async def why_held(self, record: Record, disk: Disk) -> str:
+        return "it is in use" if self.table().below(PATHS.volume(record.key)) else ""
 
     def may_detach(self, path: str) -> bool:
         return True
