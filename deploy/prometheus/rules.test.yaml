@@ -23,6 +23,12 @@ tests:
       - {series: 'volstore_last_backup_seconds{instance="s1"}', values: 0x240}
       - {series: 'volstore_raft_sync_seconds_bucket{instance="s1", le="0.01"}', values: 0+40x240}
       - {series: 'volstore_raft_sync_seconds_bucket{instance="s1", le="+Inf"}', values: 0+40x240}
+      - {series: 'volstore_host_mounts_broken{instance="s1"}', values: 0x240}
+      - {series: 'volstore_host_mounts_missing{instance="s1"}', values: 0x240}
+      - {series: 'volstore_host_down_with_volumes{instance="s1"}', values: 0x240}
+      - {series: 'volstore_plugins_unhealthy{instance="s1"}', values: 0x240}
+      - {series: 'volstore_host_teardowns_stuck{instance="s1"}', values: 0x240}
+      - {series: 'volstore_host_operations_failing{instance="s1"}', values: 0x240}
       # HAProxy asks twice a second who leads, and Nomad's command line for what isn't done here.
       - {series: 'volstore_http_requests_total{instance="s2", code="503", route="/v1/agent/health/leader"}', values: 0+120x240}
       - {series: 'volstore_http_requests_total{instance="s2", code="501", route="/v1/volumes/snapshot"}', values: 0+120x240}
@@ -58,3 +64,35 @@ tests:
           - {labels: '{alertname="VolstoreNodeDown"}', value: 1}
           - {labels: '{alertname="VolstoreNotAcknowledging"}', value: 1}
           - {labels: '{alertname="VolstoreSlowSync"}', value: 1}
+
+  - name: A problem of volumes alarms once, whichever servers count it, and only while it lasts
+    interval: 1m
+    input_series:
+      - {series: 'volstore_host_mounts_broken{instance="s1"}', values: 1x19 0x10}
+      - {series: 'volstore_host_mounts_broken{instance="s2"}', values: 1x19 0x10}
+      - {series: 'volstore_host_mounts_missing{instance="s1"}', values: 1x19 0x10}
+      - {series: 'volstore_host_mounts_missing{instance="s2"}', values: 1x19 0x10}
+      - {series: 'volstore_host_down_with_volumes{instance="s1"}', values: 1x19 0x10}
+      - {series: 'volstore_host_down_with_volumes{instance="s2"}', values: 1x19 0x10}
+      - {series: 'volstore_plugins_unhealthy{instance="s1"}', values: 1x19 0x10}
+      - {series: 'volstore_plugins_unhealthy{instance="s2"}', values: 1x19 0x10}
+      - {series: 'volstore_host_teardowns_stuck{instance="s1"}', values: 1x19 0x10}
+      - {series: 'volstore_host_teardowns_stuck{instance="s2"}', values: 1x19 0x10}
+      - {series: 'volstore_host_operations_failing{instance="s1"}', values: 0x30}
+      - {series: 'volstore_host_operations_failing{instance="s2"}', values: 0x30}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="VolstoreMountBroken"}', value: 1}
+          - {labels: '{alertname="VolstoreNodeDownWithVolumes"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"})
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="VolstoreMountBroken"}', value: 1}
+          - {labels: '{alertname="VolstoreNodeDownWithVolumes"}', value: 1}
+          - {labels: '{alertname="VolstorePluginUnhealthy"}', value: 1}
+          - {labels: '{alertname="VolstoreVolumeNotMounted"}', value: 1}
+          - {labels: '{alertname="VolstoreVolumeStuck"}', value: 1}
+      - expr: ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"}
+        eval_time: 22m

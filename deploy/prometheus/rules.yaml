@@ -91,3 +91,44 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} answers {{ $value }} requests a second with an error of its own"
           action: its log names each by its request id
+      # Every server counts these for the whole cluster.
+      - alert: VolstoreMountBroken
+        expr: max(volstore_host_mounts_broken) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} mounted volumes don't work, as with a dead file system"
+          action: >-
+            `volstore operator health` names them; repair the storage, stop their users, then unmount and mount again
+      - alert: VolstoreVolumeNotMounted
+        expr: max(volstore_host_mounts_missing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} volumes are claimed but not mounted"
+          action: >-
+            `volstore operator health` names them, their nodes and the reasons
+      - alert: VolstoreNodeDownWithVolumes
+        expr: max(volstore_host_down_with_volumes) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} nodes are down and keep volumes that no other node can have"
+          action: >-
+            `volstore operator health` names them; start each again, or make sure that it is off and then fence it
+      - alert: VolstorePluginUnhealthy
+        expr: max(volstore_plugins_unhealthy) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} plugins have no healthy instance, so their volumes can't be mounted"
+          action: >-
+            `volstore operator health` names them, and `volstore plugin status -verbose ID` says what their nodes report
+      - alert: VolstoreVolumeStuck
+        expr: max(volstore_host_teardowns_stuck + volstore_host_operations_failing) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "volumes can't leave their nodes, or a controller's calls keep failing"
+          action: >-
+            `volstore operator health` names them and the errors

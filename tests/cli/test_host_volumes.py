@@ -75,7 +75,7 @@ async def test_delete_says_that_a_csi_volume_is_deregistered_instead(registry: I
     registry.apply(PutNode(node()))
     registry.apply(RegisterVolumes("default", (volume("db"),)))
     refused = await cli("volume", "delete", "db")
-    assert (refused.code, "to forget it: volstore volume deregister db" in refused.stderr) == (1, True)
+    assert (refused.code, "to forget it: volstore volume deregister -- db" in refused.stderr) == (1, True)
     assert "no such volume: d" in (await cli("volume", "delete", "d")).stderr
 
 

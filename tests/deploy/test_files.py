@@ -19,11 +19,13 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.core.attach.test_attachments import fleet
 from tests.http.cluster_admin import ONE_NODE
 from volstore.agent.config import load
 from volstore.certificates import create_authority
 from volstore.core.errors import ApiError
 from volstore.core.state import State
+from volstore.http import host_health
 from volstore.http.endpoints.metrics import metrics_route
 from volstore.http.endpoints.operator import operator_routes
 from volstore.http.server.metrics import Figures, as_text, families
@@ -140,6 +142,7 @@ def series() -> set[str]:
     figures = Figures(RequestFigures(), certificate_expires=1.0)
     figures.requests.answered(None, "GET", 200, 0.1)
     text = as_text(families(replace(ONE_NODE.node(), last_backup=1.0), State(), 0, figures)).decode()
+    text += as_text(host_health.families(fleet().state, host_health.Flapping())).decode()
     return set(re.findall(r"^(?:# TYPE )?(volstore_[a-z_]+)", text, re.MULTILINE))
 
 

@@ -146,7 +146,7 @@ def test_a_member_that_answers_without_a_connection_to_the_leader_is_named_and_c
 def test_a_member_that_is_cut_off_at_another_address_gets_the_command_that_moves_it() -> None:
     cut_off = PeerView(server("s3", status="failed"), 3, 6, 20.0)
     found = judged(node("s1", peers=(*PEERS[:2], cut_off)), node("s2"), node("s3", leader="", advertised="new:1"))
-    assert found.problems[0].endswith("run `volstore operator move-peer s3 new:1`")
+    assert found.problems[0].endswith("run `volstore operator move-peer -- s3 new:1`")
 
 
 def test_a_member_that_listens_elsewhere_than_it_advertises_is_told_so() -> None:

@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.process.agents import Agent
-from tests.ui.conftest import run
+from tests.ui.conftest import put, run
 from tests.ui.fleet import BROKEN, allocation, allocation_id, node_id, volumes
 
 
@@ -54,8 +54,6 @@ def test_problems_come_first_and_lists_narrow_to_them(page: Page, nodes: list[Ag
                 assert response.status == 200, await response.text()
 
     run(lose)
-    page.goto("")
-    expect(page.locator(".problems")).to_contain_text("Node lost.example.net is down")
     page.goto("#/plugins/aws-ebs0")
     expect(page.get_by_role("row", name="lost.example.net")).to_contain_text("its node is down")
     for place, state, name in ("nodes", "Down", "lost.example.net"), ("allocations", "Lost", job["JobID"]):
@@ -207,3 +205,31 @@ def test_thousands_of_instances_are_shown_a_page_at_a_time_with_the_sick_first(p
     expect(page.locator("tbody tr")).to_have_count(50)
     expect(page.locator("tbody tr").first).to_contain_text("n1999")
     expect(page.locator(".pager")).to_contain_text("1 to 50 of 2,000")
+
+
+def test_the_overview_and_a_volume_show_the_servers_list_of_problems(page: Page) -> None:
+    id, node, plugins = "-address=127.0.0.1:9", node_id(902), {"own": {"Healthy": True}}
+    capability = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
+    volume = {"ID": id, "PluginID": "own", "ExternalID": "own", "RequestedCapabilities": [capability]}
+    job = {"ID": node_id(903), "NodeID": node, "JobID": "db", "ClientStatus": "running"}
+    put(page, f"node/{node}", {"SecretID": node, "Name": "dead.example.net", "CSINodePlugins": plugins})
+    put(page, "volumes", {"Volumes": [{**volume, "Context": {"k": "\b\f\u202e${x}"}}]})
+    put(page, "allocations", {"Allocations": [job]})
+    put(page, f"volume/csi/{id}/claim", {"AllocationID": job["ID"], "Mode": 1})
+    put(page, f"node/{node}/status", {"Status": "down"})
+    try:
+        page.goto("")
+        texts = page.request.get("/v1/operator/health").json()["Problems"]
+        lasting = [text[0].upper() + text[1:] for text in texts if text.startswith(("node ", "plugin "))]
+        assert f"Node dead.example.net is down and keeps volume {id}" in "".join(lasting)
+        expect(page.locator(".problems p > span")).to_contain_text(lasting)
+        page.goto(f"#/volumes/default/{id}")
+        expect(page.locator(".problems p > span")).to_have_text([re.compile("^Node dead"), re.compile("^Plugin own")])
+        for summary in page.locator("summary").all():
+            summary.click()
+        expect(page.get_by_label("volstore", exact=True).last).to_contain_text(f" -- {id}")
+        expect(page.get_by_label("Terraform", exact=True)).to_contain_text(r'"\u0008\u000c\u202e$${x}"')
+        expect(page.get_by_label("JSON", exact=True)).to_contain_text(r"\u202e")
+    finally:
+        for path in (f"volume/csi/{id}?force=true", f"node/{node}", f"allocation/{job['ID']}"):
+            assert page.request.delete(f"/v1/{path}").ok, path

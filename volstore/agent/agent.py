@@ -138,7 +138,7 @@ class Agent:
             *operator_routes(
                 self.admin,
                 sealing,
-                lambda: host_health.problems(self.state, self._flapping),
+                lambda: host_health.details(self.state, self._flapping),
             ),
             metrics_route(self._families),
             gc_route(self._sweep),

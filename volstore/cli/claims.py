@@ -10,7 +10,7 @@ import click
 
 from volstore.cli.arguments import SingleDash, complete_volume, connected
 from volstore.cli.output import echo, failing, print_json, table
-from volstore.cli.short_ids import find_allocation, only_one, with_whole_id
+from volstore.cli.short_ids import find_allocation, id_if_named, only_one, with_whole_id
 from volstore.client import SyncClient, segment
 
 _MODES = ("read", "write", "release")
@@ -103,7 +103,7 @@ def _claimant(client: SyncClient, volume_id: str, key: str, what: str, given: st
 @click.argument("node_id", metavar="NODE")
 @connected
 def detach(client: SyncClient, volume_id: str, node_id: str) -> None:
-    """Release all claims on VOLUME from NODE: an ID, the beginning of one, or the ID of a node that is gone.
+    """Release all claims on VOLUME from NODE: a name, an ID, the beginning of one, or the ID of a node that is gone.
 
     This is refused while an allocation with a claim runs there, unless the node is down. Without a claim from there,
     this fails.
@@ -111,7 +111,11 @@ def detach(client: SyncClient, volume_id: str, node_id: str) -> None:
     if not volume_id or not node_id:
         raise click.UsageError("VOLUME and NODE are IDs, not empty")
     path = f"/v1/volume/csi/{segment(volume_id)}/detach"
-    find = partial(_claimant, client, volume_id, "NodeID", "nodes")
+
+    def find(given: str) -> str | None:
+        named = id_if_named(client, given) if client.of_volstore else given
+        return named if named != given else _claimant(client, volume_id, "NodeID", "nodes", given)
+
     with failing("detaching volume"):
         whole = with_whole_id(node_id, lambda whole: (client.delete(path, node=whole), whole)[1], find)
     echo(f"Volume {volume_id} is free of node {whole}")

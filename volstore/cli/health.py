@@ -10,6 +10,7 @@ import click
 from volstore.cli.arguments import SingleDash, output_options, reading
 from volstore.cli.output import Failed, Form, echo, failing, fields, table
 from volstore.client import SyncClient
+from volstore.text import printable
 from volstore.units import format_duration
 
 
@@ -17,7 +18,9 @@ from volstore.units import format_duration
 @output_options
 @reading
 def health(client: SyncClient, form: Form) -> None:
-    """Show the state of every node and all problems (exit code 1 if there are any).
+    """Show the state of every server and all problems (exit code 1 if there are any).
+
+    The problems are those of servers, backups, nodes, plugins and mounts. The console shows the same list.
 
     \b
     Applied  the last entry of the log that the node has applied
@@ -71,7 +74,7 @@ def _show_health(found: dict[str, Any]) -> None:
         spare = found["FailureTolerance"]
         echo(f"No problems; {f'{spare} of the voters' if spare else 'no voter'} may fail.")
     for problem in found["Problems"]:
-        echo(f"* {problem}")
+        echo(f"* {printable(problem)}")
 
 
 def _care(nodes: list[dict[str, Any]]) -> list[tuple[str, str]]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from shlex import quote
 from typing import Any
 
 import click
@@ -14,6 +13,7 @@ from volstore.cli.paging import Paging, list_options
 from volstore.cli.short_ids import only_one, with_whole_id
 from volstore.cli.volume_views import show_host_volume
 from volstore.client import SyncClient, segment
+from volstore.text import command_line
 
 _HOST = "/v1/volume/host"
 _UUID = 36
@@ -150,7 +150,7 @@ def delete(client: SyncClient, volume_id: str, kind: str, force: bool) -> None:
 def _is_csi(id: str) -> Failed:
     return Failed(
         f"Error deleting volume: {id} is a CSI volume, and volstore deletes none at its provider; "
-        f"to forget it: volstore volume deregister {quote(id)}"
+        f"to forget it: {command_line('volume deregister', id)}"
     )
 
 

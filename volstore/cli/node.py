@@ -17,6 +17,7 @@ from volstore.cli.node_repairs import COMMANDS as REPAIRS
 from volstore.cli.node_socket import own_node, own_node_id
 from volstore.cli.output import Form, echo, failing, fields, only_match, table
 from volstore.cli.paging import Paging, list_options
+from volstore.cli.short_ids import matching_nodes
 from volstore.cli.volume_views import show_allocations
 from volstore.client import SyncClient, segment
 
@@ -57,7 +58,7 @@ def status(
 ) -> None:
     """Show a node, or list all nodes.
 
-    ID may be the beginning of an ID, if only one node matches.
+    ID may be a node's name or the beginning of an ID, if only one node matches.
     """
     if node_id is not None and own:
         raise click.UsageError("--self is the node of this host; leave the ID out")
@@ -80,12 +81,6 @@ def status(
         shown = client.get(f"/v1/node/{segment(found['ID'])}")
         if not form.prints(shown):
             show_node(client, shown, short=short, verbose=verbose)
-
-
-def matching_nodes(client: SyncClient, node_id: str) -> list[dict[str, Any]]:
-    """The node with this ID, otherwise all nodes whose ID begins with it. Raises ClientError."""
-    matches: list[dict[str, Any]] = client.get("/v1/nodes", prefix=node_id)
-    return [item for item in matches if item["ID"] == node_id] or matches
 
 
 def _running_allocations(client: SyncClient) -> Counter[str]:

@@ -93,6 +93,8 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, off: bool)
 
     If it isn't off, two hosts write to one disk. Cut its power, or its way to the storage, first. When it comes back,
     its agent gives up the fenced volumes. After that, --off lets it have volumes again.
+
+    NODE is a name, an ID, or the beginning of an ID.
     """
     try:
         id = whole_node_id(client, node_id)
@@ -102,7 +104,8 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, off: bool)
             client.put(f"/v1/node/{segment(id)}/fence", {"Reason": reason, "Force": force})
     except ClientError as error:
         raise Failed(f"Error fencing node: {error}") from None
-    echo(f"Node {id} may have volumes again" if off else f"Node {id} is fenced: its volumes are free for others")
+    node = id if id.startswith(node_id) else f"{node_id} ({id})"
+    echo(f"Node {node} may have volumes again" if off else f"Node {node} is fenced: its volumes are free for others")
 
 
 @click.command("volumes", cls=SingleDash)

@@ -9,7 +9,9 @@ import click
 from volstore.cli.arguments import Duration, SingleDash, connected
 from volstore.cli.node_socket import own_node, own_node_id
 from volstore.cli.output import Failed, echo, failing, only_match
+from volstore.cli.short_ids import matching_nodes
 from volstore.client import SyncClient, segment
+from volstore.text import command_line
 
 _AT_ONCE = -1
 """The deadline in seconds that means "at once", as in Nomad."""
@@ -18,9 +20,7 @@ _PATIENCE = 300.0
 
 
 def whole_node_id(client: SyncClient, given: str) -> str:
-    """The ID of the only node with this prefix. Raises Failed and ClientError."""
-    from volstore.cli.node import matching_nodes
-
+    """The ID of the only node with this ID, name or beginning of an ID. Raises Failed and ClientError."""
     return str(only_match(matching_nodes(client, given), given, "node")["ID"])
 
 
@@ -118,7 +118,7 @@ def _wait_for_end(client: SyncClient, id: str) -> None:
         if node is None or not node.drain:
             break
         if not waiting:
-            echo(f"Waiting until nothing is claimed there. What is left: volstore node volumes {id}")
+            echo(f"Waiting until nothing is claimed there. What is left: {command_line('node volumes', id)}")
         waiting = True
     last = client.get(f"/v1/node/{segment(id)}")["LastDrain"]
     if last is None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from volstore.cli.output import Failed
 from volstore.client import HttpError, SyncClient
@@ -45,6 +45,41 @@ def _found(find: Callable[[str], str | None], given: str, refused: HttpError) ->
 def find_allocation(client: SyncClient, given: str) -> str | None:
     """The allocation with this prefix, in the connection's namespace."""
     return only_one("allocations", given, (row["ID"] for row in client.get("/v1/allocations", prefix=given)))
+
+
+def _node_named(client: SyncClient, name: str, others: Iterable[dict[str, Any]]) -> dict[str, Any] | None:
+    """The node with this name; None if there is none. `others`: nodes whose IDs begin with it.
+
+    Raises Failed if `name` could mean several nodes, and HttpError.
+    """
+    named: list[dict[str, Any]] = [item for item in client.get("/v1/nodes") if item["Name"] == name]
+    meant = {item["ID"]: item for item in (*named, *others)}
+    if named and len(meant) > 1:
+        each = ", ".join(f"{id} ({item['Name']}, {item['Status']})" for id, item in sorted(meant.items()))
+        raise Failed(f'"{name}" matches multiple nodes: {each}; give the whole ID')
+    return named[0] if named else None
+
+
+def matching_nodes(client: SyncClient, given: str) -> list[dict[str, Any]]:
+    """The node with this ID, otherwise the one with this name, otherwise all nodes whose ID begins with it.
+
+    Raises Failed for an ambiguous name, and ClientError.
+    """
+    matches: list[dict[str, Any]] = client.get("/v1/nodes", prefix=given)
+    if exact := [item for item in matches if item["ID"] == given]:
+        return exact
+    named = _node_named(client, given, matches) if given and client.of_volstore else None
+    return matches if named is None else [named]
+
+
+def id_if_named(client: SyncClient, given: str) -> str:
+    """The ID of the node that `given` names. Otherwise `given` itself, also if the caller may not list nodes."""
+    try:
+        return next((str(item["ID"]) for item in matching_nodes(client, given) if item["Name"] == given), given)
+    except HttpError as error:
+        if error.status != 403:
+            raise
+        return given
 
 
 def find_token(client: SyncClient, given: str) -> str | None:

@@ -30,12 +30,14 @@ from volstore.cli.output import (
 from volstore.cli.paging import Paging, list_options
 from volstore.cli.sample_host_volume import HOST_HCL, HOST_JSON
 from volstore.cli.sample_volume import SAMPLE_HCL, SAMPLE_JSON
+from volstore.cli.short_ids import id_if_named
 from volstore.cli.volume_views import (
     find_volume,
     host_volume_table,
     list_volumes,
     show_external,
     show_host_volume,
+    show_problems,
     show_volume,
     volume_table,
 )
@@ -64,7 +66,7 @@ _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 @click.argument("volume_id", metavar="[ID]", required=False, shell_complete=complete_volume)
 @click.option("--type", "kind", type=click.Choice(["csi", "host"]), help="Only volumes of this type.")
 @click.option("--plugin-id", metavar="ID", help="List the volumes of plugins whose ID begins with this.")
-@click.option("--node", "node_id", metavar="ID", help="List the volumes that are used on this node, or are its own.")
+@click.option("--node", "node_id", metavar="NODE", help="List the volumes that this node (name or ID) uses or owns.")
 @click.option("--node-pool", metavar="NAME", help="List host volumes of this node pool.")
 @click.option("--short", is_flag=True, help="Omit topologies, capabilities, allocations and claims.")
 @click.option("--verbose", is_flag=True, help="Show whole IDs of allocations and nodes; in a list, the disks, too.")
@@ -101,6 +103,9 @@ def status(
     else:
         # A filter, a plugin or a page is of one kind of volumes.
         kinds = ["csi"] if kind == "csi" or plugin_id or paging.given or not form.for_people else ["host", "csi"]
+    if node_id:
+        with failing("querying node"):
+            node_id = id_if_named(client, node_id)
     for one in kinds:
         options = {"node_id": node_id or "", "node_pool": node_pool or "", "plugin_id": plugin_id or ""}
         volumes = list_volumes(client, paging, type=one, **options)
@@ -117,6 +122,7 @@ def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bo
             shown = find_volume(client, volume_id, list_matches=form.for_people)
             if not form.prints(shown):
                 show_volume(shown, short=short, verbose=verbose)
+                show_problems(client, shown)
                 if not short:
                     show_latest(client, shown)
             return

@@ -10,6 +10,7 @@ from volstore.cli.claims import show_claims
 from volstore.cli.output import NONE, NotFound, ago, bytes_text, echo, failing, fields, only_match, table
 from volstore.cli.paging import NOT_PAGED, Paging
 from volstore.client import HttpError, SyncClient, segment
+from volstore.text import printable
 
 
 def list_volumes(client: SyncClient, paging: Paging = NOT_PAGED, **parameters: str) -> Any:
@@ -88,6 +89,23 @@ def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = Fa
     show_capabilities(item.get("RequestedCapabilities"))
     show_allocations(item.get("Allocations"), verbose=verbose)
     show_claims(item, verbose=verbose)
+
+
+def show_problems(client: SyncClient, item: dict[str, Any]) -> None:
+    """Print what is wrong with a volume, if anything is. Nomad doesn't say."""
+    if not client.of_volstore:
+        return
+    with failing("querying problems"):
+        try:
+            problems = client.get(f"/v1/volume/csi/{segment(item['ID'])}/problems", namespace=item["Namespace"])
+        except HttpError as error:
+            if error.status in (404, 405):
+                return  # an older server, in the middle of an upgrade
+            raise
+    if problems:
+        echo("\nProblems")
+        for problem in problems:
+            echo(f"* {printable(problem['Text'])}")
 
 
 def _mount_options(options: dict[str, Any] | None) -> str:

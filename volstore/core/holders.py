@@ -1,4 +1,7 @@
-"""Texts about a volume's holders: every refusal because of claims names them, and the command that frees them."""
+"""Texts about a volume's holders: every refusal because of claims names them, and the command that frees them.
+
+These texts are stored, so they must not change. `wording.for_people` improves them when they are shown.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from volstore.http.cluster_admin import NodeView, PeerView
 from volstore.quorum import majority
+from volstore.text import command_line
 from volstore.units import format_duration
 
 LAG = 1000
@@ -83,7 +84,7 @@ def _of_address(node: NodeView, leader: str, peer: PeerView) -> list[str]:
     if node.advertised not in ("", address):
         if connected:
             text = f"{node.name} advertises {node.advertised}, and the log has {address} for it"
-        move = f"volstore operator move-peer {node.name} {node.advertised}"
+        move = command_line("operator move-peer", node.name, node.advertised)
         return [f"{text}: if its raft_advertise is right, run `{move}`"]
     if connected:
         return []

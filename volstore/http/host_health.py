@@ -1,26 +1,33 @@
-"""The health of hosts with agents: metrics for `/v1/metrics`, and texts for `operator health`."""
+"""The health of volumes, nodes and plugins: metrics for `/v1/metrics`, and texts for `operator health`."""
 
 from __future__ import annotations
 
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import islice
 
 from volstore.core.attach import troubles
 from volstore.core.attach.rows import STATES
+from volstore.core.attach.troubles import Problem
 from volstore.core.events import Event, NodeChanged
 from volstore.core.model import Fingerprint, Node
 from volstore.core.state import State
+from volstore.core.wording import for_people
 from volstore.http.server.metrics import Metric, counter, gauge, gauges
 
 WINDOW_SECONDS = 600.0
 LOSSES = 3
 """Losses of health within the window that count as flapping."""
 MOST_SHOWN = 20
-"""The most problems of hosts in `operator health`."""
+"""The most problems of each kind in `operator health`."""
 _MOST = 10_000
 """The most instances remembered. Beyond it, the one lost longest ago is forgotten."""
+_GAUGES = (
+    (troubles.MOUNT_BROKEN, "host_mounts_broken", "Mounted volumes that don't work, as with a dead file system"),
+    (troubles.MOUNT_MISSING, "host_mounts_missing", "Volumes that a node that is up has claimed but not mounted"),
+    (troubles.NODE_DOWN, "host_down_with_volumes", "Nodes that are down, keep volumes and aren't fenced"),
+    (troubles.PLUGIN_UNHEALTHY, "plugins_unhealthy", "Plugins without a healthy node instance or needed controller"),
+)
 
 
 class Flapping:
@@ -50,31 +57,51 @@ class Flapping:
             if len(self._lately) > _MOST:
                 del self._lately[next(iter(self._lately))]
 
-    def descriptions(self) -> Iterator[str]:
-        """The flapping plugins, in words."""
+    def problems(self) -> Iterator[Problem]:
+        """The flapping plugins."""
         since = self._clock() - WINDOW_SECONDS
         for (node_id, plugin_id), times in self._lately.items():
             if len(times) == LOSSES and times[0] >= since:
-                yield (
+                text = (
                     f"plugin {plugin_id} on node {node_id} comes and goes: it was lost {LOSSES} times within "
                     f"{WINDOW_SECONDS / 60:g} minutes"
                 )
+                yield Problem(troubles.PLUGIN_FLAPS, text, node_id, plugin_id)
+
+    def descriptions(self) -> Iterator[str]:
+        """The flapping plugins, in words."""
+        return (one.text for one in self.problems())
 
 
 def _lost(old: Mapping[str, Fingerprint], new: Mapping[str, Fingerprint]) -> set[str]:
     return {id for id, seen in new.items() if not seen.healthy and id in old and old[id].healthy}
 
 
+def details(state: State, flapping: Flapping) -> list[Problem]:
+    """The problems for the operator. Many of one kind don't hide those of another."""
+    flaps = (one._replace(text=for_people(state, one.text)) for one in flapping.problems())
+    counts, shown = Counter[str](), []
+    for one in (*troubles.of_registry(state, time.time_ns()), *flaps):
+        counts[one.kind] += 1
+        if counts[one.kind] <= MOST_SHOWN:
+            shown.append(one)
+    for kind, count in counts.items():
+        if count > MOST_SHOWN:
+            text = f"more hosts have problems: {count - MOST_SHOWN} of the kind {kind} aren't listed"
+            shown.append(Problem(kind, f"{text}; see volstore volume status ID, and volstore node volumes NODE"))
+    return shown
+
+
 def problems(state: State, flapping: Flapping) -> list[str]:
-    """The problems of hosts for the operator, in words."""
-    found = list(islice((*troubles.descriptions(state), *flapping.descriptions()), MOST_SHOWN + 1))
-    if len(found) > MOST_SHOWN:
-        found[MOST_SHOWN] = "more hosts have problems: see the metrics volstore_host_*, and volstore node volumes NODE"
-    return found
+    """The texts of `details`."""
+    return [one.text for one in details(state, flapping)]
 
 
 def families(state: State, flapping: Flapping) -> Iterator[Metric]:
-    """The metrics; none until a node has an agent."""
+    """The metrics. Those that only node agents move appear with the first of them."""
+    counts = Counter(one.kind for one in troubles.of_registry(state, time.time_ns()))
+    for kind, name, help in _GAUGES:
+        yield gauge(name, help, counts[kind])
     attachments = state.attachments
     if not attachments.used:
         return
@@ -84,7 +111,7 @@ def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     series = (((name,), count) for name, count in by_state.items())
     yield gauges("host_attachments", "Volumes that nodes with an agent have, get or lose", ("state",), series)
     for name, help, value in (
-        ("host_teardowns_stuck", "Volumes that must leave a node and can't", sum(1 for _ in troubles.stuck(state))),
+        ("host_teardowns_stuck", "Volumes that must leave a node and can't", counts[troubles.UNMOUNT_STUCK]),
         (
             "host_operations_failing",
             f"Controllers' calls that failed {troubles.FAILURES} times in a row, or more",

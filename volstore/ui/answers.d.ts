@@ -142,7 +142,17 @@ export interface Member {
   peers: Peer[]
 }
 
+export interface Problem {
+  Kind?: string
+  Namespace?: string
+  NodeID?: string
+  PluginID?: string
+  Text: string
+  VolumeID?: string
+}
+
 export interface ClusterHealth {
+  Details?: Problem[]
   FailureTolerance: number
   Healthy: boolean
   Nodes: { Name: string; Node: Member | null; Why: string }[]

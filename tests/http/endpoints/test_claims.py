@@ -156,7 +156,7 @@ async def test_a_missing_volume_is_a_404_and_a_held_one_a_409(claimable: Api) ->
     await of_one_job(claimable)
     status, text = await claimable.claim("v", "d1", "write")
     assert (status, text.split(":")[0]) == (409, "volume max claim reached")
-    assert text.endswith("free it with: volstore volume release v a1)")
+    assert text.endswith("free it with: volstore volume release -- v a1)")
 
 
 async def test_a_claim_under_a_key_is_taken_once(claimable: Api) -> None:

@@ -126,7 +126,7 @@ async def test_a_host_volume_that_an_agent_could_not_make_is_told_and_forgotten(
     assert (todo["Todo"], todo["Parameters"], todo["CapacityMinBytes"]) == (True, {"mode": "0700"}, 1000)
     assert (await api.do("PUT", "/v1/node/n1/host-volume", json={"ID": todo["ID"], "Error": "disk is full"}))[0] == 200
     status, _, text = await asked
-    assert (status, text) == (409, "could not create volume data on node n1: disk is full")
+    assert (status, text) == (409, "could not create volume data on node n1 (up): disk is full")
     assert (await api.get("/v1/volumes?type=host"))[2] == []
 
 

@@ -189,7 +189,7 @@ async def test_health_checks_tell_alive_from_ready_from_leading(node: Node) -> N
         (
             replace(cut_off(), advertised="10.0.0.7:4647"),
             f"No cluster leader: the members look for {NODE.name} at {known}, and it is at 10.0.0.7:4647; run "
-            f"`volstore operator move-peer {NODE.name} 10.0.0.7:4647` at another member",
+            f"`volstore operator move-peer -- {NODE.name} 10.0.0.7:4647` at another member",
         ),
         (replace(NODE, role="learner"), "this node has no vote: it is learner"),
         (

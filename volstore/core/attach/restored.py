@@ -15,6 +15,8 @@ from volstore.core.attach.rows import ATTACHED, DETACH, Attachment, ControllerCa
 from volstore.core.model import Key, Node, dates
 from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
+from volstore.core.wording import for_people
+from volstore.text import command_line
 
 _COMPARED = 100
 _SHARED = ("multi-node-multi-writer", "multi-node-reader-only")
@@ -58,7 +60,8 @@ def unknown_hosts(state: State, backup: Lineage, *, checked: bool) -> str:
         )
     for host in state.attachments.hosts:
         if host.id not in backup.hosts and not (host.reported_index or host.fenced):
-            return f"node {host.id} hasn't said yet what it has: let its agent run, or fence it, then repeat"
+            text = f"node {host.id} hasn't said yet what it has: repeat once its agent has run{_or_fence(host.id)}"
+            return for_people(state, text)
     return ""
 
 
@@ -76,8 +79,8 @@ def _mounted_elsewhere(state: State, row: Attachment) -> str:
     if not others or row.access_mode in _SHARED:
         return ""
     return (
-        f"node {others[0]} has a mount of it that nothing lists: unmount it there (volstore node volumes {others[0]} "
-        "shows the path), or fence that node"
+        f"node {others[0]} has a mount of it that nothing lists: unmount it there "
+        f"({command_line('node volumes', others[0])} shows the path){_or_fence(others[0])}"
     )
 
 
@@ -87,7 +90,7 @@ def set_up_waits(state: State, row: Attachment) -> str:
         return ""
     for id in state.attachments.unlisted_on(row.plugin_id, row.external_id):
         if id != row.node_id:
-            return f"{cause(state)}, and node {id} has it: release this claim, unmount it there, or fence it"
+            return f"{cause(state)}, and node {id} has it: release this claim, or unmount it there{_or_fence(id)}"
     return _unheard(state, row.plugin_id, but=row.node_id, controllers=False)
 
 
@@ -159,4 +162,9 @@ def _plugins(node: Node, *, controllers: bool) -> Collection[str]:
 
 
 def silence(state: State, id: str) -> str:
-    return f"{cause(state)}, and node {id} hasn't said yet what it has: start its agent, or fence it"
+    return f"{cause(state)}, and node {id} hasn't said yet what it has: start its agent{_or_fence(id)}"
+
+
+def _or_fence(id: str) -> str:
+    """Advice that `for_people` keeps only while the node is down."""
+    return f", or, if that host is off for good: volstore node fence {id}"

@@ -13,6 +13,7 @@ from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
 from volstore.core.model import READ
 from volstore.core.state import State
+from volstore.core.wording import for_people
 from volstore.http.server.call import Call
 from volstore.http.server.caller import permission_denied
 from volstore.http.server.watch_topics import WorkTopic
@@ -41,7 +42,7 @@ async def until_attached(call: Call, command: Command, outcome: Outcome) -> None
         if row.state == ATTACHED and not why:
             return
         if loop.time() >= until or registry.watch.closed or registry.watch.cut_off:
-            why = why or row.error or f"operation {row.operation_id} goes on"
+            why = for_people(registry.state, why or row.error) or f"operation {row.operation_id} goes on"
             raise ApiError(
                 503,
                 f"the volume is claimed, but not attached yet: {why}; repeat the claim, or release it",

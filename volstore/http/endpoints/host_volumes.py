@@ -26,6 +26,7 @@ from volstore.core.host_volumes.placement import place
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.log_format import Outcome
 from volstore.core.state import State
+from volstore.core.wording import for_people
 from volstore.http.endpoints.filters import shape_of
 from volstore.http.endpoints.host_volume_body import BODY, found_in, read_host_volume
 from volstore.http.endpoints.host_volume_views import (
@@ -201,7 +202,7 @@ async def _placed(call: Call, command: Command) -> Command:
     found = await _result(place(state, command.volume, found_in))
     if isinstance(found, str):
         return replaced_node(command, found)
-    raise ApiError(*found)
+    raise ApiError(found.status, for_people(state, found.text) if found.status == 409 else found.text)
 
 
 async def _result(steps: Generator[None, None, T]) -> T:
@@ -239,7 +240,8 @@ async def _until_made(call: Call, command: Command, outcome: Outcome) -> None:
     if row is not None and row.error:
         if not row.path:
             await registry.submit(DeleteHostVolume(row.id, True, row.modify_index), until + 1)
-        raise ApiError(409, f"could not create volume {printable(row.name)} on node {row.node_id}: {row.error}")
+        node = for_people(registry.state, f"node {row.node_id}")
+        raise ApiError(409, f"could not create volume {printable(row.name)} on {node}: {row.error}")
 
 
 def _late(until: float) -> bool:
@@ -287,9 +289,10 @@ async def _until_removed(call: Call, command: Command, outcome: Outcome) -> None
     while (row := registry.state.host_volumes.get(command.id)) is not None and not row.error and not _late(until):
         await registry.watch.wait(HostVolumeTopic(row.id), until)
     if row is not None and row.error:
+        node = for_people(registry.state, f"node {row.node_id}")
         raise ApiError(
             409,
-            f"could not delete volume {printable(row.name)} on node {row.node_id}: {row.error}; its agent goes on "
+            f"could not delete volume {printable(row.name)} on {node}: {row.error}; its agent goes on "
             "trying; force=true forgets the volume and leaves what is there",
         )
 

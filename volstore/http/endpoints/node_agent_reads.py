@@ -12,6 +12,7 @@ from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.logtime import MAX_STEP
 from volstore.core.model import READ
 from volstore.core.state import State
+from volstore.core.wording import for_people
 from volstore.http.endpoints.node_agent_views import (
     AssignedView,
     AttachmentStatusView,
@@ -132,7 +133,7 @@ def _attachment(state: State, row: Attachment) -> HostAttachmentView:
             )
             for claim in row.claims
         ],
-        error=why or (row.error if row.operation_id else ""),
+        error=for_people(state, why or (row.error if row.operation_id else "")),
     )
 
 
@@ -278,7 +279,7 @@ def _status(state: State, row: Attachment, sees: Callable[[str], bool]) -> Attac
         external_id=row.external_id if seen else "",
         state=row.state,
         staged=row.staged,
-        error=(waits(state, row) or row.error) if seen else "",
+        error=for_people(state, waits(state, row) or row.error) if seen else "",
         claims=[
             TargetStatusView(
                 allocation_id=claim.allocation_id,

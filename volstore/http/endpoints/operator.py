@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 import msgspec
 
 from volstore.backup.sealed import BackupKeys
+from volstore.core.attach.troubles import SERVER, Problem
 from volstore.core.errors import ApiError
 from volstore.http.cluster_admin import ClusterAdmin, NewPeer, NodeView, PeerView
 from volstore.http.endpoints import history_bounds
 from volstore.http.endpoints.backups import backup_endpoints
+from volstore.http.endpoints.problems import problem_view
 from volstore.http.endpoints.views import ZERO_TIME, encode
 from volstore.http.health import Report, judge, waiting
 from volstore.http.json.names import REQUESTS
@@ -26,7 +28,10 @@ from volstore.http.server.members import MemberUnreachable
 from volstore.http.server.rights import Need, management, nothing
 from volstore.http.server.router import Route
 from volstore.quorum import majority
-from volstore.text import host_and_port
+from volstore.text import command_line, host_and_port
+
+MoreProblems = Callable[[], Sequence[Problem | str]]
+"""A plain text is a problem of the servers."""
 
 CHANGE_DEADLINE = 30.0
 """Seconds for a change of members. A new member that needs longer stays a learner and continues to catch up."""
@@ -70,7 +75,7 @@ _AUTOPILOT_BODY: Object[dict[str, Any]] = Object(
 
 
 def operator_routes(
-    admin: ClusterAdmin, backup_keys: BackupKeys | None = None, more_problems: Callable[[], list[str]] = list
+    admin: ClusterAdmin, backup_keys: BackupKeys | None = None, more_problems: MoreProblems = list
 ) -> tuple[Route, ...]:
     """The operators' routes of a node. `backup_keys` encrypt and decrypt its backups. `more_problems`: further
     problems, besides those of the members."""
@@ -100,7 +105,7 @@ def operator_routes(
 class _On:
     """The endpoints over one node's admin."""
 
-    def __init__(self, admin: ClusterAdmin, more_problems: Callable[[], list[str]]) -> None:
+    def __init__(self, admin: ClusterAdmin, more_problems: MoreProblems) -> None:
         self._admin = admin
         self._more_problems = more_problems
         self.configuration = Local(
@@ -292,14 +297,16 @@ class _On:
         asked = self._admin.node()
         reports = await asyncio.gather(*(self._ask(call, asked, peer.server) for peer in asked.peers))
         found, more = judge(asked, reports), self._more_problems()
+        problems = [Problem(SERVER, one) if isinstance(one, str) else one for one in (*found.problems, *more)]
         nodes = [{"Name": report.name, "Node": report.node, "Why": report.why} for report in reports]
         return _json(
             msgspec.to_builtins(
                 {
+                    "Details": [problem_view(one) for one in problems],
                     "FailureTolerance": found.tolerance,
                     "Healthy": found.healthy and not more,
                     "Nodes": nodes,
-                    "Problems": (*found.problems, *more),
+                    "Problems": [one.text for one in problems],
                 }
             )
         )
@@ -331,7 +338,7 @@ def _moved(node: NodeView) -> str:
         return ""
     return (
         f": the members look for {node.name} at {known}, and it is at {node.advertised}; run "
-        f"`volstore operator move-peer {node.name} {node.advertised}` at another member"
+        f"`{command_line('operator move-peer', node.name, node.advertised)}` at another member"
     )
 
 

@@ -17,6 +17,7 @@ from volstore.core.named import named_in
 from volstore.core.room import REWRITTEN_BYTES, room_refusal
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.wording import for_people
 from volstore.http.json.parameters import WAIT_JITTER
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.registry import Contact
@@ -242,7 +243,7 @@ class Pipeline:
             if leave is not None:
                 leave()
         if outcome.status != 200:
-            raise ApiError(outcome.status, outcome.text, retry_after=1 if outcome.status in (429, 503) else None)
+            raise _refused(registry.state, command, outcome.status, outcome.text)
         if endpoint.then is not None and (more := endpoint.then(registry.state, command)) is not None:
             with contextlib.suppress(NoLeader):  # a later leader will do it
                 await registry.submit(more, deadline)
@@ -316,7 +317,7 @@ class Pipeline:
             await self._barrier(call)
             refusal = _foreseen(registry.state, foresee, command, key)
         if refusal is not None:
-            raise ApiError(*refusal)
+            raise _refused(registry.state, command, *refusal)
 
     async def _barrier(self, call: Call, began: float = math.inf) -> Contact:
         deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
@@ -356,6 +357,13 @@ async def _never_had(call: Call, index: int, wait: float) -> bool:
         except NoLeader:
             return False
     return index > max(registry.state.index, 1)
+
+
+def _refused(state: State, command: Command, status: int, text: str) -> ApiError:
+    """Only conflicts name nodes. Other refusals may quote the request, which must not reveal a node's name."""
+    if status == 409:
+        text = for_people(state, text, getattr(command, "namespace", ""))
+    return ApiError(status, text, retry_after=1 if status in (429, 503) else None)
 
 
 def _foreseen(state: State, foresee: Foresee, command: Command, key: Idempotency | None) -> Refusal | None:

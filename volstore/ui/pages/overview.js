@@ -5,25 +5,22 @@
 import { to } from '../address.js'
 import { attempt, get } from '../api.js'
 import { h } from '../dom.js'
-import { icon } from '../icons.js'
 import { lastIndex } from '../parts/cluster.js'
 import { failure, head, nothing, section, stateOf } from '../parts/pieces.js'
+import { problemList } from '../parts/problems.js'
 import { pluginState } from './plugins.js'
 import { timeline } from '../parts/timeline.js'
-import { bytes, counted, duration, grouped, pluginHealth, short, whyNot } from '../words.js'
+import { bytes, counted, duration, grouped } from '../words.js'
 
 /** @typedef {import('../answers.js').ClusterHealth} ClusterHealth */
 /** @typedef {import('../answers.js').Change} Change */
 /** @typedef {import('../answers.js').Found} Found */
-/** @typedef {import('../answers.js').NodeItem} NodeItem */
 /** @typedef {import('../answers.js').PluginItem} PluginItem */
 /** @template T @typedef {{value?: T, error?: Error}} Part */
 /** @typedef {{health: Part<ClusterHealth>, found: Part<Found>, plugins: Part<PluginItem[]>,
- *   changes: Part<Change[]>, down: Part<NodeItem[]>}} Data */
+ *   changes: Part<Change[]>}} Data */
 
 const LATEST = 8
-const NAMED = 3
-/** The most nodes that are named here as down. */
 const RECENT = 1000
 /** The latest changes are searched in this many indexes. */
 
@@ -32,7 +29,7 @@ export const overview = { title: 'Overview', load, draw, fades: true }
 
 /** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load(_, signal) {
-  const [health, found, plugins, changes, down] = await Promise.all([
+  const [health, found, plugins, changes] = await Promise.all([
     attempt(get('operator/health', {}, signal)),
     attempt(get('volumes/find', { namespace: '*', per_page: 1 }, signal)),
     attempt(get('plugins', { type: 'csi' }, signal)),
@@ -43,29 +40,19 @@ async function load(_, signal) {
         signal,
       ),
     ),
-    attempt(get('nodes', { filter: 'Status == "down"', per_page: NAMED + 1 }, signal)),
   ])
   // Ask for a sign-in if the token may see nothing at all.
   if (health.error && found.error && plugins.error) throw found.error
-  return { health, found, plugins, changes, down }
+  return { health, found, plugins, changes }
 }
 
 /** @param {Data} data */
-function draw({ health, found, plugins, changes, down }) {
-  const broken = (plugins.value ?? []).filter((plugin) => whyNot(pluginHealth(plugin)))
-  const servers = health.value?.Problems ?? []
-  const lost = down.value ?? []
-  const count = servers.length + broken.length + Number(lost.length > 0)
+function draw({ health, found, plugins, changes }) {
+  // An older server, in the middle of an upgrade, has only the texts.
+  const problems = health.value?.Details ?? health.value?.Problems.map((text) => ({ Text: text })) ?? []
   return [
-    head(verdict(count, health.value), answer(health.value)),
-    count > 0 &&
-      h(
-        'ul',
-        { class: 'problems' },
-        servers.map((text) => h('li', { key: text }, icon('bad'), capital(text))),
-        broken.map(brokenPlugin),
-        lost.length > 0 && nodesDown(lost),
-      ),
+    head(verdict(problems.length, health.value), answer(health.value)),
+    problemList(problems),
     health.value && h('div', { class: 'members' }, members(health.value)),
     found.value ? volumesNow(found.value) : failure(/** @type {Error} */ (found.error)),
     h('div', { class: 'halves' }, changes.value && latest(changes.value), plugins.value && pluginsNow(plugins.value)),
@@ -75,43 +62,6 @@ function draw({ health, found, plugins, changes, down }) {
 /** @param {string} text */
 const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1)
 
-/** @param {PluginItem} plugin */
-const brokenPlugin = (plugin) =>
-  h(
-    'li',
-    { key: `plugin ${plugin.ID}` },
-    icon('bad'),
-    h(
-      'p',
-      {},
-      'Plugin ',
-      h('a', { href: to(['plugins', plugin.ID]) }, plugin.ID),
-      ` can’t mount anything: ${whyNot(pluginHealth(plugin))}. `,
-      h('a', { href: to(['volumes'], { plugin_id: plugin.ID }) }, 'Its volumes'),
-    ),
-  )
-
-/** @param {NodeItem[]} nodes */
-const nodesDown = (nodes) =>
-  h(
-    'li',
-    { key: 'nodes' },
-    icon('bad'),
-    h(
-      'p',
-      {},
-      nodes.length > 1 ? 'Nodes ' : 'Node ',
-      nodes
-        .slice(0, NAMED)
-        .map((node, place) => [
-          place > 0 && ', ',
-          h('a', { href: to(['nodes', node.ID]) }, node.Name || short(node.ID)),
-        ]),
-      nodes.length > NAMED && [' and ', h('a', { href: to(['nodes'], { state: 'Down' }) }, 'others')],
-      nodes.length > 1 ? ' are down, and keep their volumes.' : ' is down, and keeps its volumes.',
-    ),
-  )
-
 /** @param {number} problems @param {ClusterHealth | undefined} health */
 function verdict(problems, health) {
   if (problems) return problems === 1 ? 'One thing needs attention' : `${problems} things need attention`
@@ -120,7 +70,7 @@ function verdict(problems, health) {
 
 /** @param {ClusterHealth | undefined} health */
 function answer(health) {
-  if (!health) return 'Your token doesn’t show how the servers are.'
+  if (!health) return 'Your token doesn’t show how the servers are, nor any problems.'
   const servers = counted(health.Nodes.length, 'server')
   if (health.Nodes.length === 1) return 'One server: if it stops, nothing answers.'
   return health.FailureTolerance

@@ -5,6 +5,7 @@ import { attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { copying, facts, head, nothing, section, stateOf } from '../parts/pieces.js'
+import { problemList } from '../parts/problems.js'
 import { snippets } from '../parts/snippets.js'
 import { paged } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
@@ -26,7 +27,7 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw }
 /** @typedef {import('../answers.js').HostStatus} HostStatus */
 /** @typedef {import('../words.js').State} State */
 /** @typedef {{volume?: Volume, gone?: string, changes: Change[], denied: Record<string, string>,
- *   steps: Map<string, State>, calls: HostStatus['Operations']}} Data
+ *   steps: Map<string, State>, calls: HostStatus['Operations'], problems: import('../answers.js').Problem[]}} Data
  *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
  *   host is with mounting or unmounting. `calls`: the controller's calls for it. */
 
@@ -39,16 +40,24 @@ const PAGE = 10
 async function load(at, signal) {
   const [, namespace, id] = at.path
   const path = `volume/csi/${segment(id ?? '')}`
-  const [volume, history, denied] = await Promise.all([
+  const [volume, history, problems, denied] = await Promise.all([
     attempt(get(path, { namespace }, signal)),
     attempt(get(`${path}/history`, { namespace, reverse: true, per_page: MOST_CHANGES }, signal)),
+    attempt(get(`${path}/problems`, { namespace }, signal)),
     denials([WRITE, MOUNT], namespace),
   ])
   const changes = history.value ?? []
   const gone = volume.error instanceof Refused && volume.error.status === 404
   if (volume.error && !(gone && changes.length)) throw volume.error
   const hosts = volume.value ? await askHosts(volume.value, at, signal) : { steps: new Map(), calls: [] }
-  return { volume: volume.value, gone: volume.error?.message, changes, denied, ...hosts }
+  return {
+    volume: volume.value,
+    gone: volume.error?.message,
+    changes,
+    problems: problems.value ?? [],
+    denied,
+    ...hosts,
+  }
 }
 
 /**
@@ -78,7 +87,7 @@ const claimsOf = ({ WriteClaims: writes, ReadClaims: reads, PastClaims: past }, 
   paged([writes, past, reads].flatMap(Object.values), PAGE, at)
 
 /** @param {Data} data @param {Address} at */
-function draw({ volume, gone, changes, denied, steps, calls }, at) {
+function draw({ volume, gone, changes, problems, denied, steps, calls }, at) {
   const up = h('a', { class: 'up', href: to(['volumes']) }, icon('back'), 'Volumes')
   const history = changes.length > 0 && section('What happened to it', timeline(changes))
   if (!volume) return [up, head(at.path[2], stateOf({ tone: 'bad', word: 'Gone', why: gone })), history]
@@ -88,6 +97,7 @@ function draw({ volume, gone, changes, denied, steps, calls }, at) {
   return [
     up,
     head([volume.ID, copying(volume.ID, 'the ID')], state, volumeActions(volume, denied)),
+    problemList(problems),
     h(
       'div',
       { class: 'sides' },

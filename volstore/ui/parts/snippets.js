@@ -27,7 +27,9 @@ export function forHcl(text) {
 
 /** JSON escapes a character beyond U+FFFF as its two halves. @param {unknown} value */
 const forJson = (value) =>
-  JSON.stringify(value, null, 2).replace(UNPRINTABLE, (one) => (one === '\n' ? one : one.split('').map(escaped).join('')))
+  JSON.stringify(value, null, 2).replace(UNPRINTABLE, (one) =>
+    one === '\n' ? one : one.split('').map(escaped).join(''),
+  )
 
 /** @param {Volume} volume */
 export function snippets(volume) {
