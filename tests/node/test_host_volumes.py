@@ -10,6 +10,7 @@ import pytest
 from tests.csi.fleet import Fleet, Host
 from tests.csi.world import needs_root, until
 from volstore.client import Connection, HttpError, SyncClient
+from volstore.node import syscalls
 
 pytestmark = needs_root
 
@@ -93,3 +94,34 @@ def test_a_program_makes_volumes_as_for_nomads_clients(fleet: Fleet) -> None:
     assert [volume["Name"] for volume in fleet.ask("GET", "/v1/volumes", type="host")] == ["data"]
     fleet.ask("DELETE", f"/v1/volume/host/{made['ID']}")
     until(lambda: not Path(found["HostPath"]).exists(), host.text)
+
+
+MOUNTING = """#!/bin/sh
+set -eu
+path="$DHV_VOLUMES_DIR/${DHV_VOLUME_NAME:-}"
+case "$1" in
+  fingerprint) echo '{"version": "1"}' ;;
+  create)
+    [ ! -e "$DHV_PLUGIN_DIR/../broken" ] || { echo '{"error": "the disk is late"}'; exit 1; }
+    mkdir -p "$path" "$path.disk"
+    grep -q " $path " /proc/self/mountinfo || mount --bind "$path.disk" "$path"
+    printf '{"path": "%s"}' "$path" ;;
+esac
+"""
+
+
+def test_a_programs_volume_is_ready_after_a_reboot_only_once_it_is_mounted_again(fleet: Fleet) -> None:
+    host = host_with(fleet)
+    (host.root / "host-volume-plugins/zfs").write_text(MOUNTING)
+    id = make(fleet, Name="data", PluginID="zfs")["ID"]
+    path = Path(ready(fleet, id)["HostPath"])
+    (path / "kept").write_text("precious")
+    host.kill_agent()
+    syscalls.unmount(str(path))
+    (broken := host.root / "broken").touch()
+    host.start_agent()
+    until(lambda: "the disk is late" in host.text(), host.text)
+    until(lambda: fleet.ask("GET", f"/v1/volume/host/{id}")["State"] == "unavailable", host.text)
+    broken.unlink()
+    ready(fleet, id)
+    assert (path / "kept").read_text() == "precious"

@@ -174,7 +174,10 @@ class HostVolumePlugins:
             **about,
         }
         try:
-            self._prepare()
+            await in_child(self._prepare, about=str(self._volumes))
+        except OSError as error:
+            raise CannotDo(f"{self._volumes} can't be made: {error.strerror}") from None
+        try:
             ended = await programs.run([str(path), operation], environment, seconds=seconds)
         except TimeoutError:
             raise CannotDo(f"{name} {operation} didn't end within {seconds:g} s") from None

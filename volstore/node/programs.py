@@ -38,18 +38,22 @@ async def run(arguments: list[str], environment: Mapping[str, str], *, seconds: 
         )
         ended, loop = asyncio.Event(), asyncio.get_running_loop()
         descriptor = pidfd_open(process.pid)
-        loop.add_reader(descriptor, ended.set)
+
+        def reap() -> None:
+            loop.remove_reader(descriptor)
+            os.close(descriptor)
+            process.wait()
+            ended.set()
+
+        loop.add_reader(descriptor, reap)
         try:
             async with asyncio.timeout(seconds):
                 await ended.wait()
         finally:
-            loop.remove_reader(descriptor)
-            os.close(descriptor)
-            if not ended.is_set():
+            if not ended.is_set():  # A file system that hangs may keep it for long. It is reaped when it ends.
                 os.killpg(process.pid, signal.SIGKILL)
-            code = process.wait()
         texts = []
         for file in (out, err):
             file.seek(0)
             texts.append(file.read(LARGEST_OUTPUT).decode(errors="replace"))
-        return Ended(code, *texts)
+        return Ended(process.returncode, *texts)
