@@ -172,9 +172,14 @@ class ReplicatedLog:
         index. Raises LogError."""
         return await self._node.snapshotting.compact()
 
-    def on_leadership(self, notify: Callable[[], None]) -> None:
-        """Call `notify` at each change of role, term or leader."""
-        self._node.leadership_listeners.append(notify)
+    def on_leadership(
+        self, notify: Callable[[], None] | None = None, *, told: Callable[[], None] | None = None
+    ) -> None:
+        """Call `notify` at each change of role, term or leader. `told` is another name for it."""
+        listener = notify or told
+        if listener is None:
+            raise TypeError("on_leadership needs a function to call")
+        self._node.leadership_listeners.append(listener)
 
 
 def _describe(node: Node) -> Status:

@@ -136,8 +136,12 @@ class Journal(BufferedLog):
         self.when_synced(callback)
         await future
 
-    def when_synced(self, callback: Synced) -> None:
-        """As `sync`, without waiting: begins at once, and calls `callback` in a later turn of the loop."""
+    def when_synced(self, callback: Synced | None = None, *, told: Synced | None = None) -> None:
+        """As `sync`, without waiting: begins at once, and calls `callback` in a later turn of the loop. `told` is
+        another name for it."""
+        callback = callback or told
+        if callback is None:
+            raise TypeError("when_synced needs a function to call")
         refusal: JournalError | None = None
         unsynced = self.unsynced
         if self.failed is not None:
@@ -151,7 +155,7 @@ class Journal(BufferedLog):
         if not self._running:
             self._begin()
 
-    async def reopen(self) -> None:
+    async def reopen(self, *, need_reserve: bool = False) -> None:
         """After a failure: drop the state in memory, read the disk again, and continue with its actual content.
 
         Entries, term and vote are afterwards as after a restart, also for Raft. Changes that weren't synced may be lost
@@ -160,7 +164,7 @@ class Journal(BufferedLog):
         last successful sync is written again, to another file, and counts only once it is synced.
 
         Raises JournalFailed when the disk still fails. Without room for the reserve file it continues without one, so
-        that a log that filled the disk itself can shrink: see `keep_reserve`.
+        that a log that filled the disk itself can shrink: see `keep_reserve`. With `need_reserve` that fails, too.
         """
         if self._closed:
             raise JournalError("the journal is closed")
@@ -170,6 +174,8 @@ class Journal(BufferedLog):
         await self._quiet()
         try:
             recovered, size = await self._disk.run(self._read_again)
+            if need_reserve:
+                await self.keep_reserve(needed=True)
         except OSError as error:
             self.failed = error
             raise JournalFailed(error) from error

@@ -1,0 +1,5 @@
+"""The keys that encrypt a member's disk, for `Options.keys`."""
+
+from cluster.storage.sealing import KeyMissing, Keyring, SealBroken, key_id_of, key_name
+
+__all__ = ["KeyMissing", "Keyring", "SealBroken", "key_id_of", "key_name"]
