@@ -72,6 +72,7 @@ def test_every_endpoint_declares_its_rights() -> None:
         "listAclPolicies",
         # There is nothing to see.
         *(endpoint.name for endpoint in EMPTY_LISTS.values()),
+        "applyNodeMeta",
         "listOwnAclPolicies",
         "listAclRoles",
         "whyAllowed",

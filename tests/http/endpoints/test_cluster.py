@@ -80,3 +80,9 @@ async def test_a_members_ipv6_address_has_no_brackets(api: Api, monkeypatch: pyt
     monkeypatch.setattr(api.registry, "cluster", lambda: view)
     (member,) = (await api.get("/v1/agent/members"))[2]["Members"]
     assert (member["Addr"], member["Tags"]["rpc_addr"]) == ("fd00::1", "fd00::1")
+
+
+async def test_the_agent_names_its_servers(api: Api) -> None:
+    _, _, peers = await api.get("/v1/status/peers")
+    assert peers
+    assert (await api.get("/v1/agent/servers"))[::2] == (200, peers)

@@ -245,3 +245,12 @@ async def test_the_name_of_a_nodes_subresource_is_no_node_id(api: Api) -> None:
         status, _, text = await api.do("PUT", f"/v1/node/{id}", json={"Name": "x"})
         assert status == 400, (id, text)
     assert (await api.get("/v1/nodes"))[2] == []
+
+
+async def test_a_nodes_meta_is_where_nomads_command_reads_it(api: Api) -> None:
+    meta = {"rack": "r1"}
+    await api.do("PUT", "/v1/node/n", json={"Name": "n", "Meta": meta})
+    assert (await api.get("/v1/client/metadata?node_id=n"))[::2] == (200, {"Dynamic": {}, "Meta": meta, "Static": meta})
+    assert [(await api.get(f"/v1/client/metadata{query}"))[0] for query in ("", "?node_id=other")] == [400, 404]
+    status, _, text = await api.do("POST", "/v1/client/metadata", json={"NodeID": "n", "Meta": {"rack": "r2"}})
+    assert (status, "--meta KEY=VALUE" in text) == (501, True)

@@ -77,6 +77,7 @@ def path_of(route: Route, endpoint: Endpoint) -> str:
         "listPlugins": "?type=csi",
         "listExternalVolumes": "?plugin_id=plugin-id1",
         "detachVolume": "?node=gone",
+        "readNodeMeta": "?node_id=v",
     }
     return path + query.get(endpoint.name, "")
 

@@ -158,6 +158,10 @@ def _stats(view: ClusterView) -> dict[str, str]:
     }
 
 
+def _servers(call: Call) -> Reply:
+    return Reply(json=Json(encode(sorted(server.raft_address for server in _view(call).servers))))
+
+
 def _regions(call: Call) -> Reply:
     return Reply(json=Json(encode([call.service.settings.region])))
 
@@ -189,4 +193,11 @@ MEMBERS = Local(
     reply=_members,
 )
 SELF = Local(name="self", need=Need(area=("agent", "read")), summary="This server", answer=dict[str, Any], reply=_self)
+SERVERS = Local(
+    name="servers",
+    need=Need(area=("agent", "read")),
+    summary="Raft addresses of the servers that this one knows",
+    answer=list[str],
+    reply=_servers,
+)
 REGIONS = Local(name="regions", need=nothing, summary="The one region", answer=list[str], reply=_regions)

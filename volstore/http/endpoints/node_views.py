@@ -145,6 +145,14 @@ class NodeView(View):
     tls_enabled: bool
 
 
+class NodeMetaView(View):
+    """Nomad's `Dynamic` entries are set over HTTP. Here a node reports all of its own."""
+
+    dynamic: dict[str, str]
+    meta: dict[str, str]
+    static: dict[str, str]
+
+
 class NodeReportedView(View):
     """The answer to a node's report. `HeartbeatTTL` is in nanoseconds; 0: heartbeats are not expected (it is down)."""
 

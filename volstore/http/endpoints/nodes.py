@@ -19,17 +19,18 @@ from volstore.core.state import State
 from volstore.http.endpoints.filter_shapes import NODE
 from volstore.http.endpoints.node_body import STATUS, read_status
 from volstore.http.endpoints.node_report import REPORT, read_node
-from volstore.http.endpoints.node_views import NodeItem, NodeReportedView, NodeView, node_item, node_view
+from volstore.http.endpoints.node_views import NodeItem, NodeMetaView, NodeReportedView, NodeView, node_item, node_view
 from volstore.http.endpoints.paging import Asked, Order, answer, itself, wanted
 from volstore.http.endpoints.views import encode
 from volstore.http.endpoints.volumes import no_body
-from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.parameters import BLOCKING, LISTING, READS
+from volstore.http.json.reader import PIECE_BYTES
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.shape import printable
 from volstore.http.registry import Contact
 from volstore.http.server.call import Call, path_disagrees
-from volstore.http.server.declaration import Absent, Operation, Question, Read, Write
-from volstore.http.server.rights import Need, speaks_for_nodes
+from volstore.http.server.declaration import Absent, AtOnce, Local, Operation, Question, Read, Write
+from volstore.http.server.rights import Need, nothing, speaks_for_nodes
 from volstore.http.server.watch_topics import NodesTopic, NodeTopic, Topic
 
 _ORDER = Order(attrgetter("id"))
@@ -85,6 +86,30 @@ class ReadNode(Struct, frozen=True):
         if node is None:
             raise Absent("node not found")
         return Reply(json=Json(encode(node_view(node))))
+
+
+class ReadMeta(AtOnce):
+    __slots__ = ("_id",)
+
+    def __init__(self, id: str) -> None:
+        self._id = id
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        node = state.node(self._id)
+        if node is None:
+            raise Absent("node not found")
+        meta = node_view(node).meta or {}
+        return Reply(json=Json(encode(NodeMetaView(dynamic={}, meta=meta, static=meta))))
+
+
+def _read_meta(call: Call) -> Question:
+    if not call.query.text("node_id"):
+        raise ApiError(400, "validation: a server is no node: name one with ?node_id=ID (-node-id)")
+    return ReadMeta(call.query.text("node_id"))
+
+
+def _apply_meta(call: Call) -> Reply:
+    raise ApiError(501, "a node reports its own Meta: set it with `volstore node run --meta KEY=VALUE` on the node")
 
 
 def _list(call: Call) -> Question:
@@ -206,6 +231,25 @@ READ = Read(
     parameters=BLOCKING,
     statuses=(404,),
     ask=_read,
+)
+META = Read(
+    name="readNodeMeta",
+    need=Need(area=("node", "read")),
+    summary="Read the Meta of the node whose whole ID is node_id",
+    answer=NodeMetaView,
+    parameters=("node_id", *READS),
+    statuses=(404,),
+    blocking=False,
+    ask=_read_meta,
+)
+APPLY_META = Local(
+    name="applyNodeMeta",
+    need=nothing,
+    summary="Not supported",
+    parameters=("node_id",),
+    largest_body=PIECE_BYTES,
+    statuses=(501,),
+    reply=_apply_meta,
 )
 PUT = Write(
     name="reportNode",

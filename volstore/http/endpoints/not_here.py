@@ -76,7 +76,6 @@ _WORDS = {
     "agent/pprof": "it is written in Python, and has none of Go's profiles",
     "agent/reload": "SIGHUP has a server read its settings again",
     "agent/schedulers": _NO_SCHEDULER,
-    "agent/servers": "GET /v1/status/peers names the servers",
     "client": "it runs no tasks, so there are no files, logs and figures of any",
     "deployment": f"it has no deployments: {_SCHEDULED}",
     "evaluation": f"it has no evaluations: {_SCHEDULED}",

@@ -80,7 +80,7 @@ class Ignored:
             self._stray_namespace(value)
             return True
         if (name, near) not in self._fields:
-            if self._grants or is_condition(name) or near.meant_by(name):
+            if self._grants or is_condition(name) or plain(name) == "filter" or near.meant_by(name):
                 return False
             if len(self._fields) == MOST_UNKNOWN:
                 raise Misshapen(f"more than {MOST_UNKNOWN} unknown fields are too many")

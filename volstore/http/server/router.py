@@ -152,6 +152,8 @@ API: tuple[Route, ...] = (
     Route("/v1/agent/health", {"GET": cluster.HEALTH}),
     Route("/v1/agent/self", {"GET": cluster.SELF}),
     Route("/v1/agent/members", {"GET": cluster.MEMBERS}),
+    Route("/v1/agent/servers", {"GET": cluster.SERVERS}),
+    Route("/v1/client/metadata", {"GET": nodes.META, "PUT": nodes.APPLY_META, "POST": nodes.APPLY_META}),
     Route("/v1/agent/host", {"GET": this_host.HOST}),
     Route("/v1/client/stats", {"GET": this_host.STATS}),
     Route("/v1/regions", {"GET": cluster.REGIONS}),
