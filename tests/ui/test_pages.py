@@ -211,7 +211,7 @@ def test_the_overview_and_a_volume_show_the_servers_list_of_problems(page: Page)
     id, node, plugins = "-address=127.0.0.1:9", node_id(902), {"own": {"Healthy": True}}
     capability = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
     volume = {"ID": id, "PluginID": "own", "ExternalID": "own", "RequestedCapabilities": [capability]}
-    job = {"ID": node_id(903), "NodeID": node, "JobID": "db", "ClientStatus": "running"}
+    job = {"ID": node_id(903), "NodeID": node, "JobID": "db", "ClientStatus": "running", "DesiredStatus": "run"}
     put(page, f"node/{node}", {"SecretID": node, "Name": "dead.example.net", "CSINodePlugins": plugins})
     put(page, "volumes", {"Volumes": [{**volume, "Context": {"k": "\b\f\u202e${x}"}}]})
     put(page, "allocations", {"Allocations": [job]})
