@@ -98,6 +98,7 @@ class Faulty(DirPlugin):
 
     def __init__(self, settings: Settings) -> None:
         super().__init__(settings.volumes, settings.node_id, shared=True)
+        self.stages = settings.stages
         self._settings = settings
         self._late: set[asyncio.Task[Any]] = set()
         self._running: dict[str, int] = {}
@@ -205,6 +206,8 @@ class Faulty(DirPlugin):
         async def answered(request: dict[str, Any]) -> dict[str, Any]:
             with self._settings.calls.open("ab") as log:
                 log.write(msgspec.json.encode({"call": name, "request": request}) + b"\n")
+            if flags := request.get("volume_capability", {}).get("mount", {}).get("mount_flags"):
+                flags[:] = [flag for flag in flags if "=" not in flag]  # as a file server's driver takes a password
             fault = self._next_fault(name)
             key = f"{name}/{request.get('volume_id')}"
             self._running[key] = self._running.get(key, 0) + 1

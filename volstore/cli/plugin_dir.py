@@ -30,6 +30,8 @@ def plugin_dir(directory: Path, socket_path: Path, node_id: str, shared: bool) -
 
     Each directory in it is a volume with a file system, which the plugin bind mounts. Each NAME.img is a block device,
     which it attaches as a loop device. The name is the volume's external ID. Mounting needs root.
+
+    Mount flags are those of a bind mount, such as ro, noexec, nosuid, nodev and noatime; others are refused.
     """
     from volstore.plugin_dir.plugin import DirPlugin
     from volstore.plugin_dir.serving import serve

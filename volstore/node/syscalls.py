@@ -64,10 +64,15 @@ def make_shared(target: str) -> None:
 
 def make_read_only(mount: Mount) -> None:
     """Forbid writing through this mount, and keep its other options."""
-    kept = sum(flag for name, flag in _KEPT.items() if name in mount.options)
-    if not mount.options & {"noatime", "relatime"}:
-        kept |= _MS_STRICTATIME
-    _mount(None, mount.point, _MS_REMOUNT | _MS_BIND | _MS_RDONLY | kept)
+    set_options(mount.point, mount.options | {"ro"})
+
+
+def set_options(point: str, options: frozenset[str]) -> None:
+    """Give a mount exactly these options, named as in mountinfo. Its copies in other namespaces keep theirs."""
+    flags = sum(flag for name, flag in _KEPT.items() if name in options)
+    if not options & {"noatime", "relatime"}:
+        flags |= _MS_STRICTATIME
+    _mount(None, point, _MS_REMOUNT | _MS_BIND | flags | (_MS_RDONLY if "ro" in options else 0))
 
 
 def unmount(target: str, *, detach: bool = False) -> None:

@@ -19,11 +19,20 @@ def devices_of(file: Path) -> list[str]:
     return sorted(found)
 
 
-async def attach(file: Path) -> str:
-    """The file's loop device; attaches one if there is none. Raises OSError."""
-    if found := devices_of(file):
-        return found[0]
-    return await _losetup("--find", "--show", str(file))
+def device_of(file: Path, *, read_only: bool = False) -> str | None:
+    """The file's writable loop device, or its read-only one. Raises OSError."""
+    for device in devices_of(file):
+        if Path("/sys/block", Path(device).name, "ro").read_text().strip() == str(int(read_only)):
+            return device
+    return None
+
+
+async def attach(file: Path, *, read_only: bool = False) -> str:
+    """The file's loop device; attaches one if there is none. A reader needs a device of its own: a read-only mount of a
+    device node doesn't stop writes to the device. Raises OSError."""
+    if found := device_of(file, read_only=read_only):
+        return found
+    return await _losetup("--find", "--show", *(["--read-only"] if read_only else []), str(file))
 
 
 async def detach(file: Path) -> None:
