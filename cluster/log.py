@@ -167,10 +167,16 @@ class ReplicatedLog:
         """Write a snapshot without waiting for the threshold. Returns its log index."""
         return await self._node.snapshotting.write()
 
-    async def compact(self) -> int:
-        """Write a new snapshot, write the rest of the log again, and remove older files. Returns the snapshot's log
-        index. Raises LogError."""
-        return await self._node.snapshotting.compact()
+    async def compact(self, *, trailing: bool = True) -> int:
+        """Write a new snapshot, write the rest of the log again, and remove older files. Without `trailing`, only
+        entries that a connected member lacks stay behind the snapshot; a member that is away will need the snapshot.
+        Returns the snapshot's log index. Raises LogError."""
+        return await self._node.snapshotting.compact(trailing=trailing)
+
+    @property
+    def older_snapshots(self) -> int:
+        """The number of snapshots besides the newest. One that is being sent to a member outlasts `compact`."""
+        return self._node.snapshotting.older_snapshots
 
     def on_leadership(
         self, notify: Callable[[], None] | None = None, *, told: Callable[[], None] | None = None

@@ -85,18 +85,26 @@ class Snapshotting:
         except OSError as error:
             raise LogError(f"the snapshot can't be written: {error}") from error
 
-    async def compact(self) -> int:
+    async def compact(self, *, trailing: bool = True) -> int:
         """Write a new snapshot and the log that members may need, both under the current key, and remove everything
-        older. Returns the snapshot's log index. Raises LogError."""
+        older. Without `trailing`, only entries that a connected member lacks stay behind the snapshot. Returns the
+        snapshot's log index. Raises LogError."""
         while self._writing is not None:  # That one has an older state, or an older key.
             await asyncio.wait([self._writing])
         try:
             index = await asyncio.shield(self._start_writing(again=True))
+            if not trailing:
+                self._journal.drop_to(int(min(index, self._needed_from(), self._journal.last_index)))
             await self._store.keep_newest()
             await self._journal.rewrite()
         except (OSError, JournalError) as error:
             raise LogError(f"the disk can't be written: {error}") from error
         return index
+
+    @property
+    def older_snapshots(self) -> int:
+        """The number of snapshots on the disk besides the newest."""
+        return max(0, self._store.count - 1)
 
     def _start_writing(self, *, again: bool = False) -> asyncio.Task[int]:
         self._writing = self._host.loop.create_task(self._write(again=again))

@@ -160,6 +160,10 @@ class SnapshotStore:
         await self._prune(self._keep)
         return meta
 
+    @property
+    def count(self) -> int:
+        return len(self._intact)
+
     async def keep_newest(self) -> None:
         """Remove all but the newest snapshot. Raises OSError."""
         async with self._one_at_a_time:

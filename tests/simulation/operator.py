@@ -40,7 +40,7 @@ async def snapshot(world: World, fault: Fault) -> None:
     if server is not None:
 
         async def work(log: ReplicatedLog) -> int:
-            return await (log.snapshot_now() if fault.amount < 0.5 else log.compact())
+            return await (log.snapshot_now() if fault.amount < 0.5 else log.compact(trailing=fault.amount < 0.75))
 
         await _told(world, server, work, "snapshot")
 

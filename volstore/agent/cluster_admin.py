@@ -24,6 +24,7 @@ from volstore.agent.tls import Tls
 from volstore.core.errors import ApiError
 from volstore.core.levels import LEVEL
 from volstore.http.cluster_admin import LeadershipMoved, NewPeer, NodeView, Past, PeerView, Reach
+from volstore.http.endpoints.compaction import Compacted
 from volstore.http.registry import ClusterView, ServerView
 from volstore.http.server.members import MembersClient
 from volstore.quorum import majority
@@ -182,15 +183,20 @@ class LogAdmin:
     async def reach(self) -> Reach:
         return await self._retention.reach()
 
-    async def compact(self, forget_past: bool) -> int:
-        """Write a new snapshot and log, and remove older data. Returns the snapshot's log index. Raises ApiError."""
+    async def compact(self, forget_past: bool) -> Compacted:
+        """Write a new snapshot and log, and remove older data. Raises ApiError."""
         try:
-            index = await self._log.compact()
+            index = await self._log.compact(trailing=not forget_past)
             if forget_past:
                 await asyncio.to_thread(self._retention.forget)
         except (LogError, OSError) as error:
             raise ApiError(503, f"this node's disk can't be tidied: {error}") from None
-        return index
+        first, stayed = self._log.status().first_index, []
+        if forget_past and first <= index:
+            stayed.append(f"the log's entries {first} to {index}, which a member still lacks")
+        if forget_past and self._log.older_snapshots:
+            stayed.append("an older snapshot, which a member has just been reading")
+        return Compacted(first_log_index=first, index=index, stayed=stayed)
 
     async def transfer_leadership(self, to: str | None, deadline: float) -> str:
         if to == self._config.name:

@@ -15,7 +15,7 @@ from volstore.cli.debug import debug
 from volstore.cli.diff import diff
 from volstore.cli.health import health
 from volstore.cli.history_bounds import history
-from volstore.cli.output import Failed, Form, echo, failing, table
+from volstore.cli.output import Failed, Form, complain, echo, failing, table
 from volstore.cli.paging import Paging, choice_options
 from volstore.cli.progress import progress
 from volstore.cli.restart_plan import restart_plan
@@ -121,12 +121,23 @@ def transfer_leadership(client: SyncClient, peer_id: str | None, peer_address: s
 @connected
 def compact(client: SyncClient, forget_past: bool) -> None:
     """Write a new snapshot and log on the node at -address, and remove older data. Nodes do that by themselves when
-    their log has grown. Doing it now frees disk space, and leaves no data that is encrypted with an earlier key. Kept
-    logs and snapshots (log_retention) still have old secrets until --forget-past removes them.
+    their log has grown. Doing it now frees disk space, and leaves no data that is encrypted with an earlier key. The
+    log's last entries, and kept logs and snapshots (log_retention), still have old secrets until --forget-past removes
+    them. It says what had to stay for a member that lags.
     """
     with failing("compacting"):
         answer = client.request("PUT", "/v1/operator/compact", {"forget_past": "true" if forget_past else ""})
-    echo(f"The node's disk begins with log index {answer['Index']} now")
+    if "FirstLogIndex" not in answer:
+        echo(f"The server has a snapshot of log index {answer['Index']} now")
+        if forget_past:
+            complain("Warning: a server of this version keeps the last entries of its log, with their secrets")
+        return
+    echo(f"The server has a snapshot of log index {answer['Index']} now; its log begins at {answer['FirstLogIndex']}")
+    for stayed in answer["Stayed"]:
+        complain(f"Warning: this stayed, with its secrets: {stayed}. Repeat the command once all have caught up")
+    if forget_past:
+        echo("Volumes' histories stay: they have earlier mount flags, but no secrets")
+        echo("Other servers and backups have copies of their own: run this at each server")
 
 
 @operator.command()

@@ -28,3 +28,17 @@ async def test_an_idle_member_tries_a_failed_snapshot_again(has_one: bool, monke
         assert snapshotting.snapshot_index == members["s1"].status().applied_index
 
     await running(Members(["s1"]), test)
+
+
+async def test_without_trailing_entries_only_those_stay_that_a_member_lacks():
+    async def test(members):
+        await members.fill("s1", 5)
+        await members.fill("s1", 5)
+        log = members["s1"]
+        lacked = log.status().applied_index
+        with patch.object(log._node.snapshotting, "_needed_from", return_value=lacked - 1):
+            assert await log.compact(trailing=False) >= log.status().first_index == lacked
+        assert await log.compact(trailing=False) + 1 == log.status().first_index
+        assert log.older_snapshots == 0
+
+    await running(Members(["s1"]), test)

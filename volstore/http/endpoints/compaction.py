@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any
 
-from volstore.http.endpoints.views import encode
+from volstore.http.endpoints.views import View, encode
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Operation
@@ -13,19 +12,27 @@ from volstore.http.server.rights import management
 from volstore.http.server.router import Route
 
 
-def compact_route(compact: Callable[[bool], Awaitable[int]]) -> Route:
-    """`compact` gets whether to remove the data of earlier moments, too. It returns the first log index on the disk, or
-    raises ApiError."""
+class Compacted(View):
+    """`Index`: the log index of the new snapshot. `FirstLogIndex`: where the log on the disk begins. `Stayed`: the data
+    of earlier moments that `forget_past` couldn't remove yet."""
+
+    first_log_index: int
+    index: int
+    stayed: list[str]
+
+
+def compact_route(compact: Callable[[bool], Awaitable[Compacted]]) -> Route:
+    """`compact` gets whether to remove the data of earlier moments, too. It raises ApiError."""
 
     async def reply(call: Call) -> Reply:
-        return Reply(json=Json(encode({"Index": await compact(call.query.flag("forget_past"))})))
+        return Reply(json=Json(encode(await compact(call.query.flag("forget_past")))))
 
     endpoint = Operation(
         name="compactNode",
         need=management,
         summary="Write a new snapshot and log on this node, and remove older data",
         parameters=("forget_past",),
-        answer=dict[str, Any],
+        answer=Compacted,
         statuses=(503,),
         reply=reply,
     )
