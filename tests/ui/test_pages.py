@@ -231,5 +231,6 @@ def test_the_overview_and_a_volume_show_the_servers_list_of_problems(page: Page)
         expect(page.get_by_label("Terraform", exact=True)).to_contain_text(r'"\u0008\u000c\u202e$${x}"')
         expect(page.get_by_label("JSON", exact=True)).to_contain_text(r"\u202e")
     finally:
+        put(page, f"volume/csi/{id}/claim", {"AllocationID": job["ID"], "Mode": "release"})
         for path in (f"volume/csi/{id}?force=true", f"node/{node}", f"allocation/{job['ID']}"):
             assert page.request.delete(f"/v1/{path}").ok, path
