@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import sys
 import time
 from collections.abc import AsyncIterator, Callable
@@ -11,12 +10,29 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+import structlog
+from structlog.testing import capture_logs
 
 from tests.places.storage import bucket
+from tests.places.test_pruning import OWNER, backup, save
 from tests.process.agents import until
 from volstore.agent import scheduled_backups
 from volstore.agent.scheduled_backups import ScheduledBackups
 from volstore.places.places import place
+
+BACKUP = backup(0)
+CAN_NOT_REMOVE = """
+import pathlib, sys
+from volstore.places import deposit
+unlink = pathlib.Path.unlink
+def refuse(path, missing_ok=False):
+    if path.name.startswith("volstore-"):
+        raise PermissionError(13, "Permission denied")
+    unlink(path, missing_ok)
+pathlib.Path.unlink = refuse
+sys.argv = sys.argv[sys.argv.index(deposit.__name__) :]
+sys.exit(deposit.main())
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -25,14 +41,14 @@ def fast(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def made() -> bytes:
-    return b"a backup"
+    return BACKUP
 
 
 @asynccontextmanager
 async def running(
     to: str, every: float, leads: Callable[[], bool] = lambda: True, saved: Callable[[], None] = lambda: None
 ) -> AsyncIterator[ScheduledBackups]:
-    backups = ScheduledBackups(to, every, 3600.0, leads=leads, make=made, saved=saved)
+    backups = ScheduledBackups(to, every, 3600.0, leads=leads, make=made, saved=saved, owner=lambda: OWNER)
     work = asyncio.create_task(backups.run())
     yield backups
     work.cancel()
@@ -46,10 +62,10 @@ async def test_a_leader_saves_what_is_due_and_the_next_one_goes_on(monkeypatch: 
         async with running(to, 3600.0) as backups:
             await until(lambda: backups.view().last)
         (saved,) = there.kept()
-        assert there.read(saved.name) == b"a backup"
+        assert there.read(saved.name) == BACKUP
         async with running(to, 3600.0) as backups:
             await until(lambda: backups.view().last)
-            assert backups.view().last == saved.written
+            assert backups.view().last == saved.date
         assert there.kept() == [saved]
 
 
@@ -86,9 +102,11 @@ async def test_old_backups_that_stay_are_no_reason_to_save_more(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(scheduled_backups, "TRY_AGAIN", 0.01)
-    immovable = tmp_path / "volstore-20200101-1577836800.snap"
-    immovable.mkdir()
-    os.utime(immovable, (1, 1))
+    immovable, *_ = [tmp_path / save(place(str(tmp_path)), day) for day in range(3)]
+    python = tmp_path / "python"  # root may remove anything, so the process is made to fail at that
+    python.write_text(f"#!{sys.executable}\n{CAN_NOT_REMOVE}")
+    python.chmod(0o700)
+    monkeypatch.setattr(sys, "executable", str(python))
     looks: list[float] = []
     saved: list[float] = []
 
@@ -114,3 +132,22 @@ async def test_where_no_process_can_be_started_the_next_try_makes_up_for_it(
             assert "no process can be started for it: No such file" in backups.view().fault
             patch.undo()
             await until(lambda: backups.view().last and not backups.view().fault)
+
+
+async def test_each_removal_is_logged_and_foreign_backups_are_a_problem_until_they_are_moved(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scheduled_backups, "TRY_AGAIN", 0.01)
+    there = place(str(tmp_path))
+    foreign, own = save(there, -9, origin=7), [save(there, day) for day in range(4)]
+    with capture_logs() as logged:
+        monkeypatch.setattr(scheduled_backups, "_log", structlog.get_logger())
+        saved: list[bool] = []
+        async with running(str(tmp_path), 3600.0, saved=lambda: saved.append(True)) as backups:
+            await until(lambda: saved)
+            assert there.address(foreign) in backups.view().problems[0]
+            there.remove(foreign)
+            await until(lambda: not backups.view().problems)
+    removed = sorted(line["backup"] for line in logged if line["event"] == "backup_removed")
+    assert removed == [there.address(name) for name in own[:2]]
+    assert [line["event"] for line in logged].count("backups_need_attention") == 1

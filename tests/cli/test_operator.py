@@ -344,6 +344,8 @@ async def test_the_leaders_own_backups_are_shown_and_a_failure_is_a_problem(
     )
     health = (await cli("operator", "health")).stdout
     assert "* server1 can't save or remove backups as its settings say: there is no such bucket" in health
+    admin.view = replace(NODE, schedule=replace(schedule, problems=("2 backup(s) are dated in the future",)))
+    assert "* in s3://b/x, 2 backup(s) are dated in the future" in (await cli("operator", "health")).stdout
 
 
 async def test_a_backup_that_nobody_keeps_is_not_the_last_backup(node: InProcessRegistry, cli: Cli) -> None:

@@ -17,7 +17,7 @@ from moto import settings
 
 from tests.places.storage import bucket
 from volstore.places import bucket as bucket_module
-from volstore.places.places import Kept, PlaceError, located, ours, place, prune
+from volstore.places.places import PlaceError, located, ours, place
 
 OLD, NEW = "volstore-20260101-1767225600.snap", "volstore-20260102-1767312000.snap"
 
@@ -57,23 +57,12 @@ def test_only_what_lies_directly_in_a_folder_is_in_it(s3: str) -> None:
     assert [one.address for one in place(f"{s3}/x/").kept()] == [f"{s3}/x/b.snap"]
 
 
-def test_old_backups_go_by_the_age_that_the_newest_one_gives_them(tmp_path: Path) -> None:
-    there = place(str(tmp_path))
-    for name, written in ((OLD, 1000), ("mine.snap", 1000), (NEW, 2000)):
-        there.write(name, b"1")
-        os.utime(tmp_path / name, (written, written))
-    assert prune(there, 1000) == []
-    assert prune(there, 999) == [Kept(OLD, str(tmp_path / OLD), 1000, 1)]
-    assert [one.name for one in there.kept()] == [NEW, "mine.snap"]
-
-
-def test_a_file_that_another_program_keeps_there_neither_goes_nor_counts(tmp_path: Path) -> None:
+def test_a_file_that_another_program_keeps_there_does_not_count(tmp_path: Path) -> None:
     there = place(str(tmp_path))
     for name, written in ((OLD, 1000), (NEW, 2000), ("etcd.snap", 9000)):
         there.write(name, b"1")
         os.utime(tmp_path / name, (written, written))
     assert [one.name for one in ours(there)] == [NEW, OLD]
-    assert prune(there, 1000) == []
 
 
 @pytest.mark.parametrize("wrong", ["s3://", "s3:///x", "s3://a b/x"])

@@ -61,6 +61,7 @@ from volstore.http.server.request_metrics import Histogram, sample_delays
 from volstore.http.server.server import HttpServer
 from volstore.http.server.watch import Watch
 from volstore.http.stream.buffer import EventBuffer
+from volstore.places.pruning import Owner
 from volstore.text import host_and_port
 
 SEEDING_DEADLINE = 30.0
@@ -130,9 +131,10 @@ class Agent:
                 config.backup_to,
                 config.backup_every,
                 config.backup_keep,
-                leads=lambda: self._led_term() is not None,
+                leads=self._saves_backups,
                 make=lambda: make_backup(self, self.admin, sealing),
                 saved=self.admin.backup_made,
+                owner=lambda: Owner(cluster_id, self.state.timers.origin, self.state.index),
             )
         more = (
             *operator_routes(
@@ -281,6 +283,10 @@ class Agent:
     def _led_term(self) -> int | None:
         status = self.log.status()
         return status.term if status.role is Role.LEADER else None
+
+    def _saves_backups(self) -> bool:
+        """Whether it leads with a current state: only that tells this cluster's backups from others."""
+        return self._led_term() is not None and self.log.status().caught_up and self.state.timers.origin != 0
 
     def cluster(self) -> ClusterView:
         return cluster_view(self.config, self.log.status(), self.state.index)

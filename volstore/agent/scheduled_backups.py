@@ -3,29 +3,32 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import sys
 import time
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
+from typing import Any
 
 import structlog
 
 from volstore.core.errors import ApiError, NoLeader
 from volstore.http.cluster_admin import BackupSchedule
 from volstore.places.places import PlaceError, new_name
+from volstore.places.pruning import Owner
 
 LOOK_EVERY = 1.0
 """Seconds between two looks at whether this node leads, and whether a backup is due."""
 PATIENCE = 1800.0
 """Seconds that the place may take for one backup."""
 TRY_AGAIN = 300.0
-"""Seconds after a failure, if the schedule itself isn't faster."""
+"""Seconds after a failure, if the schedule itself isn't faster; and between two looks at a place with problems."""
 
 _log = structlog.get_logger("volstore.backups")
 
 
 class ScheduledBackups:
-    """`make` makes a backup; `saved` is called once it is in its place.
+    """`make` makes a backup; `saved` is called once it is in its place. `owner` describes this cluster.
 
     The place is asked when the newest one was written, so another leader goes on.
     """
@@ -39,16 +42,20 @@ class ScheduledBackups:
         leads: Callable[[], bool],
         make: Callable[[], Awaitable[bytes]],
         saved: Callable[[], None],
+        owner: Callable[[], Owner],
     ) -> None:
         self._to, self._every, self._keep = to, every, keep
         self._leads = leads
         self._make = make
         self._saved = saved
+        self._owner = owner
+        self._problems: tuple[str, ...] = ()
+        self._looked = 0.0
         self._last: float | None = None
         self._fault = ""
 
     def view(self) -> BackupSchedule:
-        return BackupSchedule(self._to, self._every, self._keep, self._last, self._fault)
+        return BackupSchedule(self._to, self._every, self._keep, self._last, self._fault, self._problems)
 
     async def run(self) -> None:
         """Until it is cancelled."""
@@ -56,11 +63,11 @@ class ScheduledBackups:
         now = asyncio.get_running_loop().time
         while True:
             if not self._leads():
-                due, self._last, self._fault = None, None, ""
+                due, self._last, self._fault, self._problems = None, None, "", ()
             elif due is None or now() >= due:
                 try:
                     if due is None:
-                        self._last, self._fault = float(await self._deposit()), ""
+                        self._last, self._fault = float((await self._deposit())["newest"]), ""
                         # A wrong clock, here or there, makes one backup too many, or one late by a turn.
                         due = now() + min(max(self._last + self._every - time.time(), 0.0), self._every)
                     else:
@@ -70,12 +77,21 @@ class ScheduledBackups:
                     self._fault = str(error)
                     _log.error("backup_failed", to=self._to, reason=self._fault)
                     due = now() + min(self._every, TRY_AGAIN)
+            elif self._problems and now() >= self._looked + TRY_AGAIN:
+                await self._look_again()
             await asyncio.sleep(LOOK_EVERY)
+
+    async def _look_again(self) -> None:
+        """Somebody may have moved the backups that were a problem."""
+        try:
+            await self._deposit()
+        except PlaceError as error:
+            _log.warning("backups_not_listed", to=self._to, reason=str(error))
 
     async def _save(self) -> None:
         """Save a backup now. Raises PlaceError, ApiError, NoLeader. Older ones that can't be removed are a fault, too,
         but no reason to save another one soon."""
-        stay = await self._deposit(await self._make())
+        stay = (await self._deposit(await self._make())).get("stay")
         self._last = time.time()
         self._saved()
         _log.info("backup_saved", to=self._to)
@@ -83,10 +99,25 @@ class ScheduledBackups:
         if stay:
             _log.error("backups_not_removed", to=self._to, reason=stay)
 
-    async def _deposit(self, content: bytes = b"") -> str:
-        """Run `volstore.places.deposit`. It describes the backup that it writes, otherwise the newest one. Raises
-        PlaceError."""
+    async def _deposit(self, content: bytes = b"") -> dict[str, Any]:
+        """Run `volstore.places.deposit`, log what it removed and found, and return what it said. Raises PlaceError."""
+        self._looked = asyncio.get_running_loop().time()
+        said: dict[str, Any] = {}
+        for line in (await self._run(content)).splitlines():
+            said |= (facts := json.loads(line))
+            if "removed" in facts:
+                _log.info("backup_removed", backup=facts["removed"])
+        problems = tuple(said.get("problems", self._problems))
+        for problem in problems:
+            if problem not in self._problems:
+                _log.warning("backups_need_attention", to=self._to, reason=problem)
+        self._problems = problems
+        return said
+
+    async def _run(self, content: bytes) -> str:
+        owner = self._owner()
         command = [sys.executable, "-P", "-m", "volstore.places.deposit", self._to]
+        command += [f"--cluster={owner.cluster_id}", f"--origin={owner.origin}", f"--index={owner.reached}"]
         if content:
             name, size = new_name(datetime.now(UTC)), len(content)
             command += [f"--name={name}", f"--size={size}", f"--keep={self._keep}"]

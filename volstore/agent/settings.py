@@ -306,7 +306,7 @@ SETTINGS: tuple[Setting, ...] = (
         "backup_keep",
         "DURATION",
         never_or(between(parse_duration, "1h", "90000h")),
-        "How much older than the newest one a backup there may get until it is removed; 0: it stays.",
+        "How much older than the newest one this cluster's backups there may get; the newest three stay. 0: all stay.",
         "336h",
     ),
     Setting(

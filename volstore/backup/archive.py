@@ -31,6 +31,8 @@ LAYOUT_HEADER = "X-Volstore-Backup-Layout"
 """In a request, the newest layout that the client reads. In the answer, that of the file."""
 LARGEST_STATE = (4 << 30) - 1
 """The most bytes that a backup's state may unpack to; more is an attack."""
+HEAD_BYTES = 4096
+"""So many bytes of a file hold its meta."""
 _LARGEST_TEXT = 1 << 20
 _META, _STATE, _SUMS = "meta.json", "state.bin", "SHA256SUMS"
 _ROW = b"\x80v\xc6"
@@ -49,7 +51,8 @@ class BadBackup(ValueError):
 class BackupMeta:
     """A backup's `meta.json`. `index` is the FSM's, `time` is RFC 3339, `size` counts the bytes of the state.
 
-    `key` is the name of the backup key that encrypts the state, "" if the state is not encrypted.
+    `key` is the name of the backup key that encrypts the state, "" if the state is not encrypted. `origin` is
+    the date at which its cluster began, in nanoseconds since 1970; 0 if the backup doesn't say.
     """
 
     id: str
@@ -61,6 +64,7 @@ class BackupMeta:
     time: str = ""
     build: str = ""
     key: str = ""
+    origin: int = 0
 
     def encode(self, layout: int = LAYOUT) -> bytes:
         said = {
@@ -74,6 +78,8 @@ class BackupMeta:
             "Time": self.time,
             "Version": self.version,
         }
+        if self.origin:
+            said["Origin"] = str(self.origin)  # as text: it has more digits than a double holds
         if self.key:
             said |= {"KeyID": self.key, "Sealed": True}
         return json.dumps(said, sort_keys=True).encode()
@@ -123,6 +129,18 @@ def unpack(packed: bytes) -> tuple[BackupMeta, bytes]:
         raise BadBackup("this is not a backup of volstore") from None
     except (tarfile.TarError, OSError, EOFError, zlib.error, RecursionError) as error:
         raise BadBackup(f"this is not a backup of volstore, or it is cut off: {error}") from None
+
+
+def peek(head: bytes) -> BackupMeta:
+    """The meta in the first HEAD_BYTES of a file. Nothing is checked against its sums. Raises BadBackup."""
+    try:
+        plain = zlib.decompressobj(wbits=31).decompress(head, _LARGEST_TEXT)
+        entry = tarfile.TarInfo.frombuf(plain[: tarfile.BLOCKSIZE], "ascii", "replace")
+    except (zlib.error, tarfile.TarError):
+        raise BadBackup("this is not a backup of volstore") from None
+    if entry.name != _META:
+        raise BadBackup(f"the backup doesn't begin with {_META}")
+    return _meta(plain[tarfile.BLOCKSIZE :][: entry.size])[0]
 
 
 class _Unpacked(gzip.GzipFile):
@@ -215,6 +233,7 @@ def _meta(text: bytes) -> tuple[BackupMeta, int | None]:
         if not all(isinstance(number, int) and number >= 0 for number in numbers):
             raise BadBackup("the backup's meta.json has no sound Index, Term and Size")
         texts = [str(value.get(key, "")) for key in ("ID", "ClusterID", "Time", "Build", "KeyID")]
+        origin = int(str(value.get("Origin", 0)))
         if (version == SEALED_FORMAT) != bool(texts[4]):
             raise BadBackup("the backup's meta.json doesn't say by which key its state is sealed, or whether it is")
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
@@ -222,4 +241,4 @@ def _meta(text: bytes) -> tuple[BackupMeta, int | None]:
             raise
         raise BadBackup("the backup's meta.json can't be read") from None
     index, term, size = numbers
-    return BackupMeta(texts[0], index, term, size, version, *texts[1:]), layout
+    return BackupMeta(texts[0], index, term, size, version, texts[1], texts[2], texts[3], texts[4], origin), layout

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from datetime import UTC, datetime
 from typing import Any
 
@@ -12,7 +13,8 @@ from volstore.cli.output import Form, bytes_text, complain, echo, failing, table
 from volstore.cli.paging import Paging, choice_options
 from volstore.cli.snapshot import placing
 from volstore.client import SyncClient
-from volstore.places.places import Kept, place, prune
+from volstore.places.places import Kept, place
+from volstore.places.pruning import prune, survey
 from volstore.units import format_duration
 
 
@@ -46,12 +48,16 @@ def list_backups(place_address: str, paging: Paging, form: Form) -> None:
 def prune_backups(place_address: str, keep: float) -> None:
     """Remove the backups in PLACE that are much older than the newest one.
 
-    Those that you named yourself stay: only names as `operator snapshot save` gives them count.
+    Only backups of the newest one's cluster go, and its newest three always stay. So do backups that are dated in the
+    future, and those that you named yourself: only names as `operator snapshot save` gives them count.
     """
     with placing():
-        gone = prune(place(place_address), keep)
-    for one in gone:
-        echo(f"Removed {one.address}")
+        where = place(place_address)
+        found = survey(where, time.time())
+        for problem in found.problems():
+            complain(f"Warning: {problem}")
+        for one in prune(where, found, keep):
+            echo(f"Removed {one.address}")
 
 
 @backup.command()
@@ -77,11 +83,12 @@ def _row(one: dict[str, Any]) -> list[object]:
         return [one["node"], one["role"], *[None] * 5]
     keep = format_duration(one["keep"]) if one["keep"] else "for ever"
     last = _date(one["last"]) if one["last"] else None
-    return [one["node"], one["role"], one["to"], format_duration(one["every"]), keep, last, one["fault"]]
+    problems = "; ".join(filter(None, (one["fault"], *one.get("problems", ()))))
+    return [one["node"], one["role"], one["to"], format_duration(one["every"]), keep, last, problems]
 
 
 def _shown(one: Kept) -> dict[str, object]:
-    return {"Address": one.address, "Name": one.name, "Saved": _date(one.written), "Size": one.size}
+    return {"Address": one.address, "Name": one.name, "Saved": _date(one.date), "Size": one.size}
 
 
 def _date(seconds: float) -> str:

@@ -69,6 +69,7 @@ from volstore.core.commands import (
     RestoreBackup,
     RestoreElsewhere,
     RestorePiece,
+    RestoreState,
     SetNodeStatus,
     StoreAllocations,
     SweepClaims,
@@ -171,6 +172,7 @@ CAME_AT: dict[type, int] = {
     FinishAttempt: 9,
     UseVolumeV2: 9,
     AdoptLevel: 9,
+    RestoreState: 9,
 }
 """The level that introduced each kind. A command is proposed only if every member knows its level."""
 
@@ -215,5 +217,7 @@ def older_form(command: Command) -> Command | None:
             return FenceHost(id, on, reason, force)
         case FinishAttempt(id, attempt, code, message, context, unanswered):
             return CloseAttempt(id, attempt, code, message, context, unanswered)
+        case RestoreState(id, keep_access, foreign, hosts_checked):
+            return RestoreElsewhere(id, keep_access, hosts_checked) if foreign else RestoreBackup(id, keep_access)
         case _:
             return None

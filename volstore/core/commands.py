@@ -272,6 +272,14 @@ class RestoreElsewhere(RestoreBackup, frozen=True, tag="restore-elsewhere"):
     hosts_checked: bool = False
 
 
+class RestoreState(RestoreBackup, frozen=True, tag="restore-state"):
+    """As RestoreBackup, or as RestoreElsewhere if the backup is `foreign`. The cluster keeps its origin (logtime.py),
+    and after a foreign backup the index always leaps: clients may hold indexes of the lost cluster."""
+
+    foreign: bool = False
+    hosts_checked: bool = False
+
+
 class AbandonRestore(Frozen, frozen=True, tag="abandon-restore"):
     """Drop the received pieces."""
 
@@ -306,6 +314,7 @@ Command = (
     | ReplaceRegistry
     | RestoreBackup
     | RestoreElsewhere
+    | RestoreState
     | NoteLeader
     | AdoptLevel
     | BoundHistory

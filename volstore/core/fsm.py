@@ -35,6 +35,7 @@ from volstore.core.commands import (
     RestoreBackup,
     RestoreElsewhere,
     RestorePiece,
+    RestoreState,
 )
 from volstore.core.events import Event, LeaderNoted
 from volstore.core.history import bounds
@@ -267,7 +268,7 @@ def _replace_registry(state: State, command: ReplaceRegistry | RestoreBackup) ->
     return refusal
 
 
-def _restore_backup(state: State, command: RestoreBackup) -> Refusal | None:
+def _restore_backup(state: State, command: RestoreBackup, *, leaps: bool = False) -> Refusal | None:
     refusal = _replace_registry(state, command) if command.keep_access else _replace_state(state, command)
     if (after := state.successor) is not None:
         for host in state.attachments.hosts:
@@ -276,8 +277,19 @@ def _restore_backup(state: State, command: RestoreBackup) -> Refusal | None:
             unlisted.remember(state, after, host)
         losses.keep(state, after)
         if isinstance(command, RestoreElsewhere):
-            losses.begin(after, recovered=False, checked=command.hosts_checked)
+            losses.begin(after, recovered=False, checked=command.hosts_checked, leaps=leaps)
             state.index = after.index
+    return refusal
+
+
+def _restore_state(state: State, command: RestoreState) -> Refusal | None:
+    id, keep_access = command.id, command.keep_access
+    if command.foreign:
+        refusal = _restore_backup(state, RestoreElsewhere(id, keep_access, command.hosts_checked), leaps=True)
+    else:
+        refusal = _restore_backup(state, RestoreBackup(id, keep_access))
+    if state.successor is not None:
+        state.successor.timers.keep_origin(state.timers)
     return refusal
 
 
@@ -317,6 +329,7 @@ _APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     ReplaceRegistry: _replace_registry,
     RestoreBackup: _restore_backup,
     RestoreElsewhere: _restore_backup,
+    RestoreState: _restore_state,
     NoteLeader: _note_leader,
     AdoptLevel: _adopt_level,
     BoundHistory: _bound_history,

@@ -44,12 +44,13 @@ FORGOTTEN_BY_A_MOVE = 1024
 
 _HOUR = 3600 * 10**9
 
-EPOCH, TOKEN, NODE = "epoch", "token", "node"
-"""Kinds of timer: when the measured time began, when a token expires, since when a node is down."""
+EPOCH, TOKEN, NODE, ORIGIN = "epoch", "token", "node", "origin"
+"""Kinds of timer: when the measured time began, when a token expires, since when a node is down, and when a cluster
+began whose epoch is a backup's."""
 
 
 class Timer(Frozen, frozen=True, kw_only=True):
-    """`at` is log time in nanoseconds. `wall`: the leader's wall clock, for EPOCH only."""
+    """`at` is log time in nanoseconds. `wall`: the leader's wall clock, for EPOCH and ORIGIN only."""
 
     kind: str
     id: str = ""
@@ -76,6 +77,17 @@ class Timers:
     def begin(self, log_time: int, wall: int) -> None:
         """From now on only measures move log time."""
         self._put(Timer(kind=EPOCH, at=log_time, wall=wall))
+
+    @property
+    def origin(self) -> int:
+        """The date at which this cluster's measured time began, 0 before that. It tells clusters with one ID apart."""
+        timer = self.table.get((ORIGIN, "")) or self.epoch
+        return 0 if timer is None else timer.wall
+
+    def keep_origin(self, before: Timers) -> None:
+        """A cluster stays the same one, whichever backup it is given."""
+        if before.origin not in (0, self.origin):
+            self._put(Timer(kind=ORIGIN, at=0, wall=before.origin))
 
     @property
     def ahead(self) -> int:

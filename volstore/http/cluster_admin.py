@@ -31,7 +31,8 @@ class BackupSchedule:
     """The backups that the leader makes by itself: into the place `to`, `every` so many seconds.
 
     Those `keep` seconds older than the newest are removed (0: none). Only the leader knows `last` and `fault`: the time
-    of the newest one there (since 1970; 0 for none), and the last attempt's error.
+    of the newest one there (since 1970; 0 for none), and the last attempt's error; and `problems`, about backups there
+    that pruning leaves alone.
     """
 
     to: str
@@ -39,6 +40,7 @@ class BackupSchedule:
     keep: float
     last: float | None = None
     fault: str = ""
+    problems: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

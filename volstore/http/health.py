@@ -127,6 +127,8 @@ def _of_node(node: NodeView) -> list[str]:
         )
     if node.schedule is not None and node.schedule.fault:
         found.append(f"{node.name} can't save or remove backups as its settings say: {node.schedule.fault}")
+    if node.schedule is not None:
+        found += [f"in {node.schedule.to}, {problem}" for problem in node.schedule.problems]
     found += _of_disk(node)
     return found
 

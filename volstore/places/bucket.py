@@ -80,9 +80,10 @@ class Bucket:
             )
             _check(answer, "ETag")
 
-    def read(self, name: str) -> bytes:
+    def read(self, name: str, most: int | None = None) -> bytes:
+        part = {} if most is None else {"Range": f"bytes=0-{most - 1}"}
         with self._asking(name):
-            answer = self._client.get_object(**self._at(name))
+            answer = self._client.get_object(**self._at(name), **part)
             with closing(answer["Body"]) as body:
                 _check(answer, "ETag")
                 content: bytes = body.read()

@@ -1,19 +1,23 @@
 """Puts a server's backup into its place: a process of its own, started by the agent (`scheduled_backups.py`).
 
-    python -m volstore.places.deposit PLACE [--name NAME --size BYTES --keep SECONDS]
+    python -m volstore.places.deposit PLACE [--cluster ID --origin N --index N] [--name NAME --size N --keep SECONDS]
 
-Without a name, standard output is when the newest one there was written, in seconds since 1970, 0 without one. With a
-name, standard input is a backup of that size, to be written there. Then older ones go (`places.prune`), and standard
-output says why they can't. If there is no answer, or nothing was written, the exit code is 1, and standard error says
-why. So the library for the storage takes memory only while it is used, and never the server's time.
+With a name, standard input is a backup of that size, to be written there; then the cluster's old ones go
+(`pruning.py`). Standard output gets lines of JSON: `newest` (the date of the cluster's newest backup in seconds since
+1970, 0 without one) with `problems`, then `removed` for each backup that went, and `stay` with the reason why one
+can't. If there is no answer, or nothing was written, the exit code is 1, and standard error says why. So the
+library for the storage takes memory only while it is used, and never the server's time.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import sys
+import time
 
-from volstore.places.places import PlaceError, ours, place, prune
+from volstore.places.places import Place, PlaceError, place
+from volstore.places.pruning import Owner, prune, survey
 
 
 def main() -> int:
@@ -24,12 +28,15 @@ def main() -> int:
     parser.add_argument("--name")
     parser.add_argument("--size", type=int, default=0)
     parser.add_argument("--keep", type=float, default=0.0)
+    parser.add_argument("--cluster", default="")
+    parser.add_argument("--origin", type=int, default=0)
+    parser.add_argument("--index", type=int, default=0)
     asked = parser.parse_args()
+    owner = Owner(asked.cluster, asked.origin, asked.index)
     try:
         where = place(asked.place)
         if not asked.name:
-            found = ours(where)
-            sys.stdout.write(str(found[0].written if found else 0.0))
+            _look_after(where, owner)
             return 0
         content = sys.stdin.buffer.read()
         if len(content) != asked.size:  # the agent was killed
@@ -39,11 +46,22 @@ def main() -> int:
         sys.stderr.write(str(error))
         return 1
     try:
-        if asked.keep:
-            prune(where, asked.keep)
+        _look_after(where, owner, asked.keep, asked.name)
     except PlaceError as error:
-        sys.stdout.write(str(error))
+        _say(stay=str(error))
     return 0
+
+
+def _look_after(where: Place, owner: Owner, keep: float = 0.0, written: str = "") -> None:
+    found = survey(where, time.time(), owner)
+    _say(newest=found.own[0].date if found.own else 0.0, problems=found.problems())
+    for gone in prune(where, found, keep, written) if keep else ():
+        _say(removed=gone.address)
+
+
+def _say(**facts: object) -> None:
+    sys.stdout.write(json.dumps(facts) + "\n")
+    sys.stdout.flush()
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -17,6 +18,10 @@ from volstore.private_files import replace_private
 S3 = "s3://"
 SUFFIX = ".snap"
 _OURS = re.compile(rf"volstore-[0-9TZ-]+{re.escape(SUFFIX)}", re.ASCII)
+_NAMED_TIME = re.compile(rf"volstore-(?:\d{{8}}-(\d{{1,11}})|(\d{{8}}T\d{{6}}Z)){re.escape(SUFFIX)}", re.ASCII)
+"""The time in a name: as `new_name` writes it, or as the shipped timer and job do."""
+CLOCKS = 900.0
+"""Seconds by which the clocks of two machines may differ."""
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,62}", re.ASCII)
 
 
@@ -33,6 +38,20 @@ class Kept:
     written: float
     size: int
 
+    @property
+    def date(self) -> float:
+        """When it was saved. A copy is written later than its name says."""
+        return min(self._dates())
+
+    def is_ahead(self, now: float) -> bool:
+        return max(self._dates()) > now + CLOCKS
+
+    def _dates(self) -> list[float]:
+        if named := _NAMED_TIME.fullmatch(self.name):
+            with suppress(ValueError):  # digits that are no date
+                return [self.written, float(named[1]) if named[1] else datetime.fromisoformat(named[2]).timestamp()]
+        return [self.written]
+
 
 class Place(Protocol):
     """All methods block, and raise PlaceError."""
@@ -43,7 +62,8 @@ class Place(Protocol):
     def write(self, name: str, content: bytes) -> None:
         """Write a backup whole, or not at all."""
 
-    def read(self, name: str) -> bytes: ...
+    def read(self, name: str, most: int | None = None) -> bytes:
+        """A backup, or its first `most` bytes."""
 
     def kept(self) -> list[Kept]:
         """The backups here, the newest first."""
@@ -64,9 +84,10 @@ class Folder:
         except OSError as error:
             raise PlaceError(f"Error writing {self.address(name)}: {error.strerror}") from None
 
-    def read(self, name: str) -> bytes:
+    def read(self, name: str, most: int | None = None) -> bytes:
         try:
-            return (self._path / name).read_bytes()
+            with (self._path / name).open("rb") as file:
+                return file.read(most)
         except OSError as error:
             raise PlaceError(f"Error reading {self.address(name)}: {error.strerror}") from None
 
@@ -90,7 +111,7 @@ class Folder:
 
 
 def newest_first(found: Sequence[Kept]) -> list[Kept]:
-    return sorted(found, key=lambda one: (one.written, one.name), reverse=True)
+    return sorted(found, key=lambda one: (one.date, one.name), reverse=True)
 
 
 def located(address: str) -> tuple[Place, str]:
@@ -125,14 +146,3 @@ def ours(where: Place) -> list[Kept]:
     """The backups there with a name that volstore gave, the newest first. Other files may be another program's, so they
     are neither removed nor counted. Raises PlaceError."""
     return [one for one in where.kept() if _OURS.fullmatch(one.name)]
-
-
-def prune(where: Place, seconds: float) -> list[Kept]:
-    """Remove those of `ours` that were written longer than that before the newest one, and return them. Raises
-    PlaceError. No clock of this machine is asked: a wrong one would remove too much.
-    """
-    found = ours(where)
-    gone = [one for one in found if one.written < found[0].written - seconds]
-    for one in gone:
-        where.remove(one.name)
-    return gone

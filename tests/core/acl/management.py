@@ -39,6 +39,7 @@ from volstore.core.commands import (
     ReplaceState,
     RestoreBackup,
     RestoreElsewhere,
+    RestoreState,
     SweepClaims,
     SweepNode,
 )
@@ -86,6 +87,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         NoteRecovery,
         ConfirmHosts,
         RestoreElsewhere,
+        RestoreState,
         EndDrain,
         PutNodePool,
         DeleteNodePool,

@@ -47,6 +47,7 @@ from volstore.core.commands import (
     RestoreBackup,
     RestoreElsewhere,
     RestorePiece,
+    RestoreState,
 )
 from volstore.core.fsm import Fsm
 from volstore.core.log_format import Stamped, decode_outcome, encode
@@ -170,7 +171,7 @@ def _restore(backup: bytes, last: type[ReplaceState | ReplaceRegistry | RestoreB
 restores_of_backups = st.builds(
     _restore,
     st.sampled_from([_backup(measured=True), _backup(measured=False)]),
-    st.sampled_from((ReplaceRegistry, ReplaceRegistry, ReplaceState, RestoreBackup, RestoreElsewhere)),
+    st.sampled_from((ReplaceRegistry, ReplaceRegistry, ReplaceState, RestoreBackup, RestoreElsewhere, RestoreState)),
 )
 one_step = st.builds(Stamped, st.integers(1, 20).map(lambda t: t * SECOND), commands, st.none(), callers)
 begins_measuring = st.just(Stamped(SECOND, AdvanceTime(0, 0, SECOND)))

@@ -15,7 +15,9 @@ from tests.core.test_levels import begin_restore
 from tests.simulation.machine import RegistryFlavour
 from volstore.core.attach import restored, troubles
 from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, PutManagedNode, ReportHost
+from volstore.core.command_levels import older_form
 from volstore.core.commands import (
+    AdvanceTime,
     BeginRestore,
     Command,
     DeregisterVolume,
@@ -23,6 +25,7 @@ from volstore.core.commands import (
     RestoreBackup,
     RestoreElsewhere,
     RestorePiece,
+    RestoreState,
 )
 from volstore.core.log_format import decode
 
@@ -34,11 +37,14 @@ def recovered(machine: Machine) -> Machine:
     return machine
 
 
-def moved(machine: Machine, new: Machine | None = None) -> Machine:
+ELSEWHERE, FOREIGN = RestoreElsewhere("r"), RestoreState("r", foreign=True)
+
+
+def moved(machine: Machine, new: Machine | None = None, last: Command = ELSEWHERE) -> Machine:
     backup, new = b"".join(machine.fsm.capture().chunks()), new or Machine().measured()
     new.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     new.done(RestorePiece("r", 1, backup))
-    assert new.do(RestoreElsewhere("r")).index == new.state.index
+    assert new.do(last).index == new.state.index
     return new
 
 
@@ -46,6 +52,12 @@ def moved(machine: Machine, new: Machine | None = None) -> Machine:
 def lose(request: pytest.FixtureRequest) -> Lose:
     way: Lose = request.param
     return way
+
+
+def test_a_foreign_backup_waits_for_the_operator_unless_the_hosts_are_checked() -> None:
+    assert "volstore node hosts-checked" in take(moved(fleet(), last=FOREIGN), "a2")[1]
+    checked = RestoreState("r", foreign=True, hosts_checked=True)
+    assert "node n1 hasn't said yet" in take(moved(fleet(), last=checked), "a2")[1]
 
 
 def test_a_claim_waits_for_the_operator_and_for_each_known_host(lose: Lose) -> None:
@@ -146,5 +158,36 @@ def test_members_agree_through_losses_though_one_restarts_from_snapshots(seed: i
         both(RestorePiece("r", 1, backup))
         elsewhere = RestoreElsewhere("r", draw.random() < 0.5, draw.random() < 0.5)
         last: tuple[Command, ...] = (NoteRecovery(), ConfirmHosts(), ConfirmHosts(), RestoreBackup("r"), elsewhere)
-        both(draw.choice(last))
+        both(draw.choice((*last, RestoreState("r", *(draw.random() < 0.5 for _ in range(3))))))
         other = other.restored()
+
+
+def begun_at(date: int) -> Machine:
+    machine = Machine()
+    machine.done(AdvanceTime(0, 0, date))
+    machine.report("n1", node_plugins={"p": fingerprint()})
+    machine.register(volume("v"))
+    return machine
+
+
+def test_a_cluster_knows_its_backup_after_all_volumes_are_gone_and_not_that_of_its_twin() -> None:
+    machine, twin = begun_at(SECOND), begun_at(2 * SECOND)
+    backup = restored.lineage_of(machine.restored().state)
+    machine.done(DeregisterVolume("default", "v"))
+    assert restored.is_own(machine.state, backup)
+    assert not restored.is_own(twin.state, backup)
+
+
+def test_a_cluster_with_a_foreign_backup_stays_itself_and_leaves_all_known_indexes_behind() -> None:
+    lost = begun_at(SECOND)
+    new = moved(lost, begun_at(2 * SECOND), FOREIGN).restored()
+    assert new.state.timers.origin == 2 * SECOND
+    assert new.state.unbroken_since > 10**9
+    assert not restored.is_own(new.state, restored.lineage_of(lost.state))
+    assert moved(new, begun_at(3 * SECOND), FOREIGN).state.timers.origin == 3 * SECOND
+
+
+def test_beside_a_member_of_level_eight_a_restore_keeps_its_safeguards() -> None:
+    assert older_form(RestoreState("r", True, True, True)) == RestoreElsewhere("r", True, True)
+    assert older_form(RestoreState("r", True)) == RestoreBackup("r", True)
+    assert older_form(RestoreElsewhere("r")) is None

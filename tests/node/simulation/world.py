@@ -49,6 +49,7 @@ from volstore.core.commands import (
     RestoreBackup,
     RestoreElsewhere,
     RestorePiece,
+    RestoreState,
     SetNodeStatus,
     UseVolume,
     UseVolumeV2,
@@ -402,7 +403,7 @@ class World:
             return
         backup, self._backup = self._backup, None
         self.note("", "restored")
-        last = RestoreBackup("r")
+        last = RestoreState("r")
         if self._loses:
             self._machine.fsm.restore([backup])
             self.later(self.draw.choice((0.1, 30.0)), self._confirm)
@@ -410,7 +411,7 @@ class World:
             if self.draw.random() < 0.5:
                 self._adopt()
                 return
-            last = RestoreElsewhere("r")
+            last = RestoreState("r", foreign=True)
         self.do(BeginRestore("r", len(backup), sha256(backup).digest()))
         self.do(RestorePiece("r", 1, backup))
         self.do(last)

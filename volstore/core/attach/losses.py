@@ -26,10 +26,11 @@ def note_recovery(state: State, command: NoteRecovery) -> Refusal | None:
     return None
 
 
-def begin(state: State, *, recovered: bool, checked: bool) -> None:
+def begin(state: State, *, recovered: bool, checked: bool, leaps: bool = False) -> None:
     """Agents still have work of the lost part, and their reports and outcomes name its indexes. So the index leaps
-    beyond those. The date in milliseconds keeps two attempts from the same data apart."""
-    if state.attachments.used:
+    beyond those. The date in milliseconds keeps two attempts from the same data apart. `leaps`: also without agents.
+    """
+    if leaps or state.attachments.used:
         date = state.stamp // 10**6
         state.index = max(date, state.index + LEAP + date % LEAP)  # An earlier leap may have reached the date.
     state.attachments.losses.put(Loss(state.index, recovered, state.index if checked else 0))

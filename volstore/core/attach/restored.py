@@ -23,27 +23,30 @@ _SHARED = ("multi-node-multi-writer", "multi-node-reader-only")
 
 
 class Lineage(NamedTuple):
-    """A backup's nodes with agents, and the dates at which some of its volumes were registered."""
+    """A backup's nodes with agents, the dates at which some of its volumes were registered, and its origin."""
 
     hosts: frozenset[str]
     registered: Mapping[Key, int]
+    origin: int
 
 
 def lineage_of(backup: State) -> Lineage:
     some = islice(backup.volumes(VolumeQuery(namespace=None)), _COMPARED)
-    return Lineage(frozenset(backup.attachments.hosts.rows), {(one.namespace, one.id): dates(one)[0] for one in some})
+    registered = {(one.namespace, one.id): dates(one)[0] for one in some}
+    return Lineage(frozenset(backup.attachments.hosts.rows), registered, backup.timers.origin)
 
 
 def _has_had(state: State, key: Key, date: int) -> bool:
-    volume = state.volume(*key)
-    if volume is not None and dates(volume)[0] == date:
-        return True
-    return any(change.date == date for change in state.recorder.table.changes(key))
+    changes = state.recorder.table.changes(key)
+    rows = (state.volume(*key), *(change.row for change in changes))
+    return any(row is not None and dates(row)[0] == date for row in rows) or any(one.date == date for one in changes)
 
 
 def is_own(state: State, backup: Lineage) -> bool:
     """Whether a backup with this cluster's ID and an index of its past is its own. A cluster that was made again may
-    have both, so it must know one of the volumes, too."""
+    have both, but has another origin. Without origins, it must know one of the volumes."""
+    if backup.origin and state.timers.origin:
+        return backup.origin == state.timers.origin
     return not backup.registered or any(_has_had(state, *one) for one in backup.registered.items())
 
 

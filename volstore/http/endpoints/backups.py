@@ -24,9 +24,8 @@ from volstore.core.commands import (
     AbandonRestore,
     BeginRestore,
     Command,
-    RestoreBackup,
-    RestoreElsewhere,
     RestorePiece,
+    RestoreState,
 )
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
@@ -90,7 +89,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             chunks, index, nanoseconds = (past.state,), past.index, past.time
         else:
             chunks, index, nanoseconds = registry.state.capture().chunks(), registry.state.index, time.time_ns()
-        meta = _meta(node, index, nanoseconds)
+        meta = _meta(node, registry.state, index, nanoseconds)
         call.audited.concerns((meta.id,))
         content, digest = await asyncio.to_thread(_packed, meta, chunks, keys, layout)
         if not moment and not transient:
@@ -159,12 +158,12 @@ async def make_backup(registry: Registry, admin: ClusterAdmin, keys: BackupKeys)
     """The file of a backup that includes every write acknowledged so far. Raises ApiError."""
     await registry.barrier(stale=False, deadline=asyncio.get_running_loop().time() + STEP_DEADLINE)
     state = registry.state
-    meta = _meta(admin.node(), state.index, time.time_ns())
+    meta = _meta(admin.node(), state, state.index, time.time_ns())
     content, _ = await asyncio.to_thread(_packed, meta, state.capture().chunks(), keys)
     return content
 
 
-def _meta(node: NodeView, index: int, nanoseconds: int) -> BackupMeta:
+def _meta(node: NodeView, present: State, index: int, nanoseconds: int) -> BackupMeta:
     """Of a state that isn't packed yet."""
     return BackupMeta(
         id=f"{node.term}-{index}-{nanoseconds // 1_000_000}",
@@ -174,6 +173,7 @@ def _meta(node: NodeView, index: int, nanoseconds: int) -> BackupMeta:
         cluster_id=node.cluster_id,
         time=go_time(nanoseconds)[:19] + "Z",
         build=node.version,
+        origin=present.timers.origin,
     )
 
 
@@ -237,7 +237,7 @@ async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
         await _done(call, BeginRestore(id, len(data), digest))
         for number, start in enumerate(range(0, len(data), RESTORE_PIECE_BYTES), 1):
             await _done(call, RestorePiece(id, number, data[start : start + RESTORE_PIECE_BYTES]))
-        outcome = await _done(call, RestoreBackup(id, keep) if own else RestoreElsewhere(id, keep, checked))
+        outcome = await _done(call, RestoreState(id, keep, not own, checked))
     except ApiError as error:
         # If the pieces can't be dropped now, the next restore drops them, or they expire after an hour.
         _log.warning("restore_failed", restore=id, reason=error.text)
