@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from hashlib import sha256
 
 import pytest
@@ -41,3 +42,21 @@ def test_before_a_restore_that_skipped_indexes_is_what_was_before_it() -> None:
         with pytest.raises(_Reached):
             past.apply(encode(Stamped(start, ReplaceState("r"))))
         assert (past.fsm.state.index, past.fsm.digest()) == (index, digest)
+
+
+@pytest.mark.parametrize(
+    ("dates", "doubt"),
+    [
+        ((10, 20, 600, 700), ""),
+        ((10, 20, 510, 490), ""),  # two clocks that differ a little
+        ((10, 20, 900, 30, 600), "dated 1970-01-01T00:15:00Z, and a later one 1970-01-01T00:00:30Z"),
+        ((10, 20, 9000), "dated 1970-01-01T02:30:00Z, which is still to come"),
+    ],
+)
+def test_a_wrong_date_that_ends_the_replay_is_told(dates: tuple[int, ...], doubt: str) -> None:
+    past = _Until(None, 500 * SECOND, now=1000 * SECOND)
+    with suppress(_Reached):
+        for date in dates:
+            past.apply(encode(Stamped(date * SECOND, MergeVolumes((volume("v"),)))))
+    assert (past.fsm.state.index, past.time) == (3, 20 * SECOND)
+    assert (doubt in past.doubt) if doubt else not past.doubt

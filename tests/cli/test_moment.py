@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from datetime import datetime, timedelta
 
 import pytest
 
+from volstore.cli import moment
 from volstore.cli.moment import read_moment
 
 
@@ -25,3 +27,30 @@ def test_a_time_of_the_day_is_the_last_one(ago: timedelta) -> None:
     then = (datetime.now().astimezone() - ago).replace(second=0, microsecond=0)
     for text in (f"{then:%H:%M}", f"{then:%Y-%m-%d %H:%M:%S}"):  # the second as `volume history` shows it
         assert datetime.fromisoformat(read_moment(text)) == then
+
+
+@pytest.mark.parametrize(
+    ("now", "text", "then"),
+    [
+        ("2027-10-31T09:00", "14:05", "2027-10-30T14:05:00+02:00"),
+        ("2027-03-28T09:00", "14:05", "2027-03-27T14:05:00+01:00"),
+        ("2027-03-28T09:00", "01:30", "2027-03-28T01:30:00+01:00"),
+        ("2027-03-28T09:00", "02:30", "2027-03-27T02:30:00+01:00"),  # that night had none
+        ("2027-10-31T09:00", "02:30", "2027-10-31T02:30:00+01:00"),  # that night had two
+        ("2027-10-31T02:45", "02:30", "2027-10-31T02:30:00+02:00"),
+    ],
+)
+def test_a_time_of_the_day_has_the_offset_of_its_moment(now: str, text: str, then: str) -> None:
+    class Stopped(datetime):
+        @classmethod
+        def now(cls, tz=None):
+            return datetime.fromisoformat(now)
+
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+            time.tzset()
+            patch.setattr(moment, "datetime", Stopped)
+            assert read_moment(text) == then
+    finally:
+        time.tzset()

@@ -27,7 +27,7 @@ from volstore.backup.archive import BackupMeta, pack
 from volstore.backup.sealed import BackupKeys
 from volstore.cli.restart_plan import risk_of_restarting
 from volstore.core.commands import DeleteNode
-from volstore.http.cluster_admin import BackupSchedule
+from volstore.http.cluster_admin import BackupSchedule, Past
 from volstore.http.endpoints.operator import operator_routes
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
@@ -375,3 +375,15 @@ async def test_a_folder_of_backups_is_watched(cli: Cli, monkeypatch: pytest.Monk
     monkeypatch.setattr("volstore.cli.watching.time", SimpleNamespace(sleep=meanwhile))
     shown = await cli("operator", "backup", "list", ".", "-watch", "-sort=name", "-t", "{{range .}}{{.Name}} {{end}}")
     assert (shown.code, shown.stdout) == (130, "\na.snap \na.snap b.snap \n")
+
+
+async def test_an_earlier_moment_that_a_wrong_date_spoils_is_saved_with_a_warning(
+    node: InProcessRegistry, admin: OneNode, cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def as_of(index: int | None, time: int | None) -> Past:
+        return Past(1, 0, b"".join(node.fsm.capture().chunks()), "a server's clock was wrong")
+
+    monkeypatch.setattr(admin, "as_of", as_of)
+    saved = await cli("operator", "snapshot", "save", "-as-of=1h", str(tmp_path / "b.snap"))
+    assert (saved.code, saved.stderr) == (3, "Warning: a server's clock was wrong\n")
+    assert (await cli("operator", "diff", "1h")).stderr == "Warning: a server's clock was wrong\n"

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
+from time import time_ns
 
 from cluster.api import Captured
 from cluster.node.sessions import ReplicatedState
@@ -21,6 +22,10 @@ from volstore.core.snapshot import Reader
 
 _RESTORING = AdoptRestore | CommitRestore | ReplaceRegistry | ReplaceState | RestoreBackup | NoteRecovery
 """Commands that may move the index by more than one."""
+_CLOCKS = 60 * 10**9
+"""Nanoseconds by which the members' clocks may differ without a warning."""
+_LOOKED_AT = 100_000
+"""So many commands after the moment are searched for a date before it."""
 
 
 class _Reached(Exception):
@@ -28,20 +33,30 @@ class _Reached(Exception):
 
 
 class _Until:
-    """A `cluster.api.StateMachine` that stops at FSM index `index`, or at the last command from before `time`."""
+    """A `cluster.api.StateMachine` that stops at FSM index `index`, or at the last command from before `time`.
 
-    def __init__(self, index: int | None, time: int | None) -> None:
+    A command with a wrong date stops it too early. `doubt` says so if that date is after `now`, or if a command from
+    before `time` follows it.
+    """
+
+    def __init__(self, index: int | None, time: int | None, now: int | None = None) -> None:
         self.fsm = Fsm()
         self.time = 0
         self._index = index
         self._until = time
+        self._now = now
+        self.next_date = 0
+        """The date of the first command after `time`, once that came."""
+        self.doubt = ""
+        self._looked = 0
 
     def apply(self, command: bytes) -> bytes:
         if self._index is not None and self.fsm.state.index >= self._index:
             raise _Reached
         stamped = decode(command)
-        if self._until is not None and stamped.time > self._until:
-            raise _Reached(f"{datetime.fromtimestamp(stamped.time // 10**9, UTC):%Y-%m-%dT%H:%M:%SZ}")
+        if self._until is not None and (self.next_date or stamped.time > self._until):
+            self._look_on(stamped.time, self._until)
+            return b""
         before = self.fsm.capture() if isinstance(stamped.command, _RESTORING) else None
         outcome = self.fsm.apply(command)
         self.fsm.take_events()
@@ -50,6 +65,24 @@ class _Until:
             raise _Reached
         self.time = stamped.time
         return outcome
+
+    def _look_on(self, date: int, until: int) -> None:
+        """Check the date of a command that is left out. Raises _Reached when no more need be seen."""
+        self.next_date = self.next_date or date
+        self._looked += 1
+        why = ""
+        if self._now is not None and self.next_date > self._now + _CLOCKS:
+            why = "which is still to come"
+        elif date <= until and date < self.next_date - _CLOCKS:
+            why = f"and a later one {_written_out(date)}"
+        if why:
+            self.doubt = (
+                f"the write after index {self.fsm.state.index} is dated {_written_out(self.next_date)}, {why}: a "
+                "server's clock was wrong, so this state may lack writes from before the time that you asked for. Ask "
+                "by index instead; volstore volume history -json shows the indexes"
+            )
+        if why or self._looked >= _LOOKED_AT:
+            raise _Reached
 
     def capture(self) -> Captured:
         return self.fsm.capture()
@@ -61,6 +94,10 @@ class _Until:
         return self.fsm.digest()
 
 
+def _written_out(date: int) -> str:
+    return f"{datetime.fromtimestamp(date // 10**9, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
 class TooEarly(Exception):
     """Neither a snapshot nor the log reaches back that far, or the cluster didn't exist yet."""
 
@@ -68,7 +105,7 @@ class TooEarly(Exception):
 def build(disk: RealDisk, keys: Keyring, last: int, index: int | None, time: int | None) -> _Until:
     """The state machine at that moment. Raises TooEarly, and any error of reading the log."""
     for snapshot in (*past.list_snapshots(disk, keys), None):
-        machine = _Until(index, time)
+        machine = _Until(index, time, time_ns())
         state, after = ReplicatedState(machine), 0
         if snapshot is not None:
             try:
@@ -82,12 +119,13 @@ def build(disk: RealDisk, keys: Keyring, last: int, index: int | None, time: int
         try:
             for log_index, batch in past.batches(disk, keys, after, last):
                 state.apply(log_index, batch)
-        except _Reached as early:
-            if not machine.time and time is not None:
-                raise TooEarly(f"the cluster began later, at {early}") from None
-            return machine
+        except _Reached:
+            pass
         except past.Gap:
-            continue  # An older snapshot may have more of the log behind it.
+            if not machine.next_date:
+                continue  # An older snapshot may have more of the log behind it.
+        if machine.next_date and not machine.time:
+            raise TooEarly(f"the cluster began later, at {_written_out(machine.next_date)}")
         return machine
     raise TooEarly("this server's log doesn't reach back so far")
 

@@ -3,8 +3,8 @@
     python -m volstore.agent.past_process DATA_DIR LAST [--index N | --time NANOSECONDS] [--key-file FILE]
 
 It begins with the newest snapshot from before that moment and applies the log from there, up to log entry LAST at most.
-Standard output gets a line of JSON (`{"index": N, "time": NANOSECONDS}`), then the state as a snapshot. On failure the
-exit code is 1, and standard error has the reason.
+Standard output gets a line of JSON (`{"index": N, "time": NANOSECONDS, "doubt": TEXT}`), then the state as a snapshot.
+On failure the exit code is 1, and standard error has the reason.
 """
 
 from __future__ import annotations
@@ -53,7 +53,9 @@ def main() -> int:
         sys.stderr.write(str(error))
         return 1
     out = sys.stdout.buffer
-    out.write(json.dumps({"index": machine.fsm.state.index, "time": machine.time}).encode() + b"\n")
+    out.write(
+        json.dumps({"index": machine.fsm.state.index, "time": machine.time, "doubt": machine.doubt}).encode() + b"\n"
+    )
     for chunk in machine.capture().chunks():
         out.write(chunk)
     out.flush()

@@ -157,7 +157,7 @@ class Retention:
             raise ApiError(410, f"{why}; volstore operator snapshot list shows how far back each server's does")
         head, _, state = out.partition(b"\n")
         said = json.loads(head)
-        return Past(said["index"], said["time"], state)
+        return Past(said["index"], said["time"], state, said["doubt"])
 
 
 def _is_sealed(file: _File) -> bool:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from volstore.cli.arguments import SingleDash, connected
-from volstore.cli.output import Failed, echo, failing, print_json, table
+from volstore.cli.output import Failed, complain, echo, failing, print_json, table
 from volstore.cli.snapshot import fetch
 from volstore.client import SyncClient
 
@@ -53,7 +53,9 @@ def read_state(client: SyncClient, which: str, key_file: Path | None) -> State:
             content = file.read_bytes()
         else:
             with failing(f"reading the state as of {which}"):
-                content, *_ = fetch(client, None if which == NOW else which, transient=True)
+                content, _, lacks = fetch(client, None if which == NOW else which, transient=True)
+            if lacks:
+                complain(f"Warning: {lacks}")
         meta, state = unpack(content)
         return State.restored([BackupKeys(backup_keyring(key_file)).opened(meta, state)])
     except (BadBackup, KeysError, OSError, ValueError) as error:

@@ -29,8 +29,18 @@ def read_moment(text: str) -> str:
         return _local(text)
     if ":" not in text or clock.tzinfo is not None:  # `fromisoformat` takes T22 as 22:00, too.
         return text
-    then = now.replace(hour=clock.hour, minute=clock.minute, second=clock.second, microsecond=0)
-    return (then if then <= now else then - timedelta(days=1)).isoformat()
+    return _last_shown(clock.replace(microsecond=0), now).isoformat()
+
+
+def _last_shown(clock: time, now: datetime) -> datetime:
+    """The last moment at which the local clock showed that time, with the offset that it had then. When summer time
+    changes, a day has one hour twice or not at all."""
+    shown = (
+        datetime.combine(now.date() - timedelta(days=days), clock).replace(fold=fold).astimezone()
+        for days in range(3)
+        for fold in (0, 1)
+    )
+    return max(then for then in shown if then <= now and then.time() == clock)
 
 
 def _local(text: str) -> str:

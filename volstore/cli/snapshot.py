@@ -57,24 +57,21 @@ def save(client: SyncClient, file: str | None, stale: bool, from_log: bool, mome
     FILE may be in S3-compatible storage: s3://BUCKET/FOLDER, see `volstore operator backup -h`.
 
     A TIME is "2026-01-31T14:05:00Z", "2026-01-31 14:05:00" here, or "14:05" of the last 24 hours. It is the beginning
-    of its second: with the time that `volume history` shows of a mistake, the state is that before it.
+    of its second: with the time that `volume history` shows of a mistake, the state is that before it. Exit code 3:
+    a write with a wrong date is in the way, so the state may be an earlier one.
     """
     with placing():
         place, name = located(file or ".")
     name = name or new_name(datetime.now(UTC))
     with failing("saving the snapshot"), progress("Fetching the state"):
-        content, meta, unapplied = fetch(client, moment, stale=stale, from_log=from_log)
+        content, meta, lacks = fetch(client, moment, stale=stale, from_log=from_log)
     with placing(), progress(f"Writing {bytes_text(len(content))}"):
         place.write(name, content)
     sealed = f", sealed under backup key {meta.key}" if meta.key else ""
     then = f", of {meta.time}," if moment else ""
     echo(f"State at index {meta.index}{then} saved to {place.address(name)}{sealed}")
-    if unapplied:
-        complain(
-            f"Warning: the server's log holds {unapplied} more entries, which are NOT in this backup: without a leader "
-            "nobody knows whether they are committed. Bring back a majority, and save again. If it is gone, run "
-            "`volstore operator recover` on this server's data directory first"
-        )
+    if lacks:
+        complain(f"Warning: {lacks}")
         raise click.exceptions.Exit(INCOMPLETE)
 
 
@@ -85,9 +82,9 @@ def fetch(
     stale: bool = False,
     from_log: bool = False,
     transient: bool = False,
-) -> tuple[bytes, BackupMeta, int]:
-    """Fetch a backup file from the server, of an earlier `moment` if given. Also returns the number of the server's log
-    entries that it may lack. `transient`: nobody keeps the file. Raises ClientError, Failed."""
+) -> tuple[bytes, BackupMeta, str]:
+    """Fetch a backup file from the server, of an earlier `moment` if given. Also returns why it may lack writes,
+    "" if it doesn't. `transient`: nobody keeps the file. Raises ClientError, Failed."""
     query = {name: "true" for name, given in (("stale", stale or from_log), ("from_log", from_log)) if given}
     if moment:
         query["as_of"] = read_moment(moment)
@@ -100,7 +97,17 @@ def fetch(
         content, headers = client.transfer("GET", path, headers=_NEWEST)
     if headers.get("Digest", "") != digest_header(content):
         raise Failed("Error saving the snapshot: it was damaged in transit; try again")
-    return content, _checked(content, "what the server sent"), int(headers.get("X-Volstore-Unapplied", "0"))
+    return content, _checked(content, "what the server sent"), _lacks(headers)
+
+
+def _lacks(headers: Headers) -> str:
+    if unapplied := int(headers.get("X-Volstore-Unapplied", "0")):
+        return (
+            f"the server's log holds {unapplied} more entries, which are NOT in this backup: without a leader "
+            "nobody knows whether they are committed. Bring back a majority, and save again. If it is gone, run "
+            "`volstore operator recover` on this server's data directory first"
+        )
+    return headers.get("X-Volstore-Wrong-Date", "")
 
 
 def _uncounted(client: SyncClient, path: str) -> tuple[bytes, Headers]:

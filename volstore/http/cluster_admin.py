@@ -118,11 +118,12 @@ class NewPeer:
 @dataclass(frozen=True, slots=True)
 class Past:
     """The registry at FSM index `index`; `time`: the date of that index, in nanoseconds since 1970. `state` is encoded
-    as in a backup."""
+    as in a backup. `doubt`: why it may be of an earlier moment than was asked for."""
 
     index: int
     time: int
     state: bytes
+    doubt: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,6 +49,9 @@ STEP_DEADLINE = 60.0
 UNAPPLIED = "X-Volstore-Unapplied"
 """Header of a backup made without a leader: the number of log entries of this node that it lacks."""
 
+WRONG_DATE = "X-Volstore-Wrong-Date"
+"""Header of a backup of an earlier moment: why it may lack writes from before that moment."""
+
 _log = structlog.get_logger("volstore.http")
 
 
@@ -83,10 +86,11 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
         authorize(call, endpoints[0], registry.state)
         node = admin.node()
         chunks: Iterable[bytes]
+        doubt = ""
         if moment:
             wanted = past_moment(moment)
             past = await admin.as_of(wanted.index, wanted.date)
-            chunks, index, nanoseconds = (past.state,), past.index, past.time
+            chunks, index, nanoseconds, doubt = (past.state,), past.index, past.time, past.doubt
         else:
             chunks, index, nanoseconds = registry.state.capture().chunks(), registry.state.index, time.time_ns()
         meta = _meta(node, registry.state, index, nanoseconds)
@@ -102,6 +106,8 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             "X-Nomad-KnownLeader": "true" if contact.known_leader else "false",
             "X-Nomad-LastContact": str(contact.last_contact),
         }
+        if doubt:
+            headers[WRONG_DATE] = doubt
         if not contact.known_leader:
             headers[UNAPPLIED] = str(node.last_index - node.applied_index)
         return Reply(content=content, headers=headers)
