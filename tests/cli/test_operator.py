@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
+import os
 import re
 import stat
+import subprocess
+import sys
 import tarfile
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,6 +24,7 @@ import structlog
 from cluster.storage.sealing import Keyring
 from tests.cli.conftest import Cli, read, write
 from tests.cli.recorded import RecordedServer
+from tests.core.machine import volume
 from tests.http.cluster_admin import NODE, OneNode
 from tests.http.registry import InProcessRegistry
 from tests.places.storage import bucket
@@ -26,7 +32,7 @@ from volstore.agent.sample import sample_nodes
 from volstore.backup.archive import BackupMeta, pack
 from volstore.backup.sealed import BackupKeys
 from volstore.cli.restart_plan import risk_of_restarting
-from volstore.core.commands import DeleteNode
+from volstore.core.commands import DeleteNode, MergeVolumes
 from volstore.http.cluster_admin import BackupSchedule, Past
 from volstore.http.endpoints.operator import operator_routes
 from volstore.http.server.server import HttpServer
@@ -387,3 +393,43 @@ async def test_an_earlier_moment_that_a_wrong_date_spoils_is_saved_with_a_warnin
     saved = await cli("operator", "snapshot", "save", "-as-of=1h", str(tmp_path / "b.snap"))
     assert (saved.code, saved.stderr) == (3, "Warning: a server's clock was wrong\n")
     assert (await cli("operator", "diff", "1h")).stderr == "Warning: a server's clock was wrong\n"
+
+
+@pytest.mark.parametrize(
+    ("terminal", "flags", "typed", "restores"),
+    [
+        (False, (), "", True),
+        (True, ("-yes",), "", True),
+        (True, (), "y", True),
+        (True, (), "n", False),
+        (True, (), "\x04", False),
+    ],
+)
+async def test_a_restore_lists_what_it_removes_and_asks_on_a_terminal(
+    node: InProcessRegistry, cli: Cli, terminal: bool, flags: tuple[str, ...], typed: str, restores: bool
+) -> None:
+    node.apply(MergeVolumes((volume("earlier", plugin_id="plugin-id1"),)))
+    assert (await cli("operator", "snapshot", "save", "b.snap")).code == 0
+    node.apply(MergeVolumes((volume("later", plugin_id="plugin-id1"),)))
+    before = node.fsm.digest()
+    ours, theirs = os.openpty()
+    with os.fdopen(ours, "r+b", buffering=0) as keyboard:
+        keyboard.write(f"{typed}\n".encode())
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "volstore", "operator", "snapshot", "restore", *flags, "b.snap"),
+            stdin=theirs if terminal else subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=theirs,
+            env={**os.environ, "TERM": "dumb"},
+        )
+        async with asyncio.timeout(60):
+            assert await process.wait() == (0 if restores else 1)
+        os.close(theirs)
+        shown = b""
+        with suppress(OSError):  # the end of a terminal's output
+            while piece := keyboard.read(4096):
+                shown += piece
+    assert b"The restore removes:\r\n* volume default/later\r\n" in shown
+    assert b"earlier" not in shown
+    assert (b"[y/N]" in shown) == bool(typed)
+    assert node.state.volume("default", "later") is None if restores else node.fsm.digest() == before

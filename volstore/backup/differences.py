@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from hashlib import sha256
 from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
 
+from volstore.core.commands import RESTORE_PIECE_BYTES, BeginRestore, RestorePiece, RestoreState
+from volstore.core.fsm import apply
+from volstore.core.log_format import Stamped
 from volstore.core.model import Volume
 from volstore.core.state import State
 from volstore.text import shortened
@@ -42,6 +46,21 @@ def differences(before: State, after: State) -> Iterator[Difference]:
                 yield Difference(kind, key, REMOVED)
             elif old[key] != new[key]:
                 yield from _changes(kind, key, old[key], new[key])
+
+
+def of_restore(present: Iterable[bytes], backup: bytes, command: RestoreState, date: int) -> Iterator[Difference]:
+    """What a restore would change: it is done on a copy of the `present` state. Raises ValueError."""
+    copy = State.restored(present)
+    starts = range(0, len(backup), RESTORE_PIECE_BYTES)
+    for step in (
+        BeginRestore(command.id, len(backup), sha256(backup).digest()),
+        *(RestorePiece(command.id, n, backup[at : at + RESTORE_PIECE_BYTES]) for n, at in enumerate(starts, 1)),
+        command,
+    ):
+        outcome = apply(copy, Stamped(date, step))
+    if copy.successor is None:
+        raise ValueError(outcome.text)
+    return differences(copy, copy.successor)
 
 
 def _changes(kind: str, key: str, old: Any, new: Any) -> Iterator[Difference]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
@@ -195,9 +197,13 @@ def inspect(file: str, as_json: bool) -> None:
 @click.option("--replace-tokens", is_flag=True, help="Take the backup's, though it has no management token.")
 @click.option("--allow-unsealed", is_flag=True, help="Take a backup that isn't encrypted where backups are.")
 @click.option("--hosts-checked", is_flag=True, help="In a new cluster: each host that the backup lacks is off or here.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask on a terminal.")
 @connected
-def restore(client: SyncClient, file: str, **said: bool) -> None:
+def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     """Replace the whole state of the cluster with the backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap.
+
+    It first lists what it will remove, and asks if it runs on a terminal. To undo one deregistration, use `volstore
+    volume restore` instead.
 
     The restore is atomic: clients see the old state until it completes. Blocking queries return. For an encrypted
     backup the server needs its key (backup_key_file); `inspect` shows which one.
@@ -205,6 +211,12 @@ def restore(client: SyncClient, file: str, **said: bool) -> None:
     content = _read(file)
     meta = _checked(content, file)
     query = "&".join(f"{name}=true" for name, given in said.items() if given)
+    asks = not yes and sys.stdin.isatty() and sys.stderr.isatty()
+    with failing("restoring the snapshot"), progress("Comparing the backup with the present state"):
+        preview = _preview(client, query, content)
+    _list_removed(preview)
+    if asks:
+        _ask(meta, preview)
     with failing("restoring the snapshot"), progress(f"Restoring {bytes_text(len(content))}"):
         _, headers = client.transfer("PUT", f"/v1/operator/snapshot?{query}".rstrip("?"), content)
     echo(f"State of index {meta.index} restored, at index {headers.get('X-Nomad-Index', '')}")
@@ -212,11 +224,51 @@ def restore(client: SyncClient, file: str, **said: bool) -> None:
         echo("Tokens and policies are the backup's now, too: tokens that were made later are gone.")
 
 
+def _preview(client: SyncClient, query: str, content: bytes) -> dict[str, Any] | None:
+    """What the restore would do; None if the server is too old to tell. Raises ClientError."""
+    try:
+        patient = SyncClient(client.connection, timeout=BUILDING)
+        answer, _ = patient.transfer("PUT", f"/v1/operator/snapshot/preview?{query}".rstrip("?"), content)
+    except HttpError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        return None
+    preview: dict[str, Any] = json.loads(answer)
+    return preview
+
+
+def _list_removed(preview: dict[str, Any] | None) -> None:
+    if preview is None or not preview["Removed"]:
+        return
+    complain("The restore removes:")
+    for kind in preview["Removed"]:
+        for name in kind["Names"]:
+            complain(f"* {kind['Kind']} {name}")
+        if more := kind["Count"] - len(kind["Names"]):
+            complain(f"* and {more} more of the kind {kind['Kind']}")
+
+
+def _ask(meta: BackupMeta, preview: dict[str, Any] | None) -> None:
+    if preview is None:
+        complain("This server is too old to list what a restore removes: all that came after the backup.")
+    else:
+        removed = sum(kind["Count"] for kind in preview["Removed"])
+        complain(f"{removed} to remove, {preview['Changed']} to change, {preview['Added']} to add.")
+    with suppress(click.Abort):  # the input has ended
+        if click.confirm(f"Replace the whole state with that of index {meta.index}?", err=True):
+            return
+    raise Failed("Nothing was changed")
+
+
 def _read(file: str) -> bytes:
     with placing():
         place, name = located(file)
         if not name:
-            newest = next((f"; its newest one is {one.address}" for one in place.kept()), ", and has none")
+            now = datetime.now(UTC).timestamp()
+            newest = next(
+                (f"; its newest one is {one.address}" for one in place.kept() if not one.is_ahead(now)),
+                ", and has none",
+            )
             raise Failed(f"{file} is a folder of backups{newest}")
         return place.read(name)
 

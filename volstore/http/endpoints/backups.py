@@ -14,6 +14,7 @@ import structlog
 
 from volstore.backup import archive as backup
 from volstore.backup.archive import BackupMeta, BadBackup
+from volstore.backup.differences import ADDED, RELEASED, REMOVED, of_restore
 from volstore.backup.sealed import BackupKeys
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import SNAPSHOT_SAVE
@@ -46,6 +47,9 @@ LARGEST_BACKUP = 1 << 30
 STEP_DEADLINE = 60.0
 """Seconds for each step of a restore: enough for several changes of leader."""
 
+_MOST_NAMES = 1000
+_OF_RESTORE = ("keep_tokens", "replace_tokens", "allow_unsealed", "hosts_checked")
+
 UNAPPLIED = "X-Volstore-Unapplied"
 """Header of a backup made without a leader: the number of log entries of this node that it lacks."""
 
@@ -70,9 +74,25 @@ class ReachView(View):
     to_index: int
 
 
-def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, Operation, Operation]:
-    """The endpoints to save, to restore, and to ask for the earliest moment. `keys` encrypt saved backups, if there are
-    any, and decrypt restored ones."""
+class RemovedView(View):
+    """The objects of one kind that a restore removes. `Names` has the first 1,000."""
+
+    count: int
+    kind: str
+    names: list[str]
+
+
+class PreviewView(View):
+    """What a restore would do now: how many objects it adds, how many it changes, and which ones it removes."""
+
+    added: int
+    changed: int
+    removed: list[RemovedView]
+
+
+def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, Operation, Operation, Operation]:
+    """The endpoints to save, to restore, to ask for the earliest moment, and to preview a restore. `keys` encrypt saved
+    backups, if there are any, and decrypt restored ones."""
     restoring = asyncio.Lock()
 
     async def save(call: Call) -> Reply:
@@ -129,6 +149,14 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
         async with restoring:
             return await _restore(call, admin, keys)
 
+    async def preview(call: Call) -> Reply:
+        if restoring.locked():
+            raise ApiError(409, "a restore is under way through this node: wait for its end")
+        async with restoring:
+            _, data, command = await _admitted(call, admin, keys)
+            present = call.service.registry.state.capture().chunks()
+            return Reply(json=Json(encode(await asyncio.to_thread(_previewed, present, data, command))))
+
     endpoints = (
         Operation(
             name="saveSnapshot",
@@ -143,7 +171,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             name="restoreSnapshot",
             need=management,
             summary="Replace the state by a backup",
-            parameters=("keep_tokens", "replace_tokens", "allow_unsealed", "hosts_checked"),
+            parameters=_OF_RESTORE,
             largest_body=LARGEST_BACKUP,
             statuses=(409, 503),
             reply=restore,
@@ -155,6 +183,17 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             answer=ReachView,
             statuses=(503,),
             reply=reach,
+        ),
+        Operation(
+            name="previewRestore",
+            need=management,
+            summary="What a restore of this backup would remove",
+            answer=PreviewView,
+            parameters=_OF_RESTORE,
+            largest_body=LARGEST_BACKUP,
+            statuses=(409, 503),
+            quiet=True,
+            reply=preview,
         ),
     )
     return endpoints
@@ -208,7 +247,8 @@ def _packed(
     return content, backup.digest_header(content)
 
 
-async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
+async def _admitted(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[BackupMeta, bytes, RestoreState]:
+    """The backup in the body, its state, and the command that ends its restore. Raises ApiError."""
     keep, replace_tokens = call.query.flag("keep_tokens"), call.query.flag("replace_tokens")
     if keep and replace_tokens:
         raise ApiError(400, "validation: keep_tokens and replace_tokens exclude each other")
@@ -235,15 +275,36 @@ async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
     own, checked = own and is_own(registry.state, lineage), call.query.flag("hosts_checked")
     if not own and (why := unknown_hosts(registry.state, lineage, checked=checked)):
         raise ApiError(409, why)
+    return meta, data, RestoreState(os.urandom(8).hex(), keep, not own, checked)
+
+
+def _previewed(present: Iterable[bytes], data: bytes, command: RestoreState) -> PreviewView:
+    removed: dict[str, list[str]] = {}
+    added, changed = 0, set()
+    for one in of_restore(present, data, command, time.time_ns()):
+        if one.change == REMOVED:
+            removed.setdefault(one.kind, []).append(one.name)
+        elif one.change == RELEASED:
+            removed.setdefault("claim", []).append(f"{one.name} {one.detail}")
+        elif one.change == ADDED:
+            added += 1
+        else:
+            changed.add((one.kind, one.name))
+    kinds = [RemovedView(len(names), kind, names[:_MOST_NAMES]) for kind, names in removed.items()]
+    return PreviewView(added, len(changed), kinds)
+
+
+async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
+    meta, data, command = await _admitted(call, admin, keys)
     call.audited.concerns((meta.id,))
-    id = os.urandom(8).hex()
+    id = command.id
     _log.info("restore_begins", restore=id, backup=meta.id, index=meta.index, bytes=len(data))
     digest = await asyncio.to_thread(lambda: sha256(data).digest())
     try:
         await _done(call, BeginRestore(id, len(data), digest))
         for number, start in enumerate(range(0, len(data), RESTORE_PIECE_BYTES), 1):
             await _done(call, RestorePiece(id, number, data[start : start + RESTORE_PIECE_BYTES]))
-        outcome = await _done(call, RestoreState(id, keep, not own, checked))
+        outcome = await _done(call, command)
     except ApiError as error:
         # If the pieces can't be dropped now, the next restore drops them, or they expire after an hour.
         _log.warning("restore_failed", restore=id, reason=error.text)

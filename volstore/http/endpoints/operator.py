@@ -81,7 +81,7 @@ def operator_routes(
     problems, besides those of the members."""
     on = _On(admin, more_problems)
     peer = {"DELETE": on.remove_peer, "PUT": on.add_peer, "POST": on.add_peer}
-    save, restore, reach = backup_endpoints(admin, backup_keys or BackupKeys())
+    save, restore, reach, preview = backup_endpoints(admin, backup_keys or BackupKeys())
     return (
         Route("/v1/operator/raft/configuration", {"GET": on.configuration}),
         Route("/v1/operator/raft/peer", peer),
@@ -94,6 +94,7 @@ def operator_routes(
         Route("/v1/operator/node", {"GET": on.node}),
         Route("/v1/operator/health", {"GET": on.health}),
         Route("/v1/operator/snapshot", {"GET": save, "PUT": restore, "POST": restore}),
+        Route("/v1/operator/snapshot/preview", {"PUT": preview, "POST": preview}),
         Route("/v1/operator/snapshot/reach", {"GET": reach}),
         history_bounds.ROUTE,
         Route("/v1/agent/health/live", {"GET": on.live}),
