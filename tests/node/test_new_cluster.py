@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from pathlib import Path
 
@@ -41,7 +42,8 @@ def test_a_host_that_joined_after_the_backup_keeps_its_volume(fleet: Fleet) -> N
     until(lambda: (fleet.ask("GET", f"/v1/node/{late.id}/volumes") or {}).get("Unexpected"), late.text)
     late.kill_agent()
     client.transfer("PUT", f"{SNAPSHOT}?hosts_checked=true", backup)
-    until(lambda: f"node {late.id} has it" in str(list(told(early, Do="mount", Volume="db1", Wait=0))), early.text)
+    held = re.compile(rf"node {late.name} \({late.id}, \w+\) has it")
+    until(lambda: held.search(str(list(told(early, Do="mount", Volume="db1", Wait=0)))), early.text)
     assert (early.holds(), late.holds()) == (False, True)
 
 
@@ -81,6 +83,6 @@ def test_a_silent_host_keeps_a_volume_whose_claim_was_lost(tmp_path: Path, way: 
             silent.start_agent()
             until(lambda: fleet.node(silent.id), silent.text)
             assert CliRunner().invoke(node_repairs.hosts_checked, ["-address", server.url]).exit_code == 0
-        until(lambda: refused(f"node {silent.id} has it"), other.text)
+        until(lambda: refused(f"node {silent.name} ({silent.id}, up) has it"), other.text)
         client.request("PUT", f"/v1/node/{silent.id}/fence", {}, {"Force": True})
         done(other, Do="mount", Volume="db1")
