@@ -1,11 +1,14 @@
-"""Streams and waiting reads of real servers: they outlast an election, but not the loss of the majority."""
+"""Streams and waiting reads of real servers through an election, the loss of the majority, and that of data."""
 
 import asyncio
+import shutil
 
 import aiohttp
+import pytest
 
 from tests.http.stream.listening import STREAM, Listener
 from tests.process.agents import add_plugin, agents, formed, get, until, volume
+from volstore.agent import offline
 
 
 async def test_they_outlast_an_election_and_end_without_a_majority(tmp_path):
@@ -45,3 +48,45 @@ async def test_they_outlast_an_election_and_end_without_a_majority(tmp_path):
 
             other.start()
             await until(serves)
+
+
+@pytest.mark.parametrize("way", ["restore", "recover"])
+async def test_a_client_with_a_lost_index_is_told_also_after_more_writes_than_were_lost(tmp_path, way):
+    with agents(tmp_path, 1) as (node,):
+        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=60)) as session:
+
+            async def start():
+                node.start()
+                await formed(session, [node])
+
+            async def register(prefix, count):
+                for id in (f"{prefix}{number}" for number in range(count)):
+                    async with session.put(f"{node.url}/v1/volume/csi/{id}", json={"Volumes": [volume(id)]}) as answer:
+                        assert answer.status == 200
+                return int(answer.headers["X-Nomad-Index"])
+
+            data, copy = tmp_path / node.name, tmp_path / "copy"
+            await start()
+            await add_plugin(session, node.url)
+            await register("kept", 1)
+            async with session.get(f"{node.url}/v1/operator/snapshot") as answer:
+                backup = await answer.read()
+            shutil.copytree(data, copy)
+            lost = await register("lost", 20)
+            node.kill()
+            shutil.rmtree(data)
+            if way == "recover":
+                await asyncio.to_thread(offline.recover, copy.rename(data))
+            await start()
+            if way == "restore":
+                async with session.put(f"{node.url}/v1/operator/snapshot", data=backup) as answer:
+                    assert answer.status == 200
+            await register("new", 30)
+
+            assert (await get(session, f"{node.url}/v1/volumes?type=csi&changes=true&index={lost}"))[0] == 410
+            assert (await get(session, f"{node.url}/v1/volume/csi/lost0?index={lost}"))[0] == 404
+            async with session.get(f"{node.url}{STREAM}?topic=CSIVolume&index={lost + 1}") as response:
+                stream = Listener(response)
+                first = await stream.told()
+                assert "Missed" in first if way == "recover" else first["Events"][0]["Type"] == "SnapshotRestored"
+                assert await stream.summaries(1) == [("CSIVolume", "new0", "registered")]

@@ -26,7 +26,7 @@ from cluster.tools import inspect
 from cluster.tools import recover as disaster
 from volstore.agent.keys import BOOTSTRAP_RESET_FILE, KeysError, node_keyring, reset_text
 from volstore.core import log_format
-from volstore.core.attach.commands import NoteRecovery
+from volstore.core.attach.commands import NoteRecoveryV2
 from volstore.private_files import replace_private
 
 DEV_MARKER = "volstore-dev"
@@ -172,7 +172,7 @@ def _plan(directory: Path, key_file: Path | None, *, for_real: bool, address: st
     try:
         if not for_real:
             return asyncio.run(disaster.plan(disk, keys))
-        first = lone_batch(os.urandom(16), log_format.encode(log_format.Stamped(time.time_ns(), NoteRecovery())))
+        first = lone_batch(os.urandom(16), log_format.encode(log_format.Stamped(time.time_ns(), NoteRecoveryV2())))
         return asyncio.run(disaster.recover(disk, keys, random.SystemRandom(), address, first))
     except LogError as error:
         raise OfflineError(f"{directory}: {error}") from None

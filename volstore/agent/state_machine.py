@@ -27,7 +27,7 @@ class WatchedFsm:
         self._events = events
 
     def apply(self, command: bytes) -> bytes:
-        started = time.perf_counter()
+        started, restored_at = time.perf_counter(), self.fsm.state.restored_at
         outcome = self.fsm.apply(command)
         self.applies.observe(time.perf_counter() - started)
         state = self.fsm.state
@@ -37,6 +37,8 @@ class WatchedFsm:
         if events:
             self._events.add(state, events, len(command))
             self._watch.notify(events)
+        if state.attachments.restored_at == state.index and state.restored_at == restored_at:
+            self._events.install(state.index)  # A recovery: streams may have told of changes that are lost.
         self.applied(events)
         return outcome
 

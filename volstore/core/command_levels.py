@@ -36,6 +36,7 @@ from volstore.core.attach.commands import (
     FenceNode,
     FinishAttempt,
     NoteRecovery,
+    NoteRecoveryV2,
     PutManagedNode,
     ReportAttachments,
     ReportHost,
@@ -173,6 +174,7 @@ CAME_AT: dict[type, int] = {
     UseVolumeV2: 9,
     AdoptLevel: 9,
     RestoreState: 9,
+    NoteRecoveryV2: 9,
 }
 """The level that introduced each kind. A command is proposed only if every member knows its level."""
 

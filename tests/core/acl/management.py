@@ -27,6 +27,7 @@ from volstore.core.attach.commands import (
     FenceHostV2,
     FenceNode,
     NoteRecovery,
+    NoteRecoveryV2,
 )
 from volstore.core.commands import (
     AdoptLevel,
@@ -85,6 +86,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         DrainNode,
         CancelOperation,
         NoteRecovery,
+        NoteRecoveryV2,
         ConfirmHosts,
         RestoreElsewhere,
         RestoreState,

@@ -14,7 +14,7 @@ from tests.core.machine import SECOND, Machine, fingerprint, node, volume
 from tests.core.test_levels import begin_restore
 from tests.simulation.machine import RegistryFlavour
 from volstore.core.attach import restored, troubles
-from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, PutManagedNode, ReportHost
+from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, NoteRecoveryV2, PutManagedNode, ReportHost
 from volstore.core.command_levels import older_form
 from volstore.core.commands import (
     AdvanceTime,
@@ -158,7 +158,7 @@ def test_members_agree_through_losses_though_one_restarts_from_snapshots(seed: i
         both(RestorePiece("r", 1, backup))
         elsewhere = RestoreElsewhere("r", draw.random() < 0.5, draw.random() < 0.5)
         last: tuple[Command, ...] = (NoteRecovery(), ConfirmHosts(), ConfirmHosts(), RestoreBackup("r"), elsewhere)
-        both(draw.choice((*last, RestoreState("r", *(draw.random() < 0.5 for _ in range(3))))))
+        both(draw.choice((*last, NoteRecoveryV2(), RestoreState("r", *(draw.random() < 0.5 for _ in range(3))))))
         other = other.restored()
 
 
@@ -191,3 +191,11 @@ def test_beside_a_member_of_level_eight_a_restore_keeps_its_safeguards() -> None
     assert older_form(RestoreState("r", True, True, True)) == RestoreElsewhere("r", True, True)
     assert older_form(RestoreState("r", True)) == RestoreBackup("r", True)
     assert older_form(RestoreElsewhere("r")) is None
+
+
+@pytest.mark.parametrize(("command", "leaps"), [(NoteRecovery(), False), (NoteRecoveryV2(), True)])
+def test_without_agents_the_index_leaps_after_a_recovery_from_level_9_on(command, leaps):
+    machine = Machine().measured()
+    machine.done(command)
+    assert (machine.state.index > 10**9) == leaps
+    assert machine.restored().state.unbroken_since == machine.state.index

@@ -28,7 +28,7 @@ from volstore.core.attach.commands import (
     EndAttempt,
     FenceHostV2,
     FenceNode,
-    NoteRecovery,
+    NoteRecoveryV2,
     PutManagedNode,
     ReportAttachments,
     ReportHost,
@@ -407,7 +407,7 @@ class World:
         if self._loses:
             self._machine.fsm.restore([backup])
             self.later(self.draw.choice((0.1, 30.0)), self._confirm)
-            self.do(NoteRecovery())
+            self.do(NoteRecoveryV2())
             if self.draw.random() < 0.5:
                 self._adopt()
                 return

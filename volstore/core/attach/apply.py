@@ -17,6 +17,7 @@ from volstore.core.attach.commands import (
     FenceNode,
     FinishAttempt,
     NoteRecovery,
+    NoteRecoveryV2,
     ReportAttachments,
     ReportHost,
     ReportOutcome,
@@ -69,6 +70,7 @@ APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     DrainNode: fences.drain,
     CancelOperation: fences.cancel,
     NoteRecovery: losses.note_recovery,
+    NoteRecoveryV2: losses.note_recovery,
     ConfirmHosts: losses.confirm,
 }
 """PutManagedNode isn't here: it extends PutNode."""

@@ -128,6 +128,10 @@ class NoteRecovery(Frozen, frozen=True, tag="note-recovery"):
     """The first command of a cluster that was made from a survivor: committed ones may be missing. Level 8."""
 
 
+class NoteRecoveryV2(NoteRecovery, frozen=True, tag="note-recovery-v2"):
+    """As NoteRecovery, and the index leaps also without node agents: clients may hold lost indexes. Level 9."""
+
+
 class ConfirmHosts(Frozen, frozen=True, tag="confirm-hosts"):
     """The operator vouches that each host with an agent is off or known here (losses.py). Level 8."""
 
@@ -147,5 +151,6 @@ AttachCommand = (
     | DrainNode
     | CancelOperation
     | NoteRecovery
+    | NoteRecoveryV2
     | ConfirmHosts
 )

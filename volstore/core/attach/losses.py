@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.attach import fences
-from volstore.core.attach.commands import ConfirmHosts, NoteRecovery
+from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, NoteRecoveryV2
 from volstore.core.attach.rows import Loss
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -19,7 +19,7 @@ LEAP = 10**9
 
 
 def note_recovery(state: State, command: NoteRecovery) -> Refusal | None:
-    begin(state, recovered=True, checked=False)
+    begin(state, recovered=True, checked=False, leaps=isinstance(command, NoteRecoveryV2))
     for host in list(state.attachments.hosts):
         if host.fenced:  # the fence may have ended in the lost part
             fences.forget(state, host)
