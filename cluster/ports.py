@@ -6,6 +6,7 @@ loop, and `loop.time()` is the only clock, so that a loop with virtual time can 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
 
@@ -131,3 +132,7 @@ class Random(Protocol):
     def random(self) -> float: ...
 
     def randbytes(self, n: int) -> bytes: ...
+
+
+Loop = asyncio.AbstractEventLoop
+"""The port for time and tasks is the running event loop."""

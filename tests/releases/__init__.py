@@ -1,0 +1,1 @@
+"""What the releases stored and offered, held against this tree."""

@@ -1,0 +1,306 @@
+"""Programs that run inside a tree of volstore, this one or a release: `python inside.py PROGRAM ARGUMENTS`.
+
+PYTHONPATH chooses the tree. Its modules may lie anywhere, so this imports only public ones by name, and finds the rest.
+"""
+
+import asyncio
+import enum
+import hashlib
+import importlib
+import inspect
+import json
+import re
+import sys
+from pathlib import Path
+
+import click
+import msgspec
+
+import volstore
+
+TREE = Path(volstore.__file__).parents[1]
+PUBLIC = ("volstore.client", "cluster.api", "cluster.log", "cluster.options", "cluster.ports")
+"""Public modules, beside those that have `__all__`."""
+
+
+def modules_with(pattern, *packages):
+    files = sorted(file for package in packages for file in (TREE / package).rglob("*.py"))
+    found = [file for file in files if re.search(pattern, file.read_text(), re.MULTILINE)]
+    return [".".join(file.relative_to(TREE).with_suffix("").parts).removesuffix(".__init__") for file in found]
+
+
+def module_of(name):
+    """The module that defines the class of this name."""
+    (module,) = modules_with(rf"^class {name}\b", "volstore")
+    return importlib.import_module(module)
+
+
+def command_kinds():
+    """The commands of the log, by their tags."""
+    module_of("Fsm")
+    found, left = {}, [msgspec.Struct]
+    while left:
+        kind = left.pop()
+        left += kind.__subclasses__()
+        config = kind.__struct_config__
+        if kind.__module__.startswith("volstore.") and config.array_like and isinstance(config.tag, str):
+            found[config.tag] = kind
+    return found
+
+
+# A server.
+
+
+def serve(trace, *arguments, telling=None):
+    """Run a server. `trace` gets a line for each applied command: its tag and hash, its outcome, and the digest."""
+    from cluster.log import ReplicatedLog
+    from volstore.cli import main
+
+    create, start, machines, tasks = ReplicatedLog.__init__, ReplicatedLog.start, [], []
+
+    def create_traced(self, options, machine, **ports):
+        apply = machine.apply
+
+        def traced(command):
+            outcome = apply(command)
+            time, (tag, *_), *_ = msgspec.msgpack.decode(command[1:])
+            row = [tag, time, hashlib.sha256(command).hexdigest()[:16], msgspec.msgpack.decode(outcome)]
+            with Path(trace).open("a") as file:
+                file.write(json.dumps([*row, machine.digest().hex()]) + "\n")
+            return outcome
+
+        machine.apply = traced
+        machines.append(machine)
+        create(self, options, machine, **ports)
+
+    async def start_and_tell(log):
+        await start(log)
+        if telling:
+            tasks.append(asyncio.create_task(telling(log, machines[0].fsm)))
+            tasks[0].add_done_callback(lambda task: task.exception() and log.fail(task.exception()))
+
+    ReplicatedLog.__init__, ReplicatedLog.start = create_traced, start_and_tell
+    return main(list(arguments))
+
+
+def serve_story(trace, *arguments):
+    """As `serve`, and the server proposes the commands of story.py."""
+    import story
+
+    return serve(trace, *arguments, telling=story.tell)
+
+
+# The surface.
+
+
+def surface(wanted):
+    """Print what the tree offers without a server. `wanted`: a file with the Python names to look for, by module."""
+    from volstore.cli import volstore as root
+
+    context = click.Context(root)
+    helps = " ".join(getattr(one, "help", None) or "" for one in root.get_command(context, "agent").params)
+    settings = {
+        "variables of a server": sorted(set(re.findall(r"\[(VOLSTORE_\w+);", helps))),
+        "keys of a server": sorted(set(re.findall(r"\[VOLSTORE_\w+; (\w+)", helps))),
+    }
+    if modules_with(r"^class NodeSettings\b", "volstore"):
+        settings["keys of a node agent"] = sorted(module_of("NodeSettings").NAMES)
+    offered = {
+        "log": {tag: layout(msgspec.inspect.type_info(kind)) for tag, kind in command_kinds().items()},
+        "commands": dict(command_lines(root, context, "volstore")),
+        "settings": settings,
+        "python": python_names(json.loads(Path(wanted).read_text())),
+    }
+    json.dump(offered, sys.stdout)
+
+
+def layout(info):
+    """A type as text, with the names and the order of all fields. Names of classes are not stored, and left out."""
+    types = msgspec.inspect
+    if isinstance(info, types.StructType):
+        return "(" + ", ".join(f"{field.name}: {layout(field.type)}" for field in info.fields) + ")"
+    if isinstance(info, types.UnionType):
+        return " | ".join(sorted(map(layout, info.types)))
+    if isinstance(info, types.DictType):
+        return f"{{{layout(info.key_type)}: {layout(info.value_type)}}}"
+    if isinstance(info, types.TupleType):
+        return f"({', '.join(map(layout, info.item_types))})"
+    if isinstance(info, types.CollectionType):
+        return f"[{layout(info.item_type)}]"
+    return type(info).__name__.removesuffix("Type").lower()
+
+
+def command_lines(command, context, path):
+    options = [one for one in command.params if isinstance(one, click.Option)]
+    arguments = [one for one in command.params if isinstance(one, click.Argument)]
+    flags = {
+        name: {
+            "switch": bool(option.is_flag),
+            "repeats": option.multiple,
+            "choices": [str(choice) for choice in getattr(option.type, "choices", ())],
+        }
+        for option in options
+        for name in option.opts + option.secondary_opts
+    }
+    yield (
+        path,
+        {
+            "flags": flags,
+            "required": sorted(option.name for option in options if option.required),
+            "fewest arguments": sum(abs(one.nargs) for one in arguments if one.required),
+            "most arguments": sum(one.nargs if one.nargs > 0 else 1000 for one in arguments),
+        },
+    )
+    if isinstance(command, click.Group):
+        for name in {*command.list_commands(context), *command.commands}:
+            yield from command_lines(command.get_command(context, name), context, f"{path} {name}")
+
+
+def python_names(wanted):
+    found = {}
+    for name in {*PUBLIC, *wanted, *modules_with(r"^__all__ = ", "volstore", "cluster")}:
+        try:
+            module = importlib.import_module(name)
+        except ModuleNotFoundError as error:
+            if not name.startswith(error.name):
+                raise
+            continue
+        defined = re.findall(r"^(?:class |def |async def )?([A-Za-z]\w*)(?:\(|:| =)", inspect.getsource(module), re.M)
+        names = {*getattr(module, "__all__", defined), *wanted.get(name, ())}
+        found[name] = {one: described(getattr(module, one)) for one in names if hasattr(module, one)}
+    return found
+
+
+def described(thing, *, with_members=True):
+    if inspect.isfunction(thing) or inspect.ismethod(thing):
+        inner = inspect.unwrap(thing)
+        awaited = inspect.iscoroutinefunction(inner) or inspect.isasyncgenfunction(inner)
+        return {"awaited": awaited, "parameters": parameters(thing)}
+    if not (inspect.isclass(thing) and with_members):
+        return {}
+    ours = [base for base in thing.__mro__ if base.__module__.startswith(("volstore.", "cluster."))]
+    names = {name for base in ours for name in (*vars(base), *inspect.get_annotations(base))}
+    public = [name for name in names if re.fullmatch(r"[^_].*|__a?(enter|exit|iter)__", name)]
+    about = {"members": {name: described(getattr(thing, name, None), with_members=False) for name in public}}
+    if issubclass(thing, BaseException):
+        about["caught as"] = [base.__name__ for base in thing.__mro__[1:-1]]
+    has_own_call = any("__init__" in vars(base) for base in ours) or issubclass(thing, msgspec.Struct | tuple)
+    if has_own_call and not issubclass(thing, enum.Enum) and not getattr(thing, "_is_protocol", False):
+        about["parameters"] = parameters(thing)
+    return about
+
+
+def parameters(function):
+    """Each one's name and kind, and whether it may be left out."""
+    found = inspect.signature(function).parameters.values()
+    return [[one.name, one.kind.name, one.default is not one.empty or "VAR" in one.kind.name] for one in found]
+
+
+# Histories: lists of commands, each from an empty state.
+
+
+def histories(target, *tests):
+    """Run the tree's own `tests`, and write those of their histories to `target` that together reach most lines."""
+    import pytest
+
+    unknown = module_of("UnknownCommand").UnknownCommand
+    machine_type, seen = module_of("Fsm").Fsm, []
+    apply = machine_type.apply
+
+    def noted(machine, command):
+        outcome = apply(machine, command)
+        if not hasattr(machine, "history"):
+            machine.history = []
+            seen.append(machine.history)
+        machine.history.append(bytes(command))
+        return outcome
+
+    machine_type.apply = noted
+    pytest.main(["-q", "-p", "no:cacheprovider", "--hypothesis-seed=0", *tests])
+    machine_type.apply = apply
+    short = {tuple(history) for history in seen if len(history) <= 300 and sum(map(len, history)) <= 60_000}
+    chosen, reached = [], set()
+    for history in sorted(short, key=lambda history: (len(history), history)):
+        try:
+            steps, lines = replayed(machine_type(), history)
+        except unknown:  # Its test pretended to be a later build.
+            sys.settrace(None)
+            continue
+        if not lines <= reached:
+            reached |= lines
+            chosen.append(steps)
+    Path(target).write_bytes(msgspec.msgpack.encode(chosen))
+
+
+def replayed(machine, history):
+    """The history with each outcome and digest, and the last state's bytes; and the moves from line to line."""
+    moves, steps = set(), []
+
+    def follow(frame, event, argument):
+        if "/volstore/" not in frame.f_code.co_filename:
+            return None
+        last = 0
+
+        def note(frame, event, argument):
+            nonlocal last
+            moves.add((frame.f_code, last, frame.f_lineno))
+            last = frame.f_lineno
+            return note
+
+        return note
+
+    for command in history:
+        sys.settrace(follow)
+        outcome = machine.apply(command)
+        sys.settrace(None)
+        moves.add((msgspec.msgpack.decode(command[1:])[1][0], msgspec.msgpack.decode(outcome)[1]))
+        steps.append((command, outcome, machine.digest()))
+    return {"steps": steps, "state": b"".join(machine.capture().chunks())}, moves
+
+
+# A node agent's files.
+
+
+def node_files(directory):
+    """Write a node agent's state directory, and print what is in it."""
+    from volstore.node.identity import load_identity
+    from volstore.node.journal import Journal
+    from volstore.node.mountinfo import MountTable
+    from volstore.node.place import Place, check
+    from volstore.node.record import Progress, Record, Target
+
+    check(Path(directory), Place(machine="m", base_dir="/base"), MountTable([]))
+    identity = load_identity(Path(directory))
+    unsure = Progress(phase="undoing", doubt=True, unanswered=True, clean=1, force=True, owed=True)
+    target = Target(
+        allocation_id="a",
+        namespace="prod",
+        volume_id="v",
+        read_only=True,
+        path="/srv/ü",
+        progress=unsure,
+        bound=("8:1", "/v"),
+        made=True,
+    )
+    done = Progress(phase="done")
+    written = [
+        Record(plugin_id="p", external_id="raw", block=True, boot_id="b"),
+        Record(
+            plugin_id="p",
+            external_id="e",
+            block=False,
+            boot_id="b",
+            stage=done,
+            stage_mounts=True,
+            targets={"a": target},
+        ),
+    ]
+    journal = Journal(Path(directory, "volumes"))
+    for record in written:
+        journal.write(record)
+    json.dump({"id": identity.id, "secret": identity.secret, "records": msgspec.to_builtins(written)}, sys.stdout)
+
+
+if __name__ == "__main__":
+    programs = {one.__name__: one for one in (serve, serve_story, surface, histories, node_files)}
+    sys.exit(programs[sys.argv[1]](*sys.argv[2:]))

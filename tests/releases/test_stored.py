@@ -1,0 +1,162 @@
+"""What a release stored opens whole: the same outcomes and digests, and the same answers to reads."""
+
+import json
+import lzma
+
+import msgspec
+import pytest
+
+from tests.releases import trees
+from volstore.cli import contexts
+from volstore.core import log_format
+from volstore.core.fsm import Fsm
+from volstore.node import place
+from volstore.node.identity import load_identity
+from volstore.node.journal import Journal
+from volstore.node.mountinfo import MountTable
+
+ARCHIVES = sorted(
+    str(one.relative_to(trees.RECORDS)) for one in trees.RECORDS.glob("*/*.tar.xz") if one.name != "files.tar.xz"
+)
+WITH_FILES = [one for one in trees.RELEASES if (trees.RECORDS / one / "files.tar.xz").exists()]
+FILLED_SINCE = ("Hash", "AccessMode", "AttachmentMode")
+"""Texts that a release left empty: a namespace's hash, and the modes of an unused volume."""
+MOVED_BY_A_RESTORE = ("ModifyIndex", "Epoch")
+OF_THE_CLUSTER = ("Fenced", "Reason", "Revoked", "Error")
+"""A restore ignores the backup's fences, and waits for each node to say what it has."""
+
+
+def unpacked(archive, folder):
+    trees.unpack((trees.RECORDS / archive).read_bytes(), folder)
+    return json.loads((folder / "expected.json").read_text())
+
+
+def kinds_of(release):
+    return set(json.loads((trees.RECORDS / release / "surface.json").read_text())["log"])
+
+
+def losses(was, now, ignored, place=""):
+    """What `was` has, and `now` lacks or has changed. An answer may gain fields, and may fill one that was null."""
+    if was is None or (not was and now is None):
+        return
+    if isinstance(was, dict) and isinstance(now, dict):
+        for name in was.keys() - ignored:
+            if was[name] == "" and name in FILLED_SINCE:
+                continue
+            yield from losses(was[name], now.get(name), ignored, f"{place}.{name}")
+    elif isinstance(was, list) and isinstance(now, list) and len(was) == len(now):
+        if not place:  # The order of lists differs between the releases.
+            was, now = sorted(was, key=identity), sorted(now, key=identity)
+        for number, (before, after) in enumerate(zip(was, now, strict=True)):
+            yield from losses(before, after, ignored, f"{place}[{number}]")
+    elif was != now:
+        yield f"{place} was {json.dumps(was)[:200]}, is {json.dumps(now)[:200]}"
+
+
+def identity(row):
+    return [str(row.get(name)) for name in ("Namespace", "ID", "AccessorID", "Name")]
+
+
+def differences(server, store, *, restored):
+    for read in store["reads"]:
+        body, token, was = read.get("body"), store["tokens"][read["token"]], read.get("answer")
+        if "work" in read:  # A node agent's report names the index of its work.
+            body = {**body, "WorkIndex": server.ask("GET", read["work"], token=token)[1]["Index"]}
+        status, now = server.ask(read["method"], read["path"], body, token)
+        request = f"{read['method']} {read['path']} as {read['token']}"
+        if status != read["status"]:
+            yield f"{request}: the status was {read['status']}, is {status}: {now}"
+            continue
+        if restored and was and "/history" in read["path"] and isinstance(was, list):  # The restore is a change, too.
+            now = [change for change in now if change["Index"] <= max(one["Index"] for one in was)]
+        ignored = MOVED_BY_A_RESTORE + (OF_THE_CLUSTER if read["path"].endswith("/volumes") else ())
+        yield from (f"{request}: {text}" for text in losses(was, now, ignored if restored else ()))
+
+
+@pytest.mark.parametrize("kind", ["plain", "sealed"])
+@pytest.mark.parametrize("archive", ARCHIVES)
+def test_a_data_directory_gives_the_same_digests_and_answers(archive, kind, tmp_path):
+    expected = unpacked(archive, tmp_path)
+    store, folder = expected["stores"][kind], tmp_path / kind
+    if kind == "sealed" and archive.startswith("a31797f"):  # the step that an upgrade from this release needs
+        trees.volstore(trees.HERE, folder, "operator", "encrypt", "--encryption-key-file", "../data.key", "data")
+    audit = folder / "audit.log"
+    audited = audit.read_bytes() if audit.exists() else b""
+
+    with trees.server(trees.HERE, folder, *expected["flags"], *store["flags"], "--audit-file", audit) as server:
+        found = list(differences(server, store, restored=False))
+        applied = server.applied()
+
+    assert store["applied"]
+    assert applied[: len(store["applied"])] == store["applied"]
+    assert not found or archive.startswith("a31797f"), "\n".join(found)  # Its modes are not shown yet.
+    assert audit.read_bytes().startswith(audited)
+    if audited and kind == "plain":
+        unchained = [] if b'"hash"' in audited else ["--allow-unchained"]
+        trees.volstore(trees.HERE, folder, "audit", "verify", *unchained, audit)
+
+
+@pytest.mark.parametrize("kind", ["plain", "sealed"])
+@pytest.mark.parametrize("archive", ARCHIVES)
+def test_a_backup_gives_the_same_answers_in_a_new_cluster(archive, kind, tmp_path):
+    expected = unpacked(archive, tmp_path)
+    store, backup = expected["stores"][kind], (tmp_path / kind / "backup.snap").read_bytes()
+    with trees.server(trees.HERE, tmp_path / "new", *expected["flags"], *store["flags"]) as server:
+        token = server.ask("POST", "/v1/acl/bootstrap")[1]["SecretID"]
+        status, answer = server.ask("PUT", "/v1/operator/snapshot?hosts_checked=true", backup, token)
+        assert status == 200, answer
+        found = list(differences(server, store, restored=True))
+    assert not found or archive.startswith("a31797f"), "\n".join(found)  # Its modes are not shown yet.
+
+
+@pytest.mark.parametrize("release", trees.RELEASES)
+def test_the_recorded_directories_apply_every_kind_of_command(release, tmp_path):
+    for store in unpacked(f"{release}/story.tar.xz", tmp_path)["stores"].values():
+        assert {tag for tag, _, _, (_, status, _), _ in store["applied"] if status == 200} == kinds_of(release)
+
+
+@pytest.mark.parametrize("release", trees.RELEASES)
+def test_commands_keep_their_bytes_and_their_effects(release):
+    histories = msgspec.msgpack.decode(lzma.decompress((trees.RECORDS / release / "histories.xz").read_bytes()))
+    assert histories
+    for number, history in enumerate(histories):
+        machine = Fsm()
+        for step, (command, outcome, digest) in enumerate(history["steps"]):
+            stamped = log_format.decode(command)
+            where = f"history {number}, step {step}: {stamped.command}"
+            assert log_format.encode(stamped) == command, where
+            assert msgspec.msgpack.decode(machine.apply(command)) == msgspec.msgpack.decode(outcome), where
+            assert machine.digest() == digest, where
+        assert b"".join(machine.capture().chunks()) == history["state"], f"history {number}"
+        loaded = Fsm()
+        loaded.restore([history["state"]])
+        assert loaded.digest() == machine.digest(), f"history {number}"
+
+
+@pytest.mark.parametrize("release", WITH_FILES)
+def test_a_node_agent_keeps_its_identity_and_its_records(release, tmp_path):
+    expected = unpacked(f"{release}/files.tar.xz", tmp_path)
+    directory = tmp_path / "node"
+    with pytest.raises(place.WrongPlace, match="another machine"):
+        place.check(directory, place.Place(machine="other", base_dir="/base"), MountTable([]))
+    place.check(directory, place.Place(machine="m", base_dir="/base"), MountTable([]))
+    found = load_identity(directory)
+    assert (found.id, found.secret) == (expected["id"], expected["secret"])
+
+    journal = Journal(directory / "volumes")
+    records = {one.external_id: json.loads(msgspec.json.encode(one)) for one in journal.load().values()}
+    journal.close()
+    assert journal.damaged == []
+    assert list(losses({one["external_id"]: one for one in expected["records"]}, records, ())) == []
+
+
+@pytest.mark.parametrize("release", WITH_FILES)
+def test_contexts_stay(release, tmp_path, monkeypatch):
+    unpacked(f"{release}/files.tar.xz", tmp_path)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    found = contexts.load()
+    assert found.current == "prod"
+    assert found.named == {
+        name: {"address": f"https://{name}.example:4646", "namespace": name, "token": "throw-away"}
+        for name in ("prod", "test")
+    }
