@@ -51,12 +51,12 @@ def _keep(tests: socket.socket) -> None:
 
 
 def _start_parent(program: list[Any], ending: ExitStack) -> socket.socket:
-    module, libraries, _, tree, preloaded = program
+    module, libraries, _, preloaded = program
     mine, other = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with other:
         command = [sys.executable, "-m", "tests.fork_parents", str(other.fileno()), module, *libraries]
         environment = os.environ | dict(preloaded)
-        ending.enter_context(subprocess.Popen(command, pass_fds=[other.fileno()], cwd=tree, env=environment))
+        ending.enter_context(subprocess.Popen(command, pass_fds=[other.fileno()], env=environment))
     return ending.enter_context(mine)
 
 

@@ -33,8 +33,6 @@ class Program:
     module: str
     libraries: tuple[str, ...]
     name: str = ""
-    tree: Path | None = None
-    """Where it runs and finds its code. None: this tree's code, in the test's directory."""
     preloaded: tuple[tuple[str, str], ...] = ()
     """Variables that must be set before the interpreter starts."""
 
@@ -84,7 +82,7 @@ def start(
     environment: Mapping[str, str] = os.environ,
 ) -> Forked:
     """`python -m MODULE ARGUMENTS` in a process of its own."""
-    wanted = [list(arguments), dict(environment), program.tree or Path.cwd()]
+    wanted = [list(arguments), dict(environment), Path.cwd()]
     return Forked(program, _ask(program, wanted, stdout, stderr))
 
 

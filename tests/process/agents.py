@@ -113,8 +113,8 @@ class Agent:
         command += self.flags
         with self.log.open("ab") as log:
             stderr = log.fileno() if self.stderr is None else self.stderr
-            # Benches measure starts and memory, so they never fork.
-            if self.program or "PYTEST_CURRENT_TEST" not in environment:
+            # Benches measure starts and memory, so they never fork. Nor do other builds, with their own modules.
+            if self.program or self.tree or "PYTEST_CURRENT_TEST" not in environment:
                 self.process = subprocess.Popen(
                     [sys.executable, *(self.program or ["-m", "volstore"]), *command],
                     stdout=log,
@@ -123,7 +123,7 @@ class Agent:
                     cwd=self.tree,
                 )
             else:
-                program = replace(server(self.name), tree=self.tree, preloaded=tuple(self.preloaded.items()))
+                program = replace(server(self.name), preloaded=tuple(self.preloaded.items()))
                 self.process = forked.start(program, command, log.fileno(), stderr, environment)
 
     def send(self, number: signal.Signals) -> None:

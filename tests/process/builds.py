@@ -1,16 +1,22 @@
-"""Copies of this tree as other builds: as it is, of level 1, and of the next level, with a command of its own."""
+"""Other builds: the releases, and copies of this tree as it is and of the next level, with a command of its own."""
 
 from __future__ import annotations
 
 import atexit
 import shutil
+import subprocess
 import tempfile
 from functools import cache
 from pathlib import Path
 
+import pytest
+
+from tests.releases.trees import check_out
 from volstore.core.levels import LEVEL
 
 HERE = Path(__file__).parents[2]
+
+FIRST_RELEASE, LAST_RELEASE = "a31797f", "1db1853f"
 
 _OFTEN = {"cluster/node/applier.py": [("MARK_EVERY = 1024", "MARK_EVERY = 16")]}
 """Members compare their states every few entries: a difference between builds can't hide in a short test."""
@@ -50,13 +56,13 @@ _NEXT = {
 """In the next build, a namespace's description takes a command that this one doesn't know."""
 
 
-_BEFORE = {"volstore/core/levels.py": [(f"LEVEL = {LEVEL}\n", "LEVEL = 1\n")]}
-"""A build of level 1 proposes no later commands, so it behaves like the first release."""
-
-
 @cache
-def build_before() -> Path:
-    return _copy(_OFTEN, _BEFORE)
+def release(commit: str) -> Path:
+    """The code of a release, from git's history."""
+    try:
+        return check_out(commit, _folder(), "cluster", "volstore")
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        pytest.skip(f"git, or the commit {commit} in its history, is not here")
 
 
 @cache
@@ -69,10 +75,15 @@ def next_build() -> Path:
     return _copy(_OFTEN, _NEXT)
 
 
+def _folder() -> Path:
+    """It lasts as long as this process, as tests share it."""
+    folder = Path(tempfile.mkdtemp(prefix="volstore-build-"))
+    atexit.register(shutil.rmtree, folder)
+    return folder
+
+
 def _copy(*changes: dict[str, list[tuple[str, str]]]) -> Path:
-    """It lasts as long as this process: tests share it, and so the parents that its nodes are forked from."""
-    target = Path(tempfile.mkdtemp(prefix="volstore-build-"))
-    atexit.register(shutil.rmtree, target)
+    target = _folder()
     for package in ("cluster", "volstore"):
         # With the bytecode, except for files that another process is writing: otherwise each node compiles all of it.
         shutil.copytree(HERE / package, target / package, ignore=shutil.ignore_patterns("*.pyc.*"))

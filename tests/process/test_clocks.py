@@ -14,7 +14,7 @@ import aiohttp
 import pytest
 
 from tests.process.agents import PLUGIN, Agent, agents, formed, leader, ready, until, volume
-from tests.process.builds import build_before
+from tests.process.builds import FIRST_RELEASE, release
 from tests.process.test_operations import measured
 from tests.process.test_removed_token import Client, bootstrapped
 from volstore.drill import faults_clock
@@ -124,7 +124,7 @@ async def test_a_clock_that_is_ten_years_wrong_ends_nothing_and_prolongs_nothing
 
 
 async def test_an_upgrade_heals_a_cluster_whose_time_is_in_the_future(tmp_path: Path) -> None:
-    async with cluster(tmp_path, build_before()) as (nodes, management):
+    async with cluster(tmp_path, release(FIRST_RELEASE)) as (nodes, management):
         leading = await leader(management._session, nodes)
         wrong = next(node for node in nodes if node is not leading)
         await jumped(wrong, management, YEARS)
@@ -135,8 +135,10 @@ async def test_an_upgrade_heals_a_cluster_whose_time_is_in_the_future(tmp_path: 
         first = await write(management, leading, "B", "key")
         for node in nodes:
             assert await asyncio.to_thread(node.stop) == 0
+        for node in nodes:  # This release runs beside no later one.
             node.tree = None
             node.start()
+        for node in nodes:
             await until(partial(ready, management._session, node), what=f"{node.name} upgraded")
         await measured(management._session, nodes[0], management.headers)
         assert await write(management, nodes[0], "B", "key") == first

@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 
 from tests.process.agents import Agent, add_plugin, agents, formed, get, ready, until, volume
-from tests.process.builds import build_before, next_build, this_build
+from tests.process.builds import FIRST_RELEASE, next_build, release, this_build
 from tests.process.test_operations import calm, joining, loaded, members, more, quiet, registered
 from volstore.backup.archive import unpack
 from volstore.core.levels import LEVEL
@@ -159,7 +159,7 @@ async def test_a_member_below_the_floor_is_refused_and_returns_once_it_is_upgrad
         assert await asyncio.to_thread(nodes[2].stop) == 0
         with agents(tmp_path / "old", 1) as (old,):
             old.folder.mkdir()
-            old.name, old.raft, old.servers, old.tree = "s3", nodes[2].raft, nodes[2].servers, build_before()
+            old.name, old.raft, old.servers, old.tree = "s3", nodes[2].raft, nodes[2].servers, release(FIRST_RELEASE)
             old.start()
             await until(lambda: "stop 's3', upgrade it" in old.output(), what="the refusal")
             assert not await ready(session, old)

@@ -1,0 +1,128 @@
+"""The real releases, from git's history, beside this tree: their command lines, and a rolling upgrade."""
+
+import asyncio
+import json
+
+import pytest
+
+from tests.process.agents import PLUGIN, digests_agree, get, until, volume
+from tests.process.builds import LAST_RELEASE, release, this_build
+from tests.process.test_operations import calm, loaded, more, quiet, registered
+from tests.process.test_upgrade import cluster, started
+from tests.releases import trees
+from volstore.core.levels import LEVEL
+
+NODE = "00000001-1111-2222-3333-000000000001"
+ALLOCATION = "a8198d79-cfdb-6593-a999-1e9adabcba2e"
+RUNNING = {"NodeID": NODE, "JobID": "web", "ClientStatus": "running", "DesiredStatus": "run"}
+VOLUME_FILE = f"""
+type        = "csi"
+id          = "disk"
+name        = "a disk"
+external_id = "vol-1"
+plugin_id   = "{PLUGIN}"
+capability {{
+  access_mode     = "single-node-writer"
+  attachment_mode = "file-system"
+}}
+"""
+
+
+@pytest.mark.parametrize("commit", trees.RELEASES)
+def test_the_command_line_of_a_release_works_with_our_server(commit, tmp_path):
+    tree, token = release(commit), ""
+    with trees.server(trees.HERE, tmp_path, "--name", "s1", "--acl-enabled", "--min-heartbeat-ttl", "1h") as server:
+
+        def cli(line):
+            variables = {"VOLSTORE_ADDR": f"http://127.0.0.1:{server.port}", "VOLSTORE_TOKEN": token}
+            return trees.volstore(tree, tmp_path, *line.split(), XDG_CONFIG_HOME=str(tmp_path), **variables)
+
+        def writers():
+            return list(server.ask("GET", "/v1/volume/csi/disk", token=token)[1]["WriteAllocs"] or ())
+
+        token = json.loads(cli("acl bootstrap -json"))["SecretID"]
+        plugins = {PLUGIN: {"PluginID": PLUGIN, "Healthy": True, "Provider": "ebs"}}
+        report = {"Name": "n1", "Status": "ready", "CSINodePlugins": plugins}
+        assert server.ask("PUT", f"/v1/node/{NODE}", report, token)[0] == 200
+        assert server.ask("PUT", f"/v1/allocation/{ALLOCATION}", RUNNING, token)[0] == 200
+        (tmp_path / "disk.hcl").write_text(VOLUME_FILE)
+        (tmp_path / "reader.hcl").write_text('namespace "default" { policy = "read" }')
+
+        cli("volume register disk.hcl")
+        cli(f"volume claim -mode=write disk {ALLOCATION}")
+        assert writers() == [ALLOCATION]
+        cli("namespace apply prod")
+        cli("acl policy apply reader reader.hcl")
+        cli("acl token create -name=ci -policy=reader")
+        for line, shown in {
+            "volume status": "a disk",
+            "volume status disk": ALLOCATION[:8],
+            "volume status -t {{.AccessMode}} disk": "single-node-writer",
+            f"plugin status {PLUGIN}": "ebs",
+            "node status": "n1",
+            "namespace list": "prod",
+            "acl policy list": "reader",
+            "acl token list": "ci",
+            "server members": "s1",
+            "operator raft list-peers": "leader",
+            "operator health": "s1",
+        }.items():
+            assert shown in cli(line), line
+
+        cli(f"volume release disk {ALLOCATION}")
+        assert writers() == []
+        cli("operator snapshot save backup.snap")
+        cli("volume deregister disk")
+        assert server.ask("GET", "/v1/volume/csi/disk", token=token)[0] == 404
+        cli("operator snapshot restore backup.snap")
+        assert server.ask("GET", "/v1/volume/csi/disk", token=token)[1]["Name"] == "a disk"
+
+
+async def serves_claims(session, server, id):
+    """A volume's life, which needs the commands that both builds know."""
+    for method, path, body in (
+        ("PUT", f"/v1/node/{NODE}", {"CSINodePlugins": {PLUGIN: {"PluginID": PLUGIN, "Healthy": True}}}),
+        ("PUT", f"/v1/allocation/{ALLOCATION}", RUNNING),
+        ("PUT", f"/v1/volume/csi/{id}", {"Volumes": [volume(id)]}),
+        ("PUT", f"/v1/volume/csi/{id}/claim", {"AllocationID": ALLOCATION, "Mode": "write"}),
+        ("PUT", f"/v1/volume/csi/{id}/claim", {"AllocationID": ALLOCATION, "Mode": "release"}),
+        ("DELETE", f"/v1/volume/csi/{id}", None),
+    ):
+        async with session.request(method, server.url + path, json=body) as answer:
+            assert answer.status == 200, (server.name, path, await answer.text())
+
+
+@pytest.mark.timeout(900)
+async def test_a_rolling_upgrade_from_the_last_release_fails_no_write_and_loses_none(tmp_path):
+    old, new = release(LAST_RELEASE), this_build()
+    async with cluster(tmp_path, old, 3) as (servers, session):
+
+        async def lead(server):
+            if (await get(session, f"{server.url}/v1/status/leader"))[1] != server.raft:
+                async with session.put(f"{server.url}/v1/operator/raft/transfer-leadership?id={server.name}") as answer:
+                    assert answer.status == 200, await answer.text()
+
+        async with loaded(session, servers) as load:
+            first, _, last = servers
+            for server in (first, first, *servers):  # The first one goes back once: the cluster is still mixed.
+                await quiet(load, server)
+                assert await asyncio.to_thread(server.stop) == 0
+                with calm(load):
+                    await started(session, servers, server, new if server.tree == old else old)
+                load.dead.discard(server.name)
+                for leading in (server, last):  # Each build leads the other.
+                    await lead(leading)
+                    await more(load, 20)
+                    for asked in servers:
+                        await serves_claims(session, asked, "claimed")
+            await until(lambda: any("feature_level_adopted" in one.output() for one in servers), what="the new level")
+        assert load.failed == []
+        await digests_agree(session, servers)
+        for server in servers:
+            assert load.acknowledged <= await registered(session, server)
+
+        assert await asyncio.to_thread(first.stop) == 0
+        first.tree = old
+        first.start()
+        assert await asyncio.to_thread(first.process.wait, 120) == 1
+        assert f"feature level {LEVEL}" in first.output()[-2000:]
