@@ -9,15 +9,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import math
 import time
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 import structlog
+from msgspec.structs import replace
 
 from volstore.node import reporting
 from volstore.node.codes import DONE as CERTAIN
-from volstore.node.codes import UNKNOWN, Backoff
+from volstore.node.codes import FINAL, UNKNOWN, Backoff, classify
 from volstore.node.dead_mounts import DeadMounts
 from volstore.node.host import Host
 from volstore.node.journal import Journal
@@ -28,10 +30,33 @@ from volstore.node.paths import Paths, VolumeKey
 from volstore.node.plugins import Plugins
 from volstore.node.record import ABSENT, Record, Seen
 from volstore.node.sight import look
-from volstore.node.steps import BIND, FORGET, PUBLISH, STAGE, Step, next_step, wanted
+from volstore.node.steps import (
+    BIND,
+    FINAL_REASONS,
+    FORGET,
+    PUBLISH,
+    STAGE,
+    STAGING,
+    TELL,
+    UNSTAGE,
+    Step,
+    is_hurried,
+    next_step,
+    wanted,
+)
 from volstore.node.transitions import Outcome, calls_over, died, doubts_over, forced, given_up, loaded, rebuilt
-from volstore.node.volume import Volume
-from volstore.node.work import LEAVING, Attachment, HostReport, RegistryUnavailable, Reports, Work, WorkSource
+from volstore.node.volume import Awaited, Volume
+from volstore.node.work import (
+    ATTACHING,
+    BLOCK_DEVICE,
+    LEAVING,
+    Attachment,
+    HostReport,
+    RegistryUnavailable,
+    Reports,
+    Work,
+    WorkSource,
+)
 from volstore.node.worker import CALL_SECONDS, NotWritten, Worker
 
 CLEAN_APART_SECONDS = 5.0
@@ -76,7 +101,7 @@ class Agent:
         self._worker = functools.partial(Worker, host, journal, call_seconds)
         self._dead_mounts = DeadMounts(host, self._mount_again)
         self._operations = Operations(
-            self.plugins, reports, lambda key: self._volume(key).lock, call_seconds=call_seconds, clock=clock
+            self.plugins, reports, self._lock_for_controller, call_seconds=call_seconds, clock=clock
         )
         self.records: dict[VolumeKey, Record] = {}
         self.work: Work | None = None
@@ -87,6 +112,9 @@ class Agent:
         self._revoked: dict[VolumeKey, bool] = {}
         """Whether this agent has had a record of the volume since the fence."""
         self._volumes: dict[VolumeKey, Volume] = {}
+        self._forgotten: set[VolumeKey] = set()
+        """Volumes whose records stay on the disk until the registry has a report without them. Otherwise the next agent
+        would have to assume that calls for them may still run."""
         self._to_report = asyncio.Event()
         self._awaited = asyncio.Event()
         """A user waits for the next report, and no other step is under way that it could include."""
@@ -144,7 +172,8 @@ class Agent:
             if self._desired.get(key) != one:
                 self._volume(key).is_wanted_as(one)
         for key in self._desired.keys() - desired.keys():
-            self._volume(key).forgotten = None
+            volume = self._volume(key)
+            volume.forgotten, volume.controller = None, ("", 0.0)
         self._desired = desired
         taken = (VolumeKey(one.plugin_id, one.external_id) for one in work.revoked)
         self._revoked = {key: self._revoked.get(key, False) for key in taken}
@@ -155,6 +184,12 @@ class Agent:
 
     def _volume(self, key: VolumeKey) -> Volume:
         return self._volumes.setdefault(key, Volume())
+
+    def _lock_for_controller(self, key: VolumeKey) -> asyncio.Lock:
+        """After a forced unmount, a call that the node's driver is still owed mustn't hold up the detach."""
+        if (volume := self._volume(key)).step == TELL:
+            volume.hurry()
+        return volume.lock
 
     def _plugin_changed(self, plugin_id: str) -> None:
         plugin = self.plugins.get(plugin_id)
@@ -168,11 +203,22 @@ class Agent:
 
     async def force(self, key: VolumeKey, item: str) -> None:
         """Remove an item without a claim, even without its plugin."""
-        async with (volume := self._volume(key)).lock:
+        if key not in self.records or forced(self.records[key], item) == self.records[key]:
+            self.try_again(key)
+            return
+        (volume := self._volume(key)).hurry()
+        async with volume.lock:
             if key in self.records:
                 self.records[key] = forced(self.records[key], item)
                 volume.pauses, volume.waits = {}, {}
         self.reconcile()
+
+    def try_again(self, key: VolumeKey) -> None:
+        """A user asks for the volume: repeat its failed steps at once."""
+        volume = self._volumes.get(key)
+        if volume is not None and any(pause.failures for pause in volume.pauses.values()):
+            volume.pauses = {item: pause for item, pause in volume.pauses.items() if not pause.failures}
+            self.reconcile()
 
     def _mount_again(self, device: str) -> None:
         """Only while the plugin can do so: until then the dead mount keeps users from the directory below it."""
@@ -203,6 +249,8 @@ class Agent:
     def _next(self, key: VolumeKey, volume: Volume, table: MountTable) -> tuple[Step | None, Record | None, Seen]:
         """The volume's next step, if there is one now, with the facts that it is based on."""
         desired, record = self._desired.get(key), self.records.get(key)
+        if record is not None and desired is not None and record.nothing_left:
+            record = replace(record, block=desired.attachment_mode == BLOCK_DEVICE)  # it may be from an earlier use
         # After a restore, a target without a claim may belong to a claim that the backup lacks.
         if key in self._revoked or (
             desired and desired.state == LEAVING and self.work and not self.work.restored_index
@@ -273,7 +321,7 @@ class Agent:
         return doubts_over(record) if now >= volume.doubts_end else record
 
     def _wake_at_end_of_pauses(self, volume: Volume, now: float) -> None:
-        ends = [pause.until for pause in volume.pauses.values() if pause.until > now]
+        ends = [pause.until for pause in volume.pauses.values() if now < pause.until < math.inf]
         ends += [end for end in (volume.doubts_end, volume.calls_end) if end is not None and end > now]
         if volume.timer:
             volume.timer.cancel()
@@ -296,7 +344,8 @@ class Agent:
                     volume.waits.pop(step.item, None)
                     desired, plugin = self._desired.get(key), self.plugins.get(key.plugin_id)
                     begun = functools.partial(self._begun, key, record)
-                    worker = self._worker(volume.secrets + volume.options)
+                    worker = self._worker(volume.secrets + volume.options, volume.calling)
+                    volume.step, volume.hurried = step.kind, is_hurried(desired, record)
                     try:
                         record, outcome = await worker.do(step, record, seen, desired, plugin, on_begin=begun)
                     except NotWritten as failed:
@@ -304,7 +353,7 @@ class Agent:
                 self.records[key] = record
                 self._note(key, volume, step, record, outcome)
         finally:
-            volume.task = None
+            volume.task, volume.step = None, ""
             self._to_report.set()
 
     def _begun(self, key: VolumeKey, before: Record, record: Record) -> None:
@@ -313,7 +362,7 @@ class Agent:
             self._to_report.set()
 
     def _forget(self, key: VolumeKey, volume: Volume) -> None:
-        self._journal.remove(key)
+        self._forgotten.add(key)
         del self.records[key]
         volume.pauses, volume.waits = {}, {}
         desired = self._desired.get(key)
@@ -334,7 +383,8 @@ class Agent:
         if step.kind in (STAGE, PUBLISH):
             volume.calls_end = None
         log.warning("step_failed", step=step.kind, plugin=key.plugin_id, volume=key.external_id, reason=outcome.text)
-        volume.pause(step.item, outcome.kind, outcome.text, now)
+        if step.kind != UNSTAGE or not record.stage.force:  # otherwise the agent does it without the driver
+            volume.pause(step.item, outcome, now)
 
     async def _report(self) -> None:
         failures = 0
@@ -363,15 +413,25 @@ class Agent:
             self._on_report(report, self.records)
             self.seen = report
             self._tell()
+            forgotten, self._forgotten = self._forgotten, set()
             try:
                 await self._reports.attachments(report)
                 failures = 0
+                self._remove_records(forgotten - self._forgotten - self.records.keys())
             except RegistryUnavailable as error:
+                self._forgotten |= forgotten
                 failures += 1
                 if failures == 1:
                     log.warning("report_not_taken", reason=str(error))
                 await asyncio.sleep(REGISTRY_RETRY.after(failures))
                 self._to_report.set()
+
+    def _remove_records(self, keys: Collection[VolumeKey]) -> None:
+        for key in keys:
+            try:
+                self._journal.remove(key)
+            except OSError as error:  # it says that nothing is left, and the next agent removes it
+                log.warning("record_not_removed", plugin=key.plugin_id, volume=key.external_id, reason=error.strerror)
 
     def _tell(self) -> None:
         self._news.set()
@@ -399,6 +459,25 @@ class Agent:
         """The reasons why a volume isn't in its desired state yet, in words."""
         volume = self._volumes.get(key)
         return volume.reasons() if volume is not None else {}
+
+    def awaited(self, key: VolumeKey) -> Awaited | None:
+        """The call to a driver that a volume waits for."""
+        volume = self._volumes.get(key)
+        return volume.awaited() if volume is not None else None
+
+    def final_error(self, key: VolumeKey, item: str) -> str:
+        """Why a target can't be set up until somebody changes something; "" if waiting may help."""
+        desired, volume = self._desired.get(key), self._volumes.get(key)
+        if desired is None or volume is None:
+            return ""
+        if desired.state == ATTACHING and desired.code and classify("ControllerPublishVolume", desired.code) == FINAL:
+            return desired.error
+        for one in (item, STAGING):
+            if (pause := volume.pauses.get(one)) is not None and pause.final:
+                return pause.reason
+            if volume.waits.get(one) in FINAL_REASONS:
+                return volume.waits[one]
+        return ""
 
     def status(self) -> dict[str, Any]:
         """For tests and the status socket: the number of volumes, and the reasons for waiting."""

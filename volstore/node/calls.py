@@ -8,7 +8,7 @@ import os
 import socket
 import stat
 import struct
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, NamedTuple, cast
 from urllib.parse import quote
 
@@ -32,6 +32,10 @@ _SHORTEST_SECRET = 3
 """The least characters of a secret that is blanked out. Blanking out shorter ones would destroy most texts."""
 _EXIT_SECONDS = 1.0
 """Seconds within which a process that has closed its connections should end."""
+_FRAME_HEAD, _GOAWAY = 9, 7
+"""The bytes before the payload of an HTTP/2 frame, and the type of the frame by which a server says that it stops."""
+_LONGEST_FRAME = 2**14
+"""Bytes of a payload; HTTP/2's limit, unless a client allows more."""
 
 
 class CallFailed(Exception):
@@ -71,13 +75,43 @@ class _LossTeller(Handler):
         self._lost.set()
 
 
+class _Patient(H2Protocol):
+    """Lets running calls end after a driver has announced a graceful stop (RFC 9113, 6.8). The library would end them
+    at once, so it doesn't get that frame."""
+
+    def __init__(self, stopping: Callable[[], None], *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._stopping = stopping
+        self._unread = b""
+
+    def data_received(self, data: bytes) -> None:
+        data, start, passed = self._unread + data, 0, []
+        while len(data) >= start + _FRAME_HEAD:
+            size = int.from_bytes(data[start : start + 3])
+            if size > _LONGEST_FRAME:  # it isn't HTTP/2, and the library says so
+                size = len(data) - start - _FRAME_HEAD
+            frame = data[start : start + _FRAME_HEAD + size]
+            if len(frame) < _FRAME_HEAD + size:
+                break
+            start += len(frame)
+            if frame[3] == _GOAWAY and frame[_FRAME_HEAD + 4 : _FRAME_HEAD + 8] == bytes(4):  # its code is NO_ERROR
+                self._stopping()
+            else:
+                passed.append(frame)
+        self._unread = data[start:]
+        super().data_received(b"".join(passed))
+
+
 class _UnixChannel(Channel):
-    """A channel that checks the listener before it sends anything."""
+    """A channel that checks the listener before it sends anything. `stops`: its driver takes no more calls on it, and
+    ends the `running` ones."""
 
     def __init__(self, path: str) -> None:
         super().__init__(path=path, codec=CODEC)
         self.lost = asyncio.Event()
         self.listener: Process | None = None
+        self.stops = False
+        self.running = 0
         self._authority = "localhost"  # some drivers refuse an authority that is a path, as Go's net/http does
         self._socket_path = path
 
@@ -94,7 +128,16 @@ class _UnixChannel(Channel):
         return stream
 
     def _protocol_factory(self) -> H2Protocol:
-        return H2Protocol(_LossTeller(self.lost), self._config, self._h2_config)
+        return _Patient(self._driver_stops, _LossTeller(self.lost), self._config, self._h2_config)
+
+    def _driver_stops(self) -> None:
+        self.stops = True
+        self.lost.set()
+        asyncio.get_running_loop().call_soon(self.close_if_done)
+
+    def close_if_done(self) -> None:
+        if self.stops and not self.running:
+            self.close()
 
     async def _create_connection(self) -> H2Protocol:
         self.lost.clear()
@@ -180,15 +223,18 @@ class Driver:
         """
         call = csi.CALLS[name]
         secrets = tuple(_secrets({"secrets": known, "request": request}))
-        sent = False
+        if self._channel.stops:
+            self._channel = _UnixChannel(self.path)
+        channel, sent = self._channel, False
+        channel.running += 1
         try:
             async with asyncio.timeout(timeout_seconds):
                 if len(os.fsencode(self.path)) > LONGEST_SOCKET_PATH:
                     raise OSError(f"a socket's path has at most {LONGEST_SOCKET_PATH} bytes")
-                await self._channel.__connect__()
+                await channel.__connect__()
                 sent = True
                 method: UnaryUnaryMethod[Any, Any] = UnaryUnaryMethod(
-                    self._channel, csi.path(name), cast(Any, call.request), cast(Any, call.response)
+                    channel, csi.path(name), cast(Any, call.request), cast(Any, call.response)
                 )
                 answer = await method(dict(request), timeout=timeout_seconds)
         except GRPCError as error:
@@ -209,6 +255,9 @@ class Driver:
                 raise
             text = shown(f"{type(error).__name__}: {error}", secrets)
             raise CallFailed(name, "UNAVAILABLE", text, answered=False) from None
+        finally:
+            channel.running -= 1
+            channel.close_if_done()
         if answer is None:
             raise CallFailed(name, "UNAVAILABLE", "the driver ended the call without an answer")
         return cast("dict[str, Any]", answer)
@@ -238,7 +287,9 @@ def shown(text: str, secrets: tuple[str, ...] = ()) -> str:
     """A driver's text for display: shortened, on one line, without control characters and known secrets."""
     for secret in secrets:
         text = text.replace(secret, "[secret]")
-    text = shortened(text, LONGEST_TEXT)
+    text = shortened(
+        " ".join(line.strip().replace("\t", " ") for line in text.splitlines() if line.strip()), LONGEST_TEXT
+    )
     return "".join(letter if letter.isprintable() else f"\\x{ord(letter):02x}" for letter in text)
 
 

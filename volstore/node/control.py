@@ -1,6 +1,6 @@
 """The agent's socket for commands on this host: a request is a line of JSON; the answer is lines of JSON, the last one
-`Done` or `Failed`. Everybody who may open the socket may mount. If a client hangs up during a mount, the mount is
-undone, unless it was there before."""
+`Done` or `Failed`. Everybody who may open the socket may mount. If a client hangs up during a mount, what the
+request has made is undone."""
 
 from __future__ import annotations
 
@@ -9,12 +9,13 @@ import contextlib
 import grp
 import json
 import os
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
 from typing import Any
 
-from volstore.node.claiming import Failed, Step, Wanted
-from volstore.node.mounting import Mounting
+from volstore.node.allocations import Wanted
+from volstore.node.claiming import Failed, Step
+from volstore.node.mounting import Claimed, Mounting
 from volstore.node.sockets import make_room
 from volstore.node.work import READ
 
@@ -87,9 +88,7 @@ class Control:
                     access_mode=str(asked.get("AccessMode") or ""),
                     attachment_mode=str(asked.get("AttachmentMode") or ""),
                 )
-                is_new = self._mounting.there(wanted) is None
-                if not await self._tell(self._mounting.mount(wanted), reader, writer) and is_new:
-                    self._mounting.undo(wanted)
+                await self._tell(self._mounting.mount(wanted), reader, writer)
             case "unmount":
                 steps = self._mounting.unmount(
                     str(asked["What"]),
@@ -118,7 +117,7 @@ class Control:
                 "Plugin": one.plugin_id,
                 "ExternalID": one.external_id,
                 "AllocationID": claim.allocation_id,
-                "Error": (target.error if target else "") or one.error,
+                "Error": self._mounting.trouble(Claimed(one, claim, target)),
             }
             for one, claim, target in self._mounting.claims()
         ]
@@ -138,9 +137,9 @@ class Control:
         ]
 
     async def _tell(
-        self, steps: AsyncIterator[Step], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-    ) -> bool:
-        """Send each step. Returns False if the client hung up before the end."""
+        self, steps: AsyncGenerator[Step], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        """Send each step. They are closed if the client hangs up before the end. Raises ConnectionError."""
         hung_up = asyncio.ensure_future(reader.read(1))
         telling = asyncio.ensure_future(_say_all(steps, writer))
         try:
@@ -148,22 +147,20 @@ class Control:
             if not telling.done():
                 telling.cancel()
                 await asyncio.gather(telling, return_exceptions=True)
-                return False
+                return
             await telling
-            return True
-        except ConnectionError:
-            return False
         finally:
             hung_up.cancel()
             telling.cancel()
 
 
-async def _say_all(steps: AsyncIterator[Step], writer: asyncio.StreamWriter) -> None:
+async def _say_all(steps: AsyncGenerator[Step], writer: asyncio.StreamWriter) -> None:
     last = ""
     try:
-        async for step in steps:
-            last = step.text
-            await _say(writer, {"Kind": step.kind, "Text": step.text})
+        async with contextlib.aclosing(steps):
+            async for step in steps:
+                last = step.text
+                await _say(writer, {"Kind": step.kind, "Text": step.text})
     except Failed as error:
         await _say(writer, {"Failed": str(error)})
     else:

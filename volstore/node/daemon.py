@@ -96,9 +96,10 @@ async def run(settings: NodeSettings) -> None:
     links = DeviceLinks(settings.device_dir, host.paths)
     agent = Agent(host, journal, plugins, host_volumes, registry, boot_id=read_boot_id(), on_report=links.follow)
     registration = Registration(registry, agent.plugins.all, about)
+    mounting = Mounting(agent, registry, lambda: registration.problem, settings.name)
     control = Control(
         settings.socket,
-        Mounting(agent, registry, lambda: registration.problem),
+        mounting,
         lambda: {
             "NodeID": identity.id,
             "Registered": registration.registered.is_set() and not registration.problem,
@@ -116,7 +117,7 @@ async def run(settings: NodeSettings) -> None:
         loop.add_signal_handler(number, stop.set)
     log.info("node_agent_starts", node=identity.id, servers=list(settings.servers), plugins=sorted(settings.plugins))
     async with registry:
-        running = [agent.run(), registration.run(), host_volumes.run(), control.serve(_tell_systemd)]
+        running = [agent.run(), registration.run(), host_volumes.run(), mounting.run(), control.serve(_tell_systemd)]
         if settings.plugin_dir is not None:
             discovery = Discovery(settings.plugin_dir, agent.plugins)
             discovery.look()  # before the first report, in which the plugins would seem to be gone

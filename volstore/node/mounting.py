@@ -1,78 +1,202 @@
-"""`volstore mount` and `unmount`: each mount is an allocation of this node's own.
+"""`volstore mount` and `unmount`: claims and releases for users, and waits for the agent's steps.
 
-It is `running` before it claims, and `complete` only after the registry knows that nothing of it is left. This stores
-nothing: the registry's work and the host's mounts have all facts.
+This stores nothing: the registry's work and the host's mounts have all facts.
 """
 
 from __future__ import annotations
 
 import asyncio
-import uuid
-from collections.abc import AsyncIterator, Callable
+import contextlib
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
+from typing import Any, NamedTuple, TypeVar
 
 import structlog
 
 from volstore.node import host, mountinfo, remains, user_path
 from volstore.node.agent import Agent
-from volstore.node.claiming import Claiming, Failed, Step, Wanted
+from volstore.node.allocations import Allocations, Wanted, wanted_by
+from volstore.node.claiming import Claiming, Failed, NothingMade, Step
 from volstore.node.paths import VolumeKey
-from volstore.node.record import DONE, Target
+from volstore.node.record import DONE, STARTED, Target
 from volstore.node.registry import Registry
-from volstore.node.reporting import COMING
+from volstore.node.reporting import COMING, PUBLISHED
 from volstore.node.steps import STAGING
-from volstore.node.work import ATTACHED, Attachment, Claim, TargetReport
+from volstore.node.work import ATTACHED, READ, Attachment, Claim, TargetReport
 
-_SPACE = uuid.UUID("6f4e5f0c-5b0f-4f0e-8a1c-0d6a7c9d1e55")
+T = TypeVar("T")
+
 _ADOPTED = "mount"
 """The job of adopted mounts: that of `volstore mount`, as their own is unknown."""
 UNDO_SECONDS = 10.0
 """Seconds for which a caller waits while its failed mount is undone. The undoing goes on in any case."""
+SLOW_SECONDS = 3.0
+"""Seconds after which a waiting caller is told of a call, and again each time its age has doubled."""
+_LOOK_SECONDS = 1.0
+_FIRST_WORK_SECONDS = 2.0
+"""The least seconds for which a mount waits until a new agent knows its claims."""
 
 log = structlog.get_logger()
+
+
+class Claimed(NamedTuple):
+    """A claim on this node, with the state of its target."""
+
+    attachment: Attachment
+    claim: Claim
+    target: TargetReport | None
+
+    @property
+    def key(self) -> VolumeKey:
+        return VolumeKey(self.attachment.plugin_id, self.attachment.external_id)
+
+
+class _Reasons:
+    """Tells a caller each reason for waiting once."""
+
+    def __init__(self, agent: Agent) -> None:
+        self._agent = agent
+        self._key: VolumeKey | None = None
+        self._said = ""
+        self._call = ("", 0.0)
+
+    def new(self, key: VolumeKey, why: str) -> Step | None:
+        self._key = key
+        if why and why != self._said:
+            self._said = why
+            return Step("waits", why)
+        call, (what, seconds) = self._agent.awaited(key), self._call
+        if call is not None and call.seconds >= (2 * seconds if call.what == what else SLOW_SECONDS):
+            self._call = call
+            return Step("waits", str(call))
+        return None
+
+    def last(self) -> str:
+        """The reason when the time is over."""
+        call = self._agent.awaited(self._key) if self._key is not None else None
+        return "; ".join(text for text in (self._said, str(call or "")) if text) or "the time is over"
 
 
 class Mounting:
     """`problem`: why this node's registration failed, "" if it didn't."""
 
-    def __init__(self, agent: Agent, registry: Registry, problem: Callable[[], str]) -> None:
+    def __init__(self, agent: Agent, registry: Registry, problem: Callable[[], str], node_name: str) -> None:
         self._agent = agent
         self._problem = problem
-        self._registry = registry
-        self._claiming = Claiming(registry, problem)
+        self._allocations = Allocations(registry, node_name)
+        self._claiming = Claiming(registry, self._allocations, problem)
+        self._claims: dict[str, list[Claimed]] = {}
+        self._claims_of: tuple[object, object] = (None, None)
+        """The work and the report that `_claims` shows."""
+        self._asking: Counter[str] = Counter()
+        """The number of running mount requests, by allocation."""
+        self._made: set[str] = set()
+        """Allocations that running requests have made. The last one of them that fails undoes the mount."""
+        self._own: dict[str, Wanted] = {}
+        """The running allocations of mounts. Each is completed once it has neither a claim nor a target."""
         self._undoing: dict[str, asyncio.Task[str]] = {}
-        """Tasks that undo mounts, by allocation. They go on without their caller."""
+        self._completing: dict[str, asyncio.Task[None]] = {}
+        """Tasks by allocation. They go on without their caller."""
+        self._stopped = False
 
-    def allocation_id(self, namespace: str, volume: str, path: str) -> str:
-        """The allocation's ID for a mount. It is the same for the same volume, path and node, so that a repeated
-        request joins the first."""
-        return str(uuid.uuid5(_SPACE, "\0".join((self._registry.identity.id, namespace, volume, path))))
+    async def run(self) -> None:
+        """Complete the allocations of mounts that have ended without a waiting caller, as in a drain. Until
+        cancelled."""
+        try:
+            await self._read_own()
+            while True:
+                self._complete_ended()
+                await self._agent.news()
+        finally:
+            self._stopped = True
+            for task in (*self._undoing.values(), *self._completing.values()):
+                task.cancel()
+
+    async def _read_own(self) -> None:
+        """Some may have lost their claims while no agent ran."""
+        while self._agent.work is None:
+            await self._agent.news()
+        try:
+            running = await self._claiming.running()
+        except Failed as error:
+            log.warning("allocations_not_listed", reason=str(error))
+            return
+        self._own |= running
+
+    def _complete_ended(self) -> None:
+        for _, claim, _ in self.claims():
+            id = claim.allocation_id
+            if id not in self._own and id == self._allocations.id(wanted := wanted_by(claim)):
+                self._own[id] = wanted
+        for id, wanted in list(self._own.items()):
+            if self._find(id) is None and id not in self._asking and self._set_up(id) is None:
+                self._complete(id, wanted)
+
+    def _complete(self, allocation_id: str, wanted: Wanted) -> asyncio.Task[None]:
+        self._own.pop(allocation_id, None)
+        return _once(self._completing, allocation_id, lambda: self._claiming.complete(wanted, allocation_id))
 
     # Reads.
 
-    def claims(self) -> list[tuple[Attachment, Claim, TargetReport | None]]:
-        """All claims on this node, with the state of their targets."""
-        attachments = self._agent.work.attachments if self._agent.work is not None else []
-        return [(one, claim, self._target(one, claim)) for one in attachments for claim in one.claims]
+    def claims(self) -> list[Claimed]:
+        """All claims on this node."""
+        return [one for some in self._by_allocation().values() for one in some]
 
-    def _target(self, one: Attachment, claim: Claim) -> TargetReport | None:
-        seen = self._agent.seen
-        for volume in seen.attachments if seen else ():
-            if (volume.plugin_id, volume.external_id) == (one.plugin_id, one.external_id):
-                for target in volume.targets:
-                    if target.allocation_id == claim.allocation_id:
-                        return target
+    def _by_allocation(self) -> dict[str, list[Claimed]]:
+        """Built once for each change, as all waiting callers look at it then."""
+        work, seen = self._agent.work, self._agent.seen
+        if work is not self._claims_of[0] or seen is not self._claims_of[1]:
+            targets = {
+                (volume.plugin_id, volume.external_id, target.allocation_id): target
+                for volume in (seen.attachments if seen else ())
+                for target in volume.targets
+            }
+            self._claims, self._claims_of = {}, (work, seen)
+            for one in work.attachments if work else ():
+                for claim in one.claims:
+                    target = targets.get((one.plugin_id, one.external_id, claim.allocation_id))
+                    self._claims.setdefault(claim.allocation_id, []).append(Claimed(one, claim, target))
+        return self._claims
+
+    def _find(self, allocation_id: str, wanted: Wanted | None = None) -> Claimed | None:
+        """A claim of an allocation. A scheduler's may have several: `wanted` names the volume."""
+        for one in self._by_allocation().get(allocation_id, ()):
+            if wanted is None or (one.claim.namespace, one.claim.volume_id) == (wanted.namespace, wanted.volume):
+                return one
         return None
-
-    def _find(self, allocation_id: str) -> tuple[Attachment, Claim, TargetReport | None] | None:
-        return next((found for found in self.claims() if found[1].allocation_id == allocation_id), None)
 
     def _is_held(self, allocation_id: str) -> bool:
         found = self._find(allocation_id)
-        return found is not None and not found[1].released
+        return found is not None and not found.claim.released
+
+    def _set_up(self, allocation_id: str) -> Target | None:
+        """The allocation's target, if it is set up, or is being set up, whatever the registry says."""
+        targets = (record.targets.get(allocation_id) for record in self._agent.records.values())
+        return next((one for one in targets if one is not None and one.progress.phase in (STARTED, DONE)), None)
+
+    def _knows(self, index: int) -> bool:
+        """Whether the agent's work includes the registry's changes up to an index."""
+        return self._agent.work is not None and self._agent.work.index >= index
 
     def unclaimed(self) -> list[tuple[remains.Remnant, str]]:
         """The volumes that are here without a claim, with the reasons."""
-        return [(one, remains.why(self._agent, one)) for one in remains.remains(self._agent)]
+        return [(one, self._with_call(one.key, remains.why(self._agent, one))) for one in remains.remains(self._agent)]
+
+    def trouble(self, found: Claimed) -> str:
+        """Why a claim isn't as it should be, with a call that takes long; "" if nothing is wrong."""
+        return self._with_call(found.key, self._why(found))
+
+    def _why(self, found: Claimed) -> str:
+        own = found.target.error if found.target else ""
+        if found.target is not None and found.target.state == PUBLISHED:
+            return own or found.attachment.error
+        return own or found.attachment.error or self._agent.waits(found.key).get(STAGING, "")
+
+    def _with_call(self, key: VolumeKey, why: str) -> str:
+        call = self._agent.awaited(key)
+        if call is None or call.seconds < SLOW_SECONDS:
+            return why
+        return f"{why}; {call}" if why else str(call)
 
     async def _heard(self, seconds: float) -> None:
         """An agent that has just started doesn't know the claims on this node yet. Raises Failed."""
@@ -83,44 +207,95 @@ class Mounting:
         except TimeoutError:
             raise Failed(f"no server has said yet what is claimed here: {self._problem()}") from None
 
+    async def _news(self, seconds: float = _LOOK_SECONDS) -> None:
+        """Wait for a change, but not so long that a slow call goes unnoticed."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(min(seconds, _LOOK_SECONDS)):
+                await self._agent.news()
+
     def shown_at(self, one: Attachment, claim: Claim) -> str:
         target = self._agent.paths.target(VolumeKey(one.plugin_id, one.external_id), claim.allocation_id)
         return claim.path or target
 
     # Mount.
 
-    async def mount(self, wanted: Wanted) -> AsyncIterator[Step]:
-        """Mount a volume. The last step's text is the path. Raises Failed after undoing the mount. If this is closed
-        early, the mount is undone in the background."""
-        allocation_id = self.allocation_id(wanted.namespace, wanted.volume, wanted.path)
+    async def mount(self, wanted: Wanted) -> AsyncGenerator[Step]:
+        """Mount a volume. The last step's text is the path. Raises Failed after undoing what this request has made. If
+        this is closed early, that is undone in the background."""
+        allocation_id = self._allocations.id(wanted)
         deadline = asyncio.get_running_loop().time() + wanted.wait
-        if (there := self.there(wanted)) is not None:
-            # Others use it: nothing that fails from here on may undo it.
+        if (there := self._there(allocation_id)) is not None:
             path, target = there
-            if target.read_only != wanted.read_only:
-                mode = "read-only" if target.read_only else "writable"
-                raise Failed(f"{wanted.volume} is mounted there already, {mode}: unmount it first")
+            _must_agree(wanted, "mounted", read_only=target.read_only)
             yield Step("path", path)
             return
-        if not self._is_held(allocation_id):
+        if self._agent.work is None:
+            if problem := self._problem():
+                yield Step("waits", f"the registry can't be asked: {problem}")
+            await self._heard(max(wanted.wait, _FIRST_WORK_SECONDS))
+        if self._find(allocation_id) is None:
             self._path_must_be_free(wanted.path, allocation_id)
+        while task := self._undoing.get(allocation_id) or self._completing.get(allocation_id):
+            await asyncio.wait((task,), timeout=max(_LOOK_SECONDS, deadline - asyncio.get_running_loop().time()))
+            if not task.done():
+                raise Failed("an earlier mount there is still being undone: volstore mounts shows how far that is")
+        found, was_mounted = self._find(allocation_id), self._set_up(allocation_id) is not None
+        held = found is not None and not found.claim.released
+        if found is not None and held:
+            _must_agree(wanted, "claimed", read_only=found.claim.mode == READ)
+            self._agent.try_again(found.key)
+        elif not was_mounted:
+            self._made.add(allocation_id)
+        self._asking[allocation_id] += 1
+        claimed, index, failure = held, 0, None
         try:
-            async for step in self._claiming.claim(wanted, allocation_id, deadline):
+            if not held:
+                async for step in self._claiming.claim(wanted, allocation_id, deadline, resume=found is not None):
+                    claimed, index = step.kind == "step", step.index
+                    yield step
+            async for step in self._come_up(allocation_id, index, deadline):
                 yield step
-            async for step in self._come_up(allocation_id, deadline):
-                yield step
+            self._made.discard(allocation_id)
         except Failed as error:
-            undoing = self.undo(wanted)
-            await asyncio.wait((undoing,), timeout=UNDO_SECONDS)
-            if not undoing.done():
-                raise Failed(f"{error}; it is still being undone: volstore mounts shows how far that is") from None
-            if (problem := undoing.exception()) is not None:
-                raise Failed(f"{error}; it can't be undone: {problem}") from None
-            raise Failed(f"{error}; {undoing.result()}") from None
+            failure = error
+        finally:
+            undoing = self._leave(wanted, allocation_id, stored=not isinstance(failure, NothingMade))
+        if failure is not None:
+            raise Failed(f"{failure}{await self._left(allocation_id, undoing, claimed=claimed)}")
 
-    def there(self, wanted: Wanted) -> tuple[str, Target] | None:
+    def _leave(self, wanted: Wanted, allocation_id: str, *, stored: bool) -> asyncio.Task[str] | None:
+        """A request ends. Returns the task that undoes its mount, if that must be undone."""
+        self._asking[allocation_id] -= 1
+        if self._asking[allocation_id]:
+            return None
+        del self._asking[allocation_id]
+        if allocation_id not in self._made:
+            return None
+        self._made.remove(allocation_id)
+        if not stored or self._stopped:
+            return None
+
+        async def undo() -> str:
+            said = [step.text async for step in self._end(wanted, allocation_id, _Reasons(self._agent), force=False)]
+            return COMING if COMING in said else ""
+
+        return _once(self._undoing, allocation_id, undo)
+
+    async def _left(self, allocation_id: str, undoing: asyncio.Task[str] | None, *, claimed: bool) -> str:
+        """What is left of a failed mount, as the end of its error's text."""
+        if undoing is None:
+            return "; the claim stays, and the agent goes on trying" if self._is_held(allocation_id) else ""
+        await asyncio.wait((undoing,), timeout=UNDO_SECONDS)
+        if not undoing.done():
+            return "; it is still being undone: volstore mounts shows how far that is"
+        if (problem := undoing.exception()) is not None:
+            return f"; it can't be undone: {problem}"
+        if undoing.result():
+            return f"; {undoing.result()}"
+        return "; its claim is released again" if claimed else ""
+
+    def _there(self, allocation_id: str) -> tuple[str, Target] | None:
         """The mount and its path, if an earlier request has completed it and it stays."""
-        allocation_id = self.allocation_id(wanted.namespace, wanted.volume, wanted.path)
         if self._agent.work is not None and not self._is_held(allocation_id):
             return None
         for record in self._agent.records.values():
@@ -131,9 +306,10 @@ class Mounting:
         return None
 
     def _path_must_be_free(self, path: str, allocation_id: str) -> None:
-        for one, claim, _ in self.claims():
+        for _, claim, _ in self.claims():
             if path and claim.path == path:
-                raise Failed(f"{path} is taken: volume {claim.volume_id} of plugin {one.plugin_id} is, or was, there")
+                doing = "is still being unmounted" if claim.released else "is claimed"
+                raise Failed(f"{path} is taken: volume {claim.volume_id} {doing} there")
         # If an earlier agent mounted a volume there, it is on record, and this one joins it.
         if path and not any(allocation_id in record.targets for record in self._agent.records.values()):
             try:
@@ -141,75 +317,52 @@ class Mounting:
             except host.Refused as refusal:
                 raise Failed(str(refusal)) from None
 
-    async def _come_up(self, allocation_id: str, deadline: float) -> AsyncIterator[Step]:
-        attached = staged = False
-        said = ""
+    async def _come_up(self, allocation_id: str, index: int, deadline: float) -> AsyncIterator[Step]:
+        """Follow a claim that the registry took at `index`. Nothing is awaited between a look and the wait for news."""
+        reasons, told, listed = _Reasons(self._agent), set[str](), False
         while True:
-            # Create this before the check, so that no change is missed.
-            news = asyncio.ensure_future(self._agent.news())
-            try:
-                if (found := self._find(allocation_id)) is not None:
-                    one, claim, target = found
-                    if claim.released:
-                        raise Failed("it was released meanwhile")
-                    if one.state == ATTACHED and not attached:
-                        attached = True
-                        yield Step("step", "attached")
-                    if self._is_staged(one) and not staged:
-                        staged = True
-                        yield Step("step", "staged")
-                    if target is not None and target.state == "published":
-                        yield Step("step", "published")
-                        yield Step("path", self.shown_at(one, claim))
+            found = self._find(allocation_id)
+            if found is not None and not found.claim.released:
+                listed = True
+                if name := next((name for name in self._reached(found) if name not in told), None):
+                    told.add(name)
+                    yield Step("step", name)
+                    if name == PUBLISHED:
+                        yield Step("path", self.shown_at(found.attachment, found.claim))
                         return
-                    why = one.error or (target.error if target else "") or self._why(one)
-                    if why and why != said:
-                        said = why
-                        yield Step("waits", why)
-                left = deadline - asyncio.get_running_loop().time()
-                if left <= 0:
-                    raise Failed(said or "it took too long")
-                await asyncio.wait((news,), timeout=left)
-            finally:
-                news.cancel()
+                    continue
+                if refusal := self._agent.final_error(found.key, allocation_id):
+                    raise Failed(refusal)
+                if step := reasons.new(found.key, self._why(found)):
+                    yield step
+                    continue
+            elif listed or self._knows(index):
+                raise Failed("it was released meanwhile")
+            left = deadline - asyncio.get_running_loop().time()
+            if left <= 0:
+                raise Failed(reasons.last())
+            await self._news(left)
 
-    def _is_staged(self, one: Attachment) -> bool:
-        return any(
-            seen.staged and (seen.plugin_id, seen.external_id) == (one.plugin_id, one.external_id)
-            for seen in (self._agent.seen.attachments if self._agent.seen else ())
-        )
-
-    def _why(self, one: Attachment) -> str:
-        return self._agent.waits(VolumeKey(one.plugin_id, one.external_id)).get(STAGING, "")
-
-    def undo(self, wanted: Wanted) -> asyncio.Task[str]:
-        """Undo a failed or abandoned mount, in a task that ends by itself. Its result says what is left."""
-        allocation_id = self.allocation_id(wanted.namespace, wanted.volume, wanted.path)
-
-        async def end() -> str:
-            steps = self._end(wanted.namespace, wanted.volume, allocation_id, wanted.job, force=False)
-            return COMING if COMING in [step.text async for step in steps] else "nothing of it is left"
-
-        def ended(task: asyncio.Task[str]) -> None:
-            del self._undoing[allocation_id]
-            if not task.cancelled() and (problem := task.exception()) is not None:
-                log.warning("mount_not_undone", volume=wanted.volume, path=wanted.path, reason=str(problem))
-
-        task = self._undoing.get(allocation_id)
-        if task is None:
-            task = self._undoing[allocation_id] = asyncio.create_task(end())
-            task.add_done_callback(ended)
-        return task
+    def _reached(self, found: Claimed) -> list[str]:
+        """The names of a mount's completed steps."""
+        record = self._agent.records.get(found.key)
+        steps = {
+            "attached": found.attachment.state == ATTACHED,
+            "staged": record is not None and record.stage.phase == DONE,
+            PUBLISHED: found.target is not None and found.target.state == PUBLISHED,
+        }
+        return [name for name, done in steps.items() if done]
 
     # Adopt.
 
-    async def adopt(self) -> AsyncIterator[Step]:
+    async def adopt(self) -> AsyncGenerator[Step]:
         """Claim mounts again that the registry doesn't list, for example after a restore. The registry treats these
         like any claims, so volumes of other nodes stay there. A volume that is only staged is claimed and released, so
         that it is removed properly.
         """
         await self._heard(UNDO_SECONDS)
-        for key, item, last in remains.remains(self._agent):
+        # Writers come first, as a reader would choose a mode without them.
+        for key, item, last in sorted(remains.remains(self._agent), key=lambda one: one.target.read_only):
             if item != STAGING:
                 yield await self._claim_again(last)
             elif key in self._agent.wanted:
@@ -219,9 +372,7 @@ class Mounting:
             else:
                 yield (step := await self._claim_again(last))
                 if step.kind == "step":
-                    async for step in self._end(
-                        last.namespace, last.volume_id, last.allocation_id, _ADOPTED, force=False
-                    ):
+                    async for step in self._end(_adopted(last), last.allocation_id, _Reasons(self._agent), force=False):
                         if step.kind == "waits":
                             yield step
                     yield Step("step", f"{last.volume_id} was staged for nobody, and is released")
@@ -233,14 +384,8 @@ class Mounting:
 
     async def _claim_again(self, target: Target) -> Step:
         name = f"{target.volume_id} at {target.path or target.allocation_id}"
-        wanted = Wanted(
-            namespace=target.namespace,
-            volume=target.volume_id,
-            path=target.path,
-            read_only=target.read_only,
-            job=_ADOPTED,
-            wait=0,
-        )
+        wanted = _adopted(target)
+        self._own.pop(target.allocation_id, None)
         try:
             async for _ in self._claiming.claim(wanted, target.allocation_id, asyncio.get_running_loop().time()):
                 pass
@@ -250,7 +395,7 @@ class Mounting:
 
     # Unmount.
 
-    async def unmount(self, what: str, namespace: str, *, force: bool, wait: float) -> AsyncIterator[Step]:
+    async def unmount(self, what: str, namespace: str, *, force: bool, wait: float) -> AsyncGenerator[Step]:
         """Unmount `what`, a path or a volume's ID. Raises Failed; an unmount that has begun goes on."""
         await self._heard(wait)
         found = [
@@ -265,57 +410,82 @@ class Mounting:
             raise Failed(f"nothing is mounted here by the name {what}")
         if len(places) > 1:
             raise Failed(f"volume {what} is mounted more than once ({', '.join(places)}): give the path")
+        reasons = _Reasons(self._agent)
         if found:
-            claim = found[0]
-            steps = self._end(claim.namespace, claim.volume_id, claim.allocation_id, claim.job_id, force=force)
+            steps = self._end(wanted_by(found[0]), found[0].allocation_id, reasons, force=force)
         elif force or remains.goes(self._agent, left[0]):
-            steps = self._remove(left[0].key, left[0].item, force=force)
+            steps = self._remove(left[0].key, left[0].item, reasons, force=force)
         else:
             raise Failed(f"{what}: {remains.why(self._agent, left[0])}")
-        released, why = not found, "it takes longer"
+        released = not found
         try:
             async with asyncio.timeout(wait):
                 async for step in steps:
-                    released, why = True, step.text if step.kind == "waits" else why
+                    released = True
                     yield step
         except TimeoutError:
             if not released:
                 raise Failed("no server answers, so it isn't released and stays mounted: try again later") from None
-            raise Failed(f"{why}; the agent goes on trying") from None
+            back = bool(found) and self._set_up(found[0].allocation_id) is not None
+            hint = ", unless you take that back by volstore mount" if back else ""
+            raise Failed(f"{reasons.last()}; the agent goes on trying{hint}") from None
 
-    async def _remove(self, key: VolumeKey | None, item: str, *, force: bool) -> AsyncIterator[Step]:
+    async def _remove(self, key: VolumeKey | None, item: str, reasons: _Reasons, *, force: bool) -> AsyncIterator[Step]:
         """The end of an unmount: a claim ends with its target, and the volume is unstaged after that."""
         if key is not None:
             if force:
                 await self._agent.force(key, item)
-            async for why in remains.going(self._agent, key):
-                yield Step("waits", why)
+            while (why := remains.going(self._agent, key)) is not None:
+                if step := reasons.new(key, why):
+                    yield step
+                else:
+                    await self._news()
             if (record := self._agent.records.get(key)) is not None and record.unanswered:
                 yield Step("waits", COMING)
         yield Step("step", "unmounted")
 
-    async def _end(
-        self, namespace: str, volume: str, allocation_id: str, job: str, *, force: bool
-    ) -> AsyncIterator[Step]:
-        held = self._find(allocation_id)
-        key = VolumeKey(held[0].plugin_id, held[0].external_id) if held else None
-        index = await self._claiming.release(namespace, volume, allocation_id, force=force)
+    async def _end(self, wanted: Wanted, allocation_id: str, reasons: _Reasons, *, force: bool) -> AsyncIterator[Step]:
+        found = self._find(allocation_id, wanted)
+        key = found.key if found else None
+        index = await self._claiming.release(wanted, allocation_id, force=force)
         yield Step("step", "released")
-        said = ""
-        while True:
-            news = asyncio.ensure_future(self._agent.news())
-            try:
-                found = self._find(allocation_id)
-                # Older work may not include the claim yet.
-                if found is None and self._agent.work is not None and self._agent.work.index >= index:
-                    break
-                why = found[2].error if found and found[2] else ""
-                if why and why != said:
-                    said = why
-                    yield Step("waits", why)
-                await news
-            finally:
-                news.cancel()
-        await self._claiming.complete(allocation_id, namespace, job)
-        async for step in self._remove(key, STAGING, force=force):
+        # Older work may not include the claim yet.
+        while (found := self._find(allocation_id, wanted)) is not None or not self._knows(index):
+            if found is not None:
+                key = found.key
+                if index and self._knows(index) and not found.claim.released:
+                    raise Failed("it was mounted again meanwhile")
+                if step := reasons.new(key, found.target.error if found.target else ""):
+                    yield step
+                    continue
+            await self._news()
+        if allocation_id not in self._asking:  # otherwise a mount is about to claim it again
+            await asyncio.shield(self._complete(allocation_id, wanted))
+        async for step in self._remove(key, STAGING, reasons, force=force):
             yield step
+
+
+def _adopted(target: Target) -> Wanted:
+    return Wanted(
+        namespace=target.namespace, volume=target.volume_id, path=target.path, read_only=target.read_only, job=_ADOPTED
+    )
+
+
+def _must_agree(wanted: Wanted, state: str, *, read_only: bool) -> None:
+    if read_only != wanted.read_only:
+        mode = "read-only" if read_only else "writable"
+        raise Failed(f"{wanted.volume} is {state} there already, {mode}: unmount it first")
+
+
+def _once(tasks: dict[str, asyncio.Task[T]], id: str, do: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
+    """The allocation's task among `tasks`. It is started unless it runs, and leaves them at its end."""
+
+    def ended(task: asyncio.Task[T]) -> None:
+        del tasks[id]
+        if not task.cancelled() and (problem := task.exception()) is not None:
+            log.warning("allocation_not_ended", allocation=id, reason=str(problem))
+
+    if id not in tasks:
+        tasks[id] = asyncio.create_task(do())
+        tasks[id].add_done_callback(ended)
+    return tasks[id]

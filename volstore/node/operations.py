@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -15,6 +15,7 @@ from volstore.node.codes import NOT_SENT, Backoff, classify
 from volstore.node.paths import VolumeKey
 from volstore.node.plugins import Plugin, Plugins
 from volstore.node.requests import known_mode
+from volstore.node.steps import NO_EXTERNAL_ID
 from volstore.node.work import Operation, Outcome, RegistryUnavailable, Reports
 
 ATTACH, DETACH = "attach", "detach"
@@ -63,11 +64,13 @@ class Operations:
         self._clock = clock
         self._running: dict[tuple[str, int], asyncio.Task[None]] = {}
         self._calling: dict[tuple[str, int], _Calling] = {}
+        self._listed: Collection[tuple[str, int]] = ()
 
     def take(self, operations: Iterable[Operation], sent_at: float, held_ns: int, index: int) -> None:
         """Start the operations that aren't running. `sent_at`: when the poll that brought them was sent, on the clock
         given; `held_ns`: how long the registry held it before it answered; `index`: the work's."""
         listed = {(operation.id, operation.attempt): operation for operation in operations}
+        self._listed = frozenset(listed)
         for key, operation in listed.items():
             if key not in self._running:
                 lease = _Lease(sent_at + (held_ns + operation.lease_ns) / 1e9)
@@ -120,7 +123,7 @@ class Operations:
                 return
 
     async def _outcome(self, operation: Operation, lease: _Lease) -> Outcome | None:
-        """The call's outcome; None if the lease ended before the call began, as another node may have it by then."""
+        """The call's outcome; None if its lease or a fence ended it before the call: another node may have it."""
         plugin = self._plugins.get(operation.plugin_id)
         failed = _unfit(operation, plugin)
         if failed is not None:
@@ -134,7 +137,7 @@ class Operations:
             # Take the plugin's slot first: waiting for it must not block the volume's other calls.
             async with plugin.controller_calls, self._lock(_key(operation)):
                 left = lease.left(self._clock())
-                if left <= 0:
+                if left <= 0 or (operation.id, operation.attempt) not in self._listed:
                     return None
                 try:
                     answer = await plugin.driver.call(name, request, timeout_seconds=min(self._call_seconds, left))
@@ -157,6 +160,8 @@ def _unfit(operation: Operation, plugin: Plugin | None) -> tuple[str, str] | Non
         return NOT_SENT, f"this node has no plugin {operation.plugin_id}"
     if operation.kind not in CALLS:
         return "UNIMPLEMENTED", f"this agent doesn't know operations of the kind {operation.kind!r}"
+    if operation.kind == ATTACH and not operation.args.get("volume_id"):
+        return "INVALID_ARGUMENT", NO_EXTERNAL_ID
     if plugin.fingerprint is None:
         return NOT_SENT, plugin.why_not
     if GATE not in plugin.fingerprint.controller_rpcs:

@@ -24,7 +24,7 @@ class Progress(msgspec.Struct, frozen=True, kw_only=True):
     """The progress of a set-up. `doubt`: an earlier failed call may still take effect. `unanswered`: the driver may
     still execute a call. Undoing it proves nothing: the driver finds nothing to undo, and mounts the volume afterwards.
     `clean`: successful undo calls in a row after which the host was clean. `force`: a user wants it gone, even without
-    the driver. `owed`: it was removed that way, and the driver doesn't know yet.
+    the driver. `owed`: it was, or is being, removed that way, and the driver doesn't know yet.
     """
 
     phase: str = ABSENT

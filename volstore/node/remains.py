@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from typing import NamedTuple
 
 from volstore.node.agent import Agent
@@ -33,7 +32,8 @@ def _of(agent: Agent, record: Record) -> list[Remnant]:
     ]
     if found or listed or (record.stage.phase == ABSENT and not record.lingers):
         return found
-    nameless = Target(allocation_id="", namespace="", volume_id=record.external_id, read_only=False)
+    namespace, name = (desired.namespace, desired.volume_id) if desired else ("", "")
+    nameless = Target(allocation_id="", namespace=namespace, volume_id=name or record.external_id, read_only=False)
     return [Remnant(record.key, STAGING, next(reversed(record.targets.values()), nameless))]
 
 
@@ -44,6 +44,7 @@ def named(agent: Agent, what: str, namespace: str) -> list[Remnant]:
         for one in remains(agent)
         if what in (one.target.path, agent.paths.target(one.key, one.target.allocation_id))
         or (what == one.target.volume_id and one.target.namespace in ("", namespace))
+        or (what == one.key.external_id and not one.target.allocation_id)
     ]
 
 
@@ -65,13 +66,11 @@ def why(agent: Agent, one: Remnant) -> str:
     return f"{reason} (volstore node adopt has it listed again, volstore unmount -force removes it)"
 
 
-async def going(agent: Agent, key: VolumeKey) -> AsyncIterator[str]:
-    """Wait while the agent removes remains of a volume. Yields the reasons for waiting."""
-    said = ""
-    while key in agent.records and (left := [one for one in _of(agent, agent.records[key]) if goes(agent, one)]):
-        reason = agent.waits(key).get(left[0].item, "")
-        if reason and reason != said:
-            said = reason
-            yield f"it is still staged: {reason}" if left[0].item == STAGING else reason
-        else:
-            await agent.news()
+def going(agent: Agent, key: VolumeKey) -> str | None:
+    """The reason for waiting while the agent removes remains of a volume, "" without one; None once they are gone."""
+    record = agent.records.get(key)
+    left = [one for one in _of(agent, record) if goes(agent, one)] if record is not None else []
+    if not left:
+        return None
+    reason = agent.waits(key).get(left[0].item, "")
+    return f"it is still staged: {reason}" if reason and left[0].item == STAGING else reason

@@ -52,10 +52,11 @@ def _attachment(
     key: VolumeKey, record: Record | None, seen: Seen, wanted: Attachment | None, why: Mapping[str, str]
 ) -> AttachmentReport | None:
     """A volume's part of the report; None if there is nothing to report."""
+    released = {claim.allocation_id for claim in wanted.claims if claim.released} if wanted else set()
     targets = [
         TargetReport(
             allocation_id=item,
-            state=_state(target, seen),
+            state=UNPUBLISHING if item in released else _state(target, seen),
             read_only=target.read_only,
             path=target.path,
             error=why.get(item, ""),

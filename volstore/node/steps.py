@@ -29,6 +29,19 @@ FORGET = "forget"
 STAGING = ""
 """The item of steps that concern the whole volume; those of a target have its allocation's ID."""
 ONE_WRITER = frozenset({"single-node-writer", "single-node-single-writer", "multi-node-single-writer"})
+NO_EXTERNAL_ID = (
+    "the volume has no external ID, by which its plugin would know it: deregister it, and register it with one (Nomad "
+    "uses the volume's ID for that)"
+)
+_NOT_READ_ONLY = (
+    "drivers let read-only block devices be written: claim it for writing, or let the agent trust this plugin "
+    "(trust_read_only)"
+)
+_NOTHING_TO_BIND = (
+    "the plugin answered OK but mounted nothing, so no path can show the volume: mount it with the path -"
+)
+FINAL_REASONS = frozenset({NO_EXTERNAL_ID, _NOT_READ_ONLY, _NOTHING_TO_BIND})
+"""Reasons that waiting doesn't end."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,16 +100,17 @@ def _candidates(
     claimed = wanted(desired, revoked=revoked)
     unstaging = record.stage.phase == UNDOING
     there = False
+    no_calls = plugin.why_not or (record.stage.force and record.stage.owed)
     for target in record.targets.values():
         claim = claims.get(target.allocation_id)
         mounted = seen.shows(target.allocation_id)
         if target.progress.phase == ABSENT and not mounted and not target.bound:
-            if target.progress.owed and claim not in claimed and not plugin.why_not and not seen.below:
+            if target.progress.owed and claim not in claimed and not no_calls and not seen.below:
                 yield target.allocation_id, Step(TELL, target.allocation_id)
             continue
         if _must_go(target, claim, mounted=mounted, all_of_it=revoked or unstaging, claimed=claimed):
             there = True
-            force = is_forced(desired, record, target.allocation_id) or (record.stage.force and bool(plugin.why_not))
+            force = is_forced(desired, record, target.allocation_id) or record.stage.force
             yield target.allocation_id, _tear_down(target, seen, plugin, force=force)
         elif claim is None:
             there = True
@@ -107,6 +121,9 @@ def _candidates(
     if desired is None or unstaging or not claimed:
         if not there and (found := _unstage(desired, record, seen, plugin, must=revoked or unstaging)):
             yield STAGING, found
+        return
+    if not desired.external_id:
+        yield STAGING, NO_EXTERNAL_ID
         return
     if plugin.stages and (record.stage.phase != DONE or (record.stage_mounts and not seen.staging)):
         yield STAGING, plugin.why_not or Step(STAGE)
@@ -119,6 +136,13 @@ def is_forced(desired: Attachment | None, record: Record, item: str) -> bool:
     """Whether a user wants a target gone without its driver."""
     claims = desired.claims if desired else ()
     return record.targets[item].progress.force or any(one.force and one.allocation_id == item for one in claims)
+
+
+def is_hurried(desired: Attachment | None, record: Record) -> bool:
+    """Whether a forced unmount waits for the volume's next call."""
+    parts = [record.stage, *(target.progress for target in record.targets.values())]
+    claims = desired.claims if desired else ()
+    return any(part.force for part in parts) or any(claim.force for claim in claims) or record.lingers
 
 
 def _must_go(target: Target, claim: Claim | None, *, mounted: bool, all_of_it: bool, claimed: list[Claim]) -> bool:
@@ -165,7 +189,7 @@ def _unstage(desired: Attachment | None, record: Record, seen: Seen, plugin: Plu
     if left or seen.foreign:
         by_hand = "; no record says for whom, so unmount it and its binds by hand" if seen.foreign else ""
         return f"still published: {', '.join([*left, *seen.foreign][:3])}{by_hand}"
-    if stage.force and plugin.why_not:
+    if stage.force and (plugin.why_not or stage.owed):
         return Step(CLEAN_UP)
     return plugin.why_not or Step(UNSTAGE)
 
@@ -181,11 +205,7 @@ def _set_up(
     mounts = seen.targets.get(item, ())
     read_only = claim.mode == READ
     if read_only and record.block and not plugin.trusts_read_only:
-        yield (
-            item,
-            "drivers let read-only block devices be written: claim it for writing, or let the agent trust this "
-            "plugin (trust_read_only)",
-        )
+        yield item, _NOT_READ_ONLY
     elif other := _other_writer(claim, desired, record):
         place = f" at {path}" if (path := record.targets[other].path) else ""
         yield item, f"allocation {other} still writes it here{place}, and its access mode allows one writer"
@@ -195,8 +215,8 @@ def _set_up(
         yield item, Step(UNSTACK, item)
     elif read_only and mounts and not record.block and not mounts[-1].read_only:
         yield item, Step(MAKE_READ_ONLY, item)
-    elif claim.path and seen.shows(item) and not (target and shows_at_path(target, seen)):
-        yield item, Step(BIND, item)
+    elif claim.path and not (target and shows_at_path(target, seen)):
+        yield item, Step(BIND, item) if seen.shows(item) else _NOTHING_TO_BIND
 
 
 def _other_writer(claim: Claim, desired: Attachment, record: Record) -> str | None:

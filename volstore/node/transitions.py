@@ -28,13 +28,21 @@ NOT_MOUNTED = "not_mounted"
 @dataclass(frozen=True, slots=True)
 class Outcome:
     """The outcome of a step: a class of `codes`, or NOT_MOUNTED. `text` describes the error. `staging_mounted`: there
-    is a mount at the staging path after a stage. `answered`: the driver itself reported the result.
+    is a mount at the staging path after a stage. `answered`: the driver itself reported the result. `code`:
+    gRPC's name of its error. `hopeless`: a repeated step would fail in the same way, although its class doesn't say so.
     """
 
     kind: str = CERTAIN
     text: str = ""
     staging_mounted: bool = False
     answered: bool = True
+    code: str = ""
+    hopeless: bool = False
+
+    @property
+    def is_final(self) -> bool:
+        """Whether somebody must change something before the step can succeed."""
+        return self.hopeless or self.kind in (FINAL, NOT_MOUNTED)
 
 
 def rebuilt(desired: Attachment, seen: Seen, boot_id: str) -> Record:
@@ -140,7 +148,9 @@ def _unstaged_again(record: Record) -> Record:
 def forced(record: Record, item: str) -> Record:
     """A user wants an item gone, even without the driver. Staging goes with the last target."""
     there = {id: target for id, target in record.targets.items() if target.progress.phase != ABSENT}
-    if target := there.pop(item, None):
+    if item == STAGING:  # a failed unstage has its former targets undone again
+        there = {id: target for id, target in there.items() if target.progress.phase != UNDOING}
+    elif target := there.pop(item, None):
         record = _with(record, replace(target, progress=replace(target.progress, phase=UNDOING, force=True)))
     return record if there or record.stage.phase == ABSENT else replace(record, stage=replace(record.stage, force=True))
 
@@ -270,6 +280,8 @@ def _unstaged(record: Record, outcome: Outcome) -> Record:
     if stage.phase == ABSENT:
         kept = {item: target for item, target in record.targets.items() if record.disks or not _is_former(target)}
         return replace(record, stage=stage, stage_mounts=False, targets=kept)
+    if stage.force and outcome.kind != CERTAIN:
+        return replace(record, stage=replace(stage, owed=True))  # the driver has had its turn
     targets = record.targets
     if outcome.kind not in (CERTAIN, NOT_SENT):
         # A driver may count a target twice that was published again, and require another unpublish.

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field, replace
 
 import structlog
 
 from volstore.node import requests, transitions, user_path
 from volstore.node.calls import CallFailed
-from volstore.node.codes import DONE, UNKNOWN, WAITS, classify
+from volstore.node.codes import DONE, NOT_SENT, UNKNOWN, WAITS, classify
 from volstore.node.host import Host, NotEmpty, Refused
 from volstore.node.journal import Journal
 from volstore.node.paths import NAMELESS
@@ -30,12 +32,15 @@ from volstore.node.steps import (
     UNSTAGE,
     Step,
     is_forced,
+    wanted,
 )
 from volstore.node.transitions import NOT_MOUNTED, Outcome
 from volstore.node.work import DETACHING, Attachment
 
 CALL_SECONDS = 120.0
 """The time limit of a call, in seconds, as in Nomad and kubelet."""
+SLOT_SECONDS = 10.0
+"""Seconds for which a call counts among a plugin's parallel ones. Calls that hang mustn't hold up other volumes."""
 
 log = structlog.get_logger()
 
@@ -50,12 +55,14 @@ class NotWritten(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Worker:
-    """Executes steps of a volume, whose `secrets` no text shows. The caller must run one step of it at a time."""
+    """Executes steps of a volume, whose `secrets` no text shows. The caller must run one step of it at a time.
+    `calling` surrounds each call, and may end it by TimeoutError."""
 
     host: Host
     journal: Journal
     call_seconds: float
     secrets: tuple[str, ...] = field(repr=False)
+    calling: Callable[[str], AbstractAsyncContextManager[None]]
 
     async def do(
         self,
@@ -74,6 +81,12 @@ class Worker:
         begun = self._with_disks(transitions.begin(record, step, desired, seen), step)
         if step.kind == BIND:
             return await self._bind(step, begun)
+        try:
+            await self._must_be_unused(step, begun, desired)
+        except Refused as refusal:
+            return record, Outcome(UNKNOWN, str(refusal))  # nothing has begun, so the unmount can be taken back
+        except OSError as error:
+            return record, Outcome(UNKNOWN, f"{error.strerror or error}")
         self._write(begun, record)
         on_begin(begun)
         try:
@@ -106,6 +119,17 @@ class Worker:
         except OSError as error:
             raise NotWritten(otherwise, error) from error
 
+    async def _must_be_unused(self, step: Step, record: Record, desired: Attachment | None) -> None:
+        """Raises Refused if the step would take a target from its users."""
+        if step.kind not in (UNBIND, UNPUBLISH, CLEAN_UP) or step.item == STAGING:
+            return
+        await self._must_be_last_mount(step.item, record, desired)
+        target = self.host.paths.target(record.key, step.item)
+        if step.kind == UNPUBLISH and self._is_there(target, record):
+            await self.host.must_be_idle(target)
+        elif step.kind == CLEAN_UP:
+            self.host.may_detach(target)
+
     async def _perform(self, step: Step, record: Record, desired: Attachment | None, plugin: Plugin | None) -> Outcome:
         paths, key = self.host.paths, record.key
         if step.kind == CHECK_FREE:
@@ -124,13 +148,9 @@ class Worker:
             return await self._unstage(record, plugin)
         if step == Step(CLEAN_UP):
             return await self._clear_staging(record)
-        if step.kind in (UNBIND, UNPUBLISH, CLEAN_UP):
-            await self._must_be_last_mount(step.item, record, desired)
         if step.kind == UNBIND:
             return await self._unbind(step.item, record, force=is_forced(desired, record, step.item))
         target = paths.target(key, step.item)
-        if step.kind == UNPUBLISH and self._is_there(target, record):
-            await self.host.must_be_idle(target)
         if step.kind in (UNPUBLISH, TELL):
             assert plugin is not None
             return await self._unpublish(step.item, record, plugin)
@@ -156,6 +176,8 @@ class Worker:
             return Outcome(WAITS, str(error))
         request = requests.publish(desired, record, self.host.paths, item, _rpcs(plugin))
         outcome = await self._call(plugin, "NodePublishVolume", request)
+        if outcome.code == "FAILED_PRECONDITION" and (why := _has_its_one_target(item, record, desired)):
+            return replace(outcome, text=f"{outcome.text}; {why}", hopeless=True)
         if outcome.kind == DONE and (table := self.host.table()).at(target) and not table.shows(target):
             return Outcome(
                 NOT_MOUNTED,
@@ -178,7 +200,7 @@ class Worker:
         outcome = await self._call(plugin, "NodeUnpublishVolume", requests.unpublish(record, self.host.paths, item))
         if outcome.kind != DONE:
             if self.host.table().at(target) and (who := self.host.why_busy(target)):
-                return Outcome(outcome.kind, f"{outcome.text}; {target} is busy: {who}")
+                return replace(outcome, text=f"{outcome.text}; {target} is busy: {who}")
             return outcome
         return await self._remove(target, record.targets[item].progress)
 
@@ -259,12 +281,50 @@ class Worker:
         return Outcome()
 
     async def _call(self, plugin: Plugin, name: str, request: dict[str, object]) -> Outcome:
-        async with plugin.node_calls:
-            try:
+        sent = False
+        try:
+            async with self.calling(f"{name} of plugin {plugin.id}"), _slot(plugin.node_calls):
+                sent = True
                 await plugin.driver.call(name, request, timeout_seconds=self.call_seconds, known=self.secrets)
-            except CallFailed as error:
-                return Outcome(classify(name, error.code), str(error), answered=error.answered)
+        except CallFailed as error:
+            return Outcome(classify(name, error.code), str(error), answered=error.answered, code=error.code)
+        except TimeoutError:
+            text = f"{name}: no answer in time for a forced unmount"
+            return Outcome(UNKNOWN if sent else NOT_SENT, text, answered=not sent)
         return Outcome()
+
+
+@asynccontextmanager
+async def _slot(slots: asyncio.Semaphore) -> AsyncIterator[None]:
+    """Hold one of the slots, for SLOT_SECONDS at most."""
+    await slots.acquire()
+    held = True
+
+    def release() -> None:
+        nonlocal held
+        if held:
+            held = False
+            slots.release()
+
+    timer = asyncio.get_running_loop().call_later(SLOT_SECONDS, release)
+    try:
+        yield
+    finally:
+        timer.cancel()
+        release()
+
+
+def _has_its_one_target(item: str, record: Record, desired: Attachment) -> str:
+    """Why a driver may refuse a further target, as CSI lets it in modes for one user; "" if that isn't the case. Many
+    drivers accept it, so they are asked."""
+    others = {claim.allocation_id for claim in wanted(desired)} - {item}
+    first = next((one for id, one in record.targets.items() if id in others and one.progress.phase != ABSENT), None)
+    if first is None or desired.access_mode.startswith("multi-node"):
+        return ""
+    return (
+        f"it is mounted here already ({first.path or f'allocation {first.allocation_id}'}), and a plugin may allow "
+        f"only one mount in the mode {desired.access_mode}: use that one"
+    )
 
 
 def _unless(mounting: str, path: str) -> Outcome:

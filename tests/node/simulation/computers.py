@@ -297,10 +297,8 @@ class HostSide:
             self._computer.mounted([mount for mount in self._computer.mounts if mount not in there[left:]])
 
     async def unmount_tree(self, path: str) -> None:
-        """This unstages the volume of a dead driver."""
-        computer = self._computer
-        dead = {key for key in computer.staged if not computer.drivers[key.plugin_id].up}
-        computer.staged -= {key for key in dead if PATHS.staging(key) == path}
+        """This unstages a volume without its driver."""
+        self._computer.staged -= {key for key in self._computer.staged if PATHS.staging(key) == path}
 
     def disks(self, record: Record) -> list[Disk]:
         """A disk is in use for as long as it is mounted, and no longer."""

@@ -33,7 +33,7 @@ MISTAKES = {
     "a report that comes late isn't believed": Mistake(
         reports.check_report, "command.work_index < host.reported_index", "False", "", 27
     ),
-    "an outcome counts once": Mistake(calls.check_outcome, "call.state == QUEUED and call.confirmed", "False", "", 444),
+    "an outcome counts once": Mistake(calls.check_outcome, "call.state == QUEUED and call.confirmed", "False", "", 14),
     "an agent that was killed says so of its calls": Mistake(
         operations.Operations.disown, "in operations:", "in ():", "", 65
     ),
@@ -41,13 +41,13 @@ MISTAKES = {
         calls.settle, "and not row.staged", "", "no detach before the node is done", 6
     ),
     "a call is another's once its lease is over": Mistake(
-        calls.follow_time, "call.lease_until <= state.log_time", "True", "one controller's call for a disk", 2
+        calls.follow_time, "call.lease_until <= state.log_time", "True", "one controller's call for a disk", 0
     ),
     "a detach after an uncertain attach is confirmed": Mistake(
         calls._succeed, "row.doubt and not call.confirmed", "False", "", 0
     ),
     "an attach without an answer may still be made": Mistake(
-        calls._succeed, "max(again, row.attach_until)", "again", "one disk, one host", 34, 1200.0
+        calls._succeed, "max(again, row.attach_until)", "again", "one disk, one host", 13, 1200.0
     ),
     "other nodes' attachments are in the way": Mistake(
         claiming._in_the_way,
@@ -61,7 +61,7 @@ MISTAKES = {
         transitions.loaded, "began = progress.phase == STARTED", "began = False", "", 13
     ),
     "what a driver may be mounting is here": Mistake(
-        reporting._attachment, "coming or (", "(", "one disk, one host", 205, 1200.0
+        reporting._attachment, "coming or (", "(", "one disk, one host", 9, 1200.0
     ),
     "secrets go with every call": Mistake(
         node_agent_reads._secrets, "return volume.secrets if", "return {} if", "secrets go", 0
