@@ -99,40 +99,24 @@ INSTEAD: dict[str, Callable[[Any], Any]] = {
     IN_THE_ORDER_MADE: lambda recorded: recorded,
     "today's policy read also grants parse-job and host-volume-read": as_read_today,
     "no autopilot removes members here": lambda recorded: {**recorded, "CleanupDeadServers": False},
-    "its parameters stay as they are": lambda recorded: {
-        key: value for key, value in recorded.items() if key != "Parameters"
-    },
 }
 
 
 TODAY = {
-    "AccessMode": "the mode in use: empty while nobody claims the volume, as since Nomad 1.1",
-    "AttachmentMode": "as AccessMode",
     "ResourceExhausted": "Go's zero time for never, as since Nomad 1.0: typed clients take no null",
     "MountOptions": "shown with its flags redacted, as since Nomad 1.3",
 }
 """How today's Nomad shows every volume differently from 0.11.3, and why: contract-today.md, section 1."""
 
 
-KEPT_NAMES = {"renamed": "volume id1", "changed": "volume-id1"}
-"""Renames that 0.11.3 allowed and today's Nomad refuses: these steps are sent without a new name."""
-
-
 def as_today(volume: dict[str, Any]) -> dict[str, Any]:
     """A recorded volume in today's form, without fields that the recording lacks."""
     if "PluginID" not in volume or "AccessMode" not in volume:
         return volume
-    claims = ("ReadClaims", "WriteClaims", "PastClaims", "CurrentReaders", "CurrentWriters")
-    used = any(volume.get(name) for name in claims)
-    modes: dict[str, Any] = {
-        name: volume[name] if used else "" for name in ("AccessMode", "AttachmentMode") if name in volume
-    }
     shown = {name: value for name, value in volume.items() if name != "MountOptions"}
-    if volume.get("Name") in KEPT_NAMES:
-        shown["Name"] = KEPT_NAMES[volume["Name"]]
     if "ResourceExhausted" in volume:
         shown["ResourceExhausted"] = "0001-01-01T00:00:00Z"
-    return {**shown, **modes}
+    return shown
 
 
 @dataclass(frozen=True)

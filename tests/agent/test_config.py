@@ -116,6 +116,7 @@ EXAMPLES: dict[str, tuple[str, str, Any]] = {
     "http_send_timeout": ("3s", '"3s"', 3.0),
     "http_idle_timeout": ("4s", '"4s"', 4.0),
     "acl_enabled": ("true", "true", True),
+    "strict_register": ("true", "true", True),
     "acl_readable_secrets": ("true", "true", True),
     "metrics_require_token": ("true", "true", True),
     "audit_file": ("audit", '"audit"', Path("audit")),

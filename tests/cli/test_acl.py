@@ -191,7 +191,7 @@ async def test_rules_come_from_stdin_too_and_bad_ones_are_told_in_one_line(manag
         (("namespace", "delete", "none"), "Error deleting namespace: namespace not found: none (404)"),
         (
             ("namespace", "delete", "default"),
-            "Error deleting namespace: validation: the default namespace cannot be deleted (400)",
+            "Error deleting namespace: validation: can not delete default namespace (400)",
         ),
     ],
 )
@@ -215,7 +215,10 @@ async def test_a_namespace_goes_through_its_life(management: str, cli: Cli) -> N
     assert (await cli("volume", "init")).code == 0
     assert (await cli("volume", "register", "-namespace", "web", "volume.hcl")).code == 0
     refused = await cli("namespace", "delete", "web")
-    assert (refused.code, "namespace web has volumes, database-disk among them" in refused.stderr) == (1, True)
+    assert (
+        refused.code,
+        "namespace web has volumes associated with it, database-disk among them" in refused.stderr,
+    ) == (1, True)
     assert (await cli("volume", "deregister", "-namespace", "web", "database-disk")).code == 0
     assert (await cli("namespace", "delete", "web")).stdout == 'Successfully deleted namespace "web"!\n'
     assert "web" not in (await cli("namespace", "list")).stdout

@@ -98,10 +98,8 @@ async def test_a_volume_is_claimed_shown_and_released(registry: InProcessRegistr
     released = await cli("volume", "release", "disk", ALLOCATION)
     assert (released.code, released.stdout) == (0, f"Volume disk is free of allocation {ALLOCATION}\n")
     again = await cli("volume", "release", "disk", ALLOCATION)
-    assert (again.code, again.stdout) == (1, "")
-    assert again.stderr == (
-        f"Error releasing volume: nothing to release: allocation {ALLOCATION} has no claim on volume disk (404)\n"
-    )
+    assert (again.code, again.stdout) == (0, released.stdout)
+    assert again.stderr == f"Warning: nothing to release: allocation {ALLOCATION} has no claim on volume disk\n"
     assert await status(cli) == before
 
 
@@ -156,10 +154,8 @@ async def test_a_volume_is_detached_from_a_node_that_is_gone(registry: InProcess
 @pytest.mark.parametrize("node_id", ["2", "00000001", "gone"])
 async def test_a_detach_of_nothing_says_so(registry: InProcessRegistry, cli: Cli, node_id: str) -> None:
     detached = await cli("volume", "detach", "disk", node_id)
-    assert (detached.code, detached.stdout) == (1, "")
-    assert detached.stderr == (
-        f"Error detaching volume: nothing to detach: nothing on node {node_id} has a claim on volume disk (404)\n"
-    )
+    assert detached.code == 0
+    assert detached.stderr == f"Warning: nothing to detach: nothing on node {node_id} has a claim on volume disk\n"
 
 
 async def test_short_ids_are_as_good_as_whole_ones_where_only_one_begins_so(

@@ -38,15 +38,18 @@ from volstore.core.commands import (
     DetachVolume,
     PutAllocations,
     PutNode,
+    PutVolumes,
     RegisterVolumes,
     ReleaseClaim,
     SetNodeStatus,
+    StoreAllocationsV2,
     UseVolume,
     UseVolumeV2,
 )
 from volstore.core.log_format import Idempotency, Stamped
-from volstore.core.nodes.commands import DescribeNode
-from volstore.core.nodes.rows import reported
+from volstore.core.model import Volume
+from volstore.core.nodes.commands import DescribeNode, UpdateDrainV2
+from volstore.core.nodes.rows import Drain, reported
 from volstore.http.server.watch import Watch
 from volstore.http.stream.buffer import EventBuffer
 
@@ -207,8 +210,18 @@ def _of_a_fleet(draw: Random, number: int) -> tuple[commands.Command, ...]:
         report(host, "boot", draw.randrange(2 * number + 1), there if draw.random() < 0.3 else ()),
         outcome(f"op-{draw.randrange(2 * number + 1)}-0", 1, draw.choice(("OK", "INTERNAL"))),
         (FenceNode, FenceHost, FenceHostV2)[number % 3](host, draw.random() < 0.3, "simulated", True),
-        DrainNode(host, draw.random() < 0.2),
+        (
+            UpdateDrainV2(host, Drain() if draw.random() < 0.2 else None, True)
+            if new
+            else DrainNode(host, draw.random() < 0.2)
+        ),
     )
+
+
+def _registering(given: Volume, number: int) -> commands.Command:
+    if number % 3:
+        return PutVolumes((given,), if_exists=412 if number % 2 else 0)
+    return RegisterVolumes("default", (given,))
 
 
 class RegistryFlavour:
@@ -243,15 +256,17 @@ class RegistryFlavour:
         shared = draw.choice(sorted(_SHARED))
         kinds: tuple[commands.Command, ...] = (
             PutNode(node(name, node_plugins={"p": replace(fingerprint(), healthy=draw.random() < 0.7)})),
-            PutAllocations(
+            (StoreAllocationsV2 if number % 2 else PutAllocations)(
                 tuple(
                     replace(allocation(f"{job}-{k}"), job_id=job, node_id=name, client_status=draw.choice(_STATUSES))
                     for k in range(2)
                 )
             ),
-            RegisterVolumes("default", (volume(shared, access_mode=_SHARED[shared]),)),
+            _registering(volume(shared, access_mode=_SHARED[shared]), number),
             ClaimVolume("default", shared, f"{job}-{draw.randrange(2)}", draw.choice((0, 1, 1, 2)), 0, ""),
-            UseVolume("default", shared, f"{job}-{draw.randrange(2)}", draw.choice((0, 1, 1))),
+            (UseVolumeV2 if number % 2 else UseVolume)(
+                "default", shared, f"{job}-{draw.randrange(2)}", draw.choice((0, 1, 1))
+            ),
             ReleaseClaim("default", shared, f"{job}-{draw.randrange(2)}", draw.choice((1, 3))),
             DetachVolume("default", shared, name),
             SetNodeStatus(name, draw.choice(("ready", "down"))),

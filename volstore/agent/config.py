@@ -59,6 +59,7 @@ class AgentConfig:
     region: str
     datacenter: str
     ui: bool
+    strict_register: bool
     tls_ca_file: Path | None
     tls_cert_file: Path | None
     tls_key_file: Path | None

@@ -44,6 +44,7 @@ def http_settings(config: AgentConfig, members: MembersClient, secrets: TokenSec
         datacenter=config.datacenter,
         version=VERSION,
         ui=config.ui,
+        strict_register=config.strict_register,
         names=frozenset(name.lower() for name in (*config.http_names, host_and_port(config.http_advertise)[0])),
         max_body_bytes=config.max_body_bytes,
         max_bodies_bytes=config.max_bodies_bytes,

@@ -61,7 +61,7 @@ def claim(
 @click.option("--json", "as_json", is_flag=True, help="Print the answer as JSON.")
 @connected
 def release(client: SyncClient, volume_id: str, allocation_id: str, as_json: bool) -> None:
-    """Release the claim of ALLOCATION on VOLUME. The allocation may be gone already. Without a claim, this fails.
+    """Release the claim of ALLOCATION on VOLUME. The allocation may be gone already. Without a claim, this warns.
 
     Make sure that it has unmounted the volume: the next claimant may mount it at once.
     """
@@ -106,7 +106,7 @@ def detach(client: SyncClient, volume_id: str, node_id: str) -> None:
     """Release all claims on VOLUME from NODE: a name, an ID, the beginning of one, or the ID of a node that is gone.
 
     This is refused while an allocation with a claim runs there, unless the node is down. Without a claim from there,
-    this fails.
+    this warns.
     """
     if not volume_id or not node_id:
         raise click.UsageError("VOLUME and NODE are IDs, not empty")

@@ -81,6 +81,7 @@ def of_row(row: Volume) -> dict[str, Any]:
     return definition(
         {
             "ID": row.id,
+            "CreateIndex": row.create_index,
             "Name": row.name,
             "Namespace": row.namespace,
             "ExternalID": row.external_id,

@@ -83,13 +83,15 @@ def _read_host_volume(client: SyncClient, text: str, name: str, volume_id: str) 
     return volume
 
 
-def register_host_volume(client: SyncClient, text: str, name: str, volume_id: str) -> bool:
+def register_host_volume(client: SyncClient, text: str, name: str, volume_id: str, *, create_only: bool) -> bool:
     """Register the host volume of a file, as `volume_id` if given. Returns False if the file is of another type."""
     volume = _read_host_volume(client, text, name, volume_id)
     if volume is None:
         if volume_id:
             raise click.UsageError("--id is for host volumes; a CSI volume has the ID that its file gives it")
         return False
+    if create_only:
+        raise click.UsageError("--create-only is for CSI volumes; a host volume without an ID is always a new one")
     _put_host_volume(client, "register", volume)
     return True
 

@@ -42,6 +42,7 @@ from volstore.cli.volume_views import (
     volume_table,
 )
 from volstore.client import ClientError, SyncClient, segment
+from volstore.client.exchange import CREATE_ONLY
 
 
 @click.group(cls=VolumeGroup)
@@ -159,24 +160,26 @@ def _print_list(kind: str, volumes: Sequence[dict[str, Any]], *, verbose: bool, 
 
 @volume.command(short_help="Register the volumes of a file.")
 @click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
+@click.option("--create-only", is_flag=True, help="Refuse CSI volumes that exist. Nomad's servers ignore this.")
 @host_volume_id
 @policy_override
 @connected
-def register(client: SyncClient, file: str, volume_id: str) -> None:
+def register(client: SyncClient, file: str, volume_id: str, create_only: bool) -> None:
     """Register the volumes in FILE, in Nomad's HCL or JSON; `-` is stdin.
 
     JSON may also be the API's body, the output of `volume status -json ID`, or a list of volumes; HCL may have many
     volumes, each in a block `volume "ID" { … }`. Either all volumes of a namespace are registered, or none. As in
     Nomad, a namespace in the file takes precedence over --namespace and the variables. For an existing volume, the file
     replaces secrets and mount options, even if it has none. Other fields that it leaves out stay. While the volume is
-    in use, its mount options can't change.
+    in use, its mount options can't change. Name, parameters, source and topologies change only in an unused volume, by
+    a file with top-level access_mode and attachment_mode instead of capabilities.
 
     A file with `keep_secrets = true` or `"Secrets": null` removes no secrets. `export` and `status -json` write these.
     """
     from volstore.hcl import volume_file  # imported here, as `volume status` needs no HCL
 
     text, name = read_file(file)
-    if register_host_volume(client, text, name, volume_id):
+    if register_host_volume(client, text, name, volume_id, create_only=create_only):
         return
     try:
         parsed = volume_file.parse(text, name)
@@ -190,7 +193,7 @@ def register(client: SyncClient, file: str, volume_id: str) -> None:
     registered: list[str] = []
     for namespace, volumes in by_namespace.items():
         try:
-            _register(client, namespace, volumes, keep_secrets=parsed.keeps_secrets)
+            _register(client, namespace, volumes, keep_secrets=parsed.keeps_secrets, create_only=create_only)
         except ClientError as error:
             before = f"; registered before it: {', '.join(registered)}" if registered else ""
             raise Failed(f"Error registering volume: {error}{before}") from None
@@ -199,7 +202,9 @@ def register(client: SyncClient, file: str, volume_id: str) -> None:
             echo(f'Volume "{one["ID"]}" registered')
 
 
-def _register(client: SyncClient, namespace: str, volumes: list[dict[str, Any]], *, keep_secrets: bool) -> None:
+def _register(
+    client: SyncClient, namespace: str, volumes: list[dict[str, Any]], *, keep_secrets: bool, create_only: bool
+) -> None:
     """Register the volumes of one namespace in one request.
 
     Its path names the first; the server accepts any of them.
@@ -210,7 +215,9 @@ def _register(client: SyncClient, namespace: str, volumes: list[dict[str, Any]],
     path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"
     from volstore.hcl import volume_file
 
-    answer = client.put(path, volume_file.register_body(volumes), **parameters)
+    answer, _ = client.ask(
+        "PUT", path, parameters, volume_file.register_body(volumes), headers=CREATE_ONLY if create_only else None
+    )
     if isinstance(answer, dict):
         show_warnings(answer.get("Warnings") or "")
 

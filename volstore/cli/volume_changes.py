@@ -20,6 +20,7 @@ _LONGEST_VALUE = 60
 """The most characters of a value in a line."""
 _GIVEN_AGAIN = ("PluginID", "RequestedCapabilities", "RequestedTopologies", "MountOptions")
 """Fields that a register removes, or for which it is refused, if they aren't given."""
+_REFUSED = " (refused: deregister it first)"
 _NEVER = frozenset(("Name", "ExternalID", "CloneID", "SnapshotID", "PluginID", "Parameters"))
 """Fields that can't be changed once they are set."""
 
@@ -42,10 +43,11 @@ def change(given: dict[str, Any], there: dict[str, Any] | None, *, hidden: bool)
     """The change that registering `given` would make to the existing volume `there`. `hidden`: `there` comes from a
     read, so its secrets and mount flags are unknown.
     """
+    top_level = not given.get("RequestedCapabilities")
     given = _as_kept(given)
     key = given["Namespace"], given["ID"]
     if there is None:
-        return Change(key, CREATED, given, [])
+        return Change(key, CREATED, _with_top_level_modes(given) if top_level else given, [])
     body = {**{name: there[name] for name in _GIVEN_AGAIN if name in there}, **given}
     if "MountOptions" in there:
         body["MountOptions"] = there["MountOptions"] | given.get("MountOptions", {})
@@ -53,11 +55,19 @@ def change(given: dict[str, Any], there: dict[str, Any] | None, *, hidden: bool)
     if hidden and _flags(there) == [REDACTED] != _flags(body):
         unseen.append("mount flags")
     differences = list(_differences(body, there, "mount flags" not in unseen, "secrets" not in unseen))
+    if top_level and "RequestedCapabilities" in given and not any(_REFUSED in one for one in differences):
+        body = _with_top_level_modes(body)
     if differences:
         return Change(key, CHANGED, body, differences)
     if unseen:
         return Change(key, UNKNOWN, body, [f"{' and '.join(unseen)} can't be compared without -secrets"])
     return Change(key, SAME, body, [])
+
+
+def _with_top_level_modes(volume: dict[str, Any]) -> dict[str, Any]:
+    """A definition with one capability as it was given, so that reads show its modes."""
+    modes = volume.get("RequestedCapabilities") or [{}]
+    return {name: value for name, value in volume.items() if name != "RequestedCapabilities"} | dict(modes[0])
 
 
 def _as_kept(given: dict[str, Any]) -> dict[str, Any]:
@@ -89,7 +99,7 @@ def _differences(body: dict[str, Any], there: dict[str, Any], flags: bool, secre
             if flags and _flags(body) not in (_flags(there), [REDACTED]):
                 yield "mount_flags changed"
         elif _wrapped(value) != _wrapped(old):
-            refused = " (refused: deregister it first)" if old and field in _NEVER else ""
+            refused = _REFUSED if old and field in _NEVER else ""
             yield f"{name} {_shown(old)} → {_shown(value)}{refused}"
 
 

@@ -103,18 +103,26 @@ class _NotingClient(SyncClient):
         self.error: ClientError | None = None
         """The last error."""
 
-    def ask(self, method: str, path: str, parameters: Mapping[str, str], body: Any = None) -> tuple[Any, Headers]:
+    def ask(
+        self,
+        method: str,
+        path: str,
+        parameters: Mapping[str, str],
+        body: Any = None,
+        *,
+        headers: Mapping[str, str] | None = None,
+    ) -> tuple[Any, Headers]:
         try:
-            value, headers = super().ask(method, path, parameters, body)
+            value, answered = super().ask(method, path, parameters, body, headers=headers)
         except ClientError as error:
             self.error = error
             raise
-        index = headers.get("X-Nomad-Index", "")
+        index = answered.get("X-Nomad-Index", "")
         if method == "GET" and index:
             self.reads[path, tuple(parameters.items())] = value, index
         else:
             self.polls = True
-        return value, headers
+        return value, answered
 
 
 _Read = tuple[str, tuple[tuple[str, str], ...]]

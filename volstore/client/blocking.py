@@ -65,8 +65,8 @@ class SyncClient:
     def watch_all(self, kind: type[Kind], **filters: str) -> Iterator[list[Kind]]:
         return _each(self._client.watch_all(kind, **filters))
 
-    def register(self, *volumes: Mapping[str, Any], namespace: str = "") -> None:
-        _run(self._client.register(*volumes, namespace=namespace))
+    def register(self, *volumes: Mapping[str, Any], namespace: str = "", create_only: bool = False) -> None:
+        _run(self._client.register(*volumes, namespace=namespace, create_only=create_only))
 
     def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "") -> None:
         _run(self._client.deregister(volume_id, force=force, namespace=namespace))
@@ -89,9 +89,17 @@ class SyncClient:
     def request(self, method: str, path: str, parameters: Mapping[str, str] | None = None, body: Any = None) -> Any:
         return self.ask(method, path, parameters or {}, body)[0]
 
-    def ask(self, method: str, path: str, parameters: Mapping[str, str], body: Any = None) -> tuple[Any, Headers]:
+    def ask(
+        self,
+        method: str,
+        path: str,
+        parameters: Mapping[str, str],
+        body: Any = None,
+        *,
+        headers: Mapping[str, str] | None = None,
+    ) -> tuple[Any, Headers]:
         """As `request`, with the answer's headers."""
-        answer = _run(self._client.ask(method, path, parameters, body))
+        answer = _run(self._client.ask(method, path, parameters, body, headers=headers))
         return answer.json, answer.headers
 
     def get(self, path: str, **parameters: str) -> Any:

@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from volstore.client.connection import Connection, from_environment, servers_of, tls_context
 from volstore.client.errors import BadAnswer, ClientError, HttpError, Unreachable
-from volstore.client.exchange import WARNING, Answer, Headers, Transport, accepted, request_of
+from volstore.client.exchange import CREATE_ONLY, WARNING, Answer, Headers, Transport, accepted, request_of
 from volstore.client.members import Members, new_key
 
 if TYPE_CHECKING:
@@ -130,11 +130,16 @@ class Client:
                 last = rows
                 yield list(rows.values())
 
-    async def register(self, *volumes: Mapping[str, Any], namespace: str = "") -> None:
-        """Register volumes or change them, all or none. Their fields are the API's: `{"ID": "db1", …}`."""
+    async def register(self, *volumes: Mapping[str, Any], namespace: str = "", create_only: bool = False) -> None:
+        """Register volumes or change them, all or none. Their fields are the API's: `{"ID": "db1", …}`.
+
+        `create_only`: change none, and raise HttpError 412 if one exists.
+        """
         if volumes:
             path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"  # it names one, the body all
-            await self.request("PUT", path, _within(namespace), {"Volumes": volumes})
+            await self.ask(
+                "PUT", path, _within(namespace), {"Volumes": volumes}, headers=CREATE_ONLY if create_only else None
+            )
 
     async def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "") -> None:
         """`force`: even if it is claimed, by allocations that have ended or are gone."""
@@ -189,7 +194,10 @@ class Client:
 
     async def release(self, volume_id: str, allocation_id: str, *, namespace: str = "") -> None:
         """Release a claim. Raises HttpError 404 if there is none."""
-        await self._claim(volume_id, {"AllocationID": allocation_id, "Mode": "release"}, namespace)
+        body = {"AllocationID": allocation_id, "Mode": "release"}
+        answer = await self.ask("PUT", f"/v1/volume/csi/{segment(volume_id)}/claim", _within(namespace), body)
+        if (warning := answer.headers.get(WARNING, "")).startswith("nothing to release"):
+            raise HttpError(404, warning)
 
     async def request(self, method: str, path: str, parameters: Mapping[str, str] = _NONE, body: Any = None) -> Any:
         """Send any request. Returns the decoded JSON of the answer; None if it has no body.

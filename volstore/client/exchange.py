@@ -12,6 +12,8 @@ from volstore.client.errors import BadAnswer, HttpError
 
 CONNECTING = 5.0
 """The time limit for connecting, in seconds."""
+CREATE_ONLY = {"If-None-Match": "*"}
+"""The headers of a register that must change no existing volume."""
 WARNING = "X-Volstore-Warning"
 """Header in which a server names the parts of a request that it ignored."""
 

@@ -5,7 +5,13 @@ Pure functions of the state and a command.
 
 from __future__ import annotations
 
-from volstore.core.commands import DeleteAllocation, PutAllocations, ReportAllocations, StoreAllocations
+from volstore.core.commands import (
+    DeleteAllocation,
+    PutAllocations,
+    ReportAllocations,
+    StoreAllocations,
+    StoreAllocationsV2,
+)
 from volstore.core.holders import claims_of, holders
 from volstore.core.model import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
 from volstore.core.rules import Refusal, id_refusal, quoted
@@ -41,9 +47,9 @@ def check_store(state: State, command: StoreAllocations) -> Refusal | dict[str, 
 
 def refused_parts_of(state: State, command: StoreAllocations) -> dict[str, Refusal]:
     """The refusals of malformed or contradicting allocations, by ID, in the command's order."""
-    refused = {}
+    refused, anywhere = {}, isinstance(command, StoreAllocationsV2)
     for allocation in command.allocations:
-        form = allocation_refusal(allocation) or _namespace_refusal(state, allocation)
+        form = allocation_refusal(allocation) or (None if anywhere else _namespace_refusal(state, allocation))
         refusal = _change_refusal(state, allocation) if form is None else Refusal(400, form)
         if refusal is not None:
             refused[allocation.id] = refusal

@@ -24,6 +24,7 @@ from volstore.core.commands import (
     ReleaseClaim,
     ReportAllocations,
     StoreAllocations,
+    StoreAllocationsV2,
     SweepClaims,
     TakeClaim,
     UseVolume,
@@ -32,7 +33,7 @@ from volstore.core.commands import (
 from volstore.core.holders import claims_of, claims_on, is_alive
 from volstore.core.host_volumes import apply as host_volumes
 from volstore.core.model import NOTHING, READ, READY_TO_FREE, RELEASE, Allocation, Capability, Claim, Volume
-from volstore.core.modes_of_use import check_use, in_mode
+from volstore.core.modes_of_use import check_use, in_mode, with_own_modes
 from volstore.core.plugins import put_plugin
 from volstore.core.rules import Refusal, partly
 from volstore.core.state import State
@@ -119,7 +120,7 @@ def _use_volume(state: State, command: UseVolume) -> Refusal | None:
     used = check_use(state, command)
     if isinstance(used, Refusal):
         return used
-    _carry_out(state, taking(command), path=command.path, used=used)
+    _carry_out(state, taking(command), path=command.path, used=used, keeps_modes=isinstance(command, UseVolumeV2))
     return None
 
 
@@ -131,12 +132,21 @@ def _release_claim(state: State, command: ReleaseClaim) -> Refusal | None:
 
 
 def _carry_out(
-    state: State, command: ClaimVolume, *, path: str = "", force: bool = False, used: Capability | None = None
+    state: State,
+    command: ClaimVolume,
+    *,
+    path: str = "",
+    force: bool = False,
+    used: Capability | None = None,
+    keeps_modes: bool = False,
 ) -> None:
-    """Execute a valid claim or release. `used`: the volume in its mode of use from now on."""
+    """Execute a valid claim or release. `used`: the volume in its mode of use from now on. `keeps_modes`: that
+    doesn't replace the modes that it was registered with."""
     volume = state.volume(command.namespace, command.id)
     if volume is None:
         raise ValueError("a volume that is claimed is there")
+    if keeps_modes:
+        volume = with_own_modes(state, volume)
     if used is not None:
         volume = in_mode(volume, used)
     allocation = state.allocation(command.allocation_id)
@@ -281,6 +291,7 @@ APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     PutAllocations: _put_allocations,
     ReportAllocations: _put_allocations,
     StoreAllocations: _store_allocations,
+    StoreAllocationsV2: _store_allocations,
     DeleteAllocation: _delete_allocation,
     ClaimVolume: _claim_volume,
     TakeClaim: _take_claim,

@@ -62,6 +62,7 @@ from volstore.core.commands import (
     NoteLeader,
     PutAllocations,
     PutNode,
+    PutVolumes,
     RegisterVolumes,
     ReleaseClaim,
     ReplaceRegistry,
@@ -73,6 +74,7 @@ from volstore.core.commands import (
     RestoreState,
     SetNodeStatus,
     StoreAllocations,
+    StoreAllocationsV2,
     SweepClaims,
     SweepNode,
     TakeClaim,
@@ -90,6 +92,7 @@ from volstore.core.nodes.commands import (
     ReportNode,
     SetEligibility,
     UpdateDrain,
+    UpdateDrainV2,
 )
 from volstore.core.snapshot import level_of as level_of_state
 
@@ -171,7 +174,10 @@ CAME_AT: dict[type, int] = {
     RestoreElsewhere: 8,
     FenceHostV2: 9,
     FinishAttempt: 9,
+    PutVolumes: 9,
     UseVolumeV2: 9,
+    StoreAllocationsV2: 9,
+    UpdateDrainV2: 9,
     AdoptLevel: 9,
     RestoreState: 9,
     NoteRecoveryV2: 9,
@@ -213,13 +219,21 @@ def older_form(command: Command) -> Command | None:
     It must do what that level's release did for the same request, and drop no safeguard that the caller asked for.
     """
     match command:
-        case UseVolumeV2(namespace, id, allocation_id, mode, node_id, path, access_mode, attachment_mode):
-            return UseVolume(namespace, id, allocation_id, mode, node_id, path, access_mode, attachment_mode)
         case FenceHostV2(id, on, reason, force):
             return FenceHost(id, on, reason, force)
         case FinishAttempt(id, attempt, code, message, context, unanswered):
             return CloseAttempt(id, attempt, code, message, context, unanswered)
         case RestoreState(id, keep_access, foreign, hosts_checked):
             return RestoreElsewhere(id, keep_access, hosts_checked) if foreign else RestoreBackup(id, keep_access)
+        case PutVolumes(volumes, keep_secrets, if_exists) if not if_exists:
+            return UpdateVolumes(volumes) if keep_secrets else MergeVolumes(volumes)
+        case UseVolumeV2(namespace, id, allocation_id, mode, node_id, path) if command.as_stored:
+            return TakeClaim(namespace, id, allocation_id, mode, node_id, path)  # it leaves the row's modes as they are
+        case UseVolumeV2(namespace, id, allocation_id, mode, node_id, path, access_mode, attachment_mode):
+            return UseVolume(namespace, id, allocation_id, mode, node_id, path, access_mode, attachment_mode)
+        case StoreAllocationsV2(allocations):
+            return StoreAllocations(allocations)
+        case UpdateDrainV2(id, drain, eligible, meta):
+            return UpdateDrain(id, drain, eligible, meta)
         case _:
             return None

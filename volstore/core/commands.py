@@ -7,12 +7,14 @@ feature level that it needs (levels.py); a node must stop at a higher level than
 
 from __future__ import annotations
 
+from msgspec import field
+
 from volstore.core.acl.commands import AclCommand
 from volstore.core.attach.commands import AttachCommand
 from volstore.core.frozen import Frozen
 from volstore.core.history.bounds import HistoryBounds
 from volstore.core.host_volumes.commands import HostVolumeCommand
-from volstore.core.model import Allocation, Node, Volume
+from volstore.core.model import Allocation, Key, Node, Volume
 from volstore.core.nodes.commands import NodeCommand
 
 
@@ -34,6 +36,19 @@ class UpdateVolumes(Frozen, frozen=True, tag="update-volumes"):
     """As MergeVolumes, but an existing volume keeps its secrets if none are given."""
 
     volumes: tuple[Volume, ...]
+
+
+class PutVolumes(MergeVolumes, frozen=True, tag="put-volumes"):
+    """As MergeVolumes, or as UpdateVolumes with `keep_secrets`. A volume that is given with top-level modes shows them,
+    and while it is unused it takes every field that is given (merging.py).
+
+    `if_exists`: the status that refuses an existing ID; 0: the volume is updated. `empty`: the names of the maps and
+    lists that were given as empty ones, by namespace and ID.
+    """
+
+    keep_secrets: bool = False
+    if_exists: int = 0
+    empty: dict[Key, tuple[str, ...]] = field(default_factory=dict)
 
 
 class DeregisterVolume(Frozen, frozen=True, tag="deregister-volume"):
@@ -113,10 +128,15 @@ class UseVolume(Frozen, frozen=True, tag="use-volume"):
 
 class UseVolumeV2(UseVolume, frozen=True, tag="use-volume-v2"):
     """As UseVolume. `share`: a reader without an access mode prefers the one for readers on many nodes. `resume`: take
-    back the release of a claim that the node's agent still holds. Level 9."""
+    back the release of a claim that the node's agent still holds. Level 9.
+
+    A volume with modes of its own is used in these alone. `as_stored`: the proposer saw such a volume. That only
+    chooses the command of an earlier level (`older_form`).
+    """
 
     share: bool = False
     resume: bool = False
+    as_stored: bool = False
 
 
 class ReleaseClaim(Frozen, frozen=True, tag="release-claim"):
@@ -141,6 +161,10 @@ class StoreAllocations(Frozen, frozen=True, tag="store-allocations"):
     """As ReportAllocations, but an allocation that contradicts its claims doesn't refuse the others."""
 
     allocations: tuple[Allocation, ...]
+
+
+class StoreAllocationsV2(StoreAllocations, frozen=True, tag="store-allocations-v2"):
+    """As StoreAllocations, also in namespaces that don't exist."""
 
 
 class DetachVolume(Frozen, frozen=True, tag="detach-volume"):
@@ -320,9 +344,11 @@ Command = (
     | BoundHistory
     | MergeVolumes
     | UpdateVolumes
+    | PutVolumes
     | UseVolume
     | UseVolumeV2
     | StoreAllocations
+    | StoreAllocationsV2
     | FreeClaims
     | NodeCommand
     | HostVolumeCommand

@@ -3,6 +3,9 @@
 Registering an existing volume changes only the given fields. Fields that identify or create the storage can't change.
 Secrets and context can, even while the volume is in use, so that users can rotate them. The texts are those of today's
 Nomad, with words that keep Terraform's provider from repeating hopeless requests (rules.py).
+
+The Volumes API page gives a volume with top-level modes, not with capabilities. Since level 9 such a volume shows these
+modes, and while it is unused it takes every field that is given, but for its disk and its plugin.
 """
 
 from __future__ import annotations
@@ -14,10 +17,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from volstore.core.alike import remembering
-from volstore.core.commands import MergeVolumes, UpdateVolumes
+from volstore.core.commands import MergeVolumes, PutVolumes, UpdateVolumes
 from volstore.core.holders import holders
 from volstore.core.model import (
     ACCESS_MODES_TODAY,
+    KEPT_EMPTY,
     NOTHING,
     READER_AS_INIT_WRITES,
     READER_ONLY,
@@ -26,32 +30,43 @@ from volstore.core.model import (
     Key,
     MountOptions,
     Plugin,
+    StatedVolume,
     Topology,
     TopologyRequest,
     Volume,
     dated,
+    is_top_level,
+    shown_modes,
+    stated,
 )
+from volstore.core.modes_of_use import own_modes
 from volstore.core.rules import Refusal, bytes_refusal, modes_and_capabilities, quoted, shape_refusal, short
 from volstore.core.state import State
 
 REDACTED = "[REDACTED]"
 """Shown by reads instead of the mount flags."""
+RETAKEN = ("name", "clone_id", "snapshot_id", "parameters", "topologies", "requested_topologies")
+"""Fields that change only in an unused volume that is given with top-level modes."""
+CLEARED = ("context", "parameters", "topologies")
+"""Fields that such a volume loses if they are given as empty."""
 _NO_IDS = (".", "..")
 _UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 _identifying = attrgetter("name", "external_id", "clone_id", "snapshot_id", "plugin_id", "parameters")
 _Kind = tuple[str, tuple[Capability, ...], TopologyRequest | None, dict[str, str]]
 
 
-def merge_form_refusal(volume: Volume) -> str | None:
-    """The refusal of a volume that is malformed in any state (without its computed fields)."""
+def merge_form_refusal(volume: Volume, *, as_nomad: bool = False) -> str | None:
+    """The refusal of a volume that is malformed in any state (without its computed fields). `as_nomad`: also of what
+    today's Nomad alone refuses, as before level 9."""
     refusal = shape_refusal(volume, ACCESS_MODES_TODAY)
     if refusal is not None:
         return refusal
     if volume.id in _NO_IDS:
         return f"validation: volume id {quoted(volume.id)} can't be read back: in a path it is a step, and no name"
-    if volume.clone_id and volume.snapshot_id:
+    if as_nomad and volume.clone_id and volume.snapshot_id:
         return "validation: only one of snapshot_id and clone_id is allowed"
-    return _capacity_refusal(volume) or _request_refusal(volume.requested_topologies)
+    checks_request = as_nomad or volume.requested_capabilities
+    return _capacity_refusal(volume) or (_request_refusal(volume.requested_topologies) if checks_request else None)
 
 
 def _capacity_refusal(volume: Volume) -> str | None:
@@ -91,8 +106,9 @@ def check_merge(state: State, command: MergeVolumes) -> Refusal | None:
         return Refusal(400, "missing volume definition")
     seen: set[Key] = set()
     plugin_id = namespace = None  # the last ones that were found
+    put = command if isinstance(command, PutVolumes) else None
     for volume in command.volumes:
-        form = merge_form_refusal(volume)
+        form = merge_form_refusal(volume, as_nomad=put is None)
         if form is not None:
             return Refusal(400, form)
         key = volume.namespace, volume.id
@@ -111,12 +127,55 @@ def check_merge(state: State, command: MergeVolumes) -> Refusal | None:
             )
         existing = state.volume(volume.namespace, volume.id)
         if existing is not None:
-            refusal = _change_refusal(state, existing, _plain(volume))
+            if put is not None and put.if_exists:
+                return _exists(volume, put.if_exists)
+            given = _plain(volume)
+            if put is not None:
+                existing, given = _prepared(existing, given, put)
+            refusal = _change_refusal(state, existing, given)
             if refusal is not None:
                 return refusal
         elif _is_redacted(volume.mount_options):
             return Refusal(400, f"validation: {_REDACTED_FLAGS}")
     return None
+
+
+def _exists(volume: Volume, status: int) -> Refusal:
+    why = "this request may only create volumes" if status == 412 else "this server has strict_register on"
+    return Refusal(status, f"volume {volume.id} already exists in namespace {short(volume.namespace)}, and {why}")
+
+
+def has_top_level_modes(existing: Volume | None, given: Volume) -> bool:
+    """Whether the given top-level modes count: if there are no capabilities, and in a read of a volume with such modes
+    that is sent back."""
+    return not given.requested_capabilities or (
+        existing is not None
+        and bool(given.access_mode and given.attachment_mode)
+        and is_top_level(existing)
+        and given.requested_capabilities == existing.requested_capabilities
+    )
+
+
+def _prepared(existing: Volume, given: Volume, command: PutVolumes) -> tuple[Volume, Volume]:
+    """Both volumes, so that today's Nomad's rules have the effect of level 9 on them."""
+    if command.keep_secrets and not given.secrets:
+        given = replace(given, secrets=existing.secrets)
+    if not has_top_level_modes(existing, given):
+        return existing, given
+    if (given.access_mode, given.attachment_mode) != shown_modes(existing):
+        given = replace(given, requested_capabilities=())  # the modes were changed, and replace them
+    if existing.in_use:
+        return existing, given
+    taken: dict[str, Any] = {name: getattr(given, name) for name in RETAKEN if getattr(given, name)}
+    for name in command.empty.get((given.namespace, given.id), ()):
+        if name in CLEARED:
+            taken[name] = () if name == "topologies" else NOTHING
+    if "requested_topologies" in taken and existing.topologies == _required(existing):
+        taken.setdefault("topologies", ())  # they follow the request
+    if given.requested_capacity_min or given.requested_capacity_max:
+        taken |= {name: getattr(given, name) for name in ("requested_capacity_min", "requested_capacity_max")}
+    existing = replace(existing, **taken)
+    return existing, replace(given, requested_topologies=existing.requested_topologies)
 
 
 _REDACTED_FLAGS = (
@@ -237,20 +296,42 @@ def _merge_volumes(state: State, command: MergeVolumes) -> Refusal | None:
         return refusal
     volumes = command.volumes
     if len(volumes) > 1 and not any(state.volume(given.namespace, given.id) for given in volumes):
-        rows = [_new(state, given) for given in volumes]
+        rows = [_row(state, None, given, command) for given in volumes]
         state.add_volumes(rows)
     else:
-        rows = [_put(state, given) for given in volumes]
+        rows = [_put(state, given, command) for given in volumes]
     for row in rows if state.attachments.rows.rows else ():
         for attachment in state.attachments.of_volume(row.plugin_id, row.external_id):
             state.attachments.touch(attachment.node_id, state.index)  # its secrets may have changed
     return None
 
 
-def _put(state: State, given: Volume) -> DatedVolume:
+def _put(state: State, given: Volume, command: MergeVolumes) -> DatedVolume:
     existing = state.volume(given.namespace, given.id)
-    row = _new(state, given) if existing is None else _merged(state, existing, _plain(given))
+    row = _row(state, existing, given, command)
     state.put_volume(row, None if existing is None else ())
+    return row
+
+
+def _row(state: State, existing: Volume | None, given: Volume, command: MergeVolumes) -> DatedVolume:
+    """The row of a valid volume."""
+    if not isinstance(command, PutVolumes):
+        row = _new(state, given) if existing is None else _merged(state, existing, _plain(given))
+        return stated(row, False, None, ()) if isinstance(row, StatedVolume) else row
+    empty = command.empty.get((given.namespace, given.id), ())
+    kept_empty = tuple(name for name in empty if name in KEPT_EMPTY) if empty else ()
+    if existing is None:
+        row, top_level, own = _new(state, given), not given.requested_capabilities, None
+    else:
+        given = _plain(given)
+        top_level = has_top_level_modes(existing, given)
+        before, given = _prepared(existing, given, command)
+        row = _merged(state, before, given)
+        own = own_modes(state, existing) if top_level and given.requested_capabilities else None
+        if own is not None and not row.in_use:
+            row = replace(row, access_mode=own.access_mode, attachment_mode=own.attachment_mode)
+    if top_level or kept_empty or isinstance(row, StatedVolume):
+        return stated(row, top_level, own, kept_empty)
     return row
 
 
@@ -262,14 +343,14 @@ def _update_volumes(state: State, command: UpdateVolumes) -> Refusal | None:
     return _merge_volumes(state, MergeVolumes(tuple(keeping(volume) for volume in command.volumes)))
 
 
-def moves_kept_secrets(state: State, given: Volume) -> bool:
-    """Whether UpdateVolumes would use kept secrets in a new way, for example at another server: context and mount flags
-    determine that. The caller may not know these secrets."""
+def moves_kept_secrets(state: State, given: Volume, empty: tuple[str, ...] = ()) -> bool:
+    """Whether a register would use kept secrets in a new way, for example at another server: context and mount flags
+    determine that. The caller may not know these secrets. `empty`: the fields that are given as empty."""
     existing = state.volume(given.namespace, given.id)
     if existing is None or not existing.secrets or given.secrets:
         return False
     flags = () if _is_redacted(given.mount_options) else _flags(given.mount_options)
-    return (bool(given.context) and given.context != existing.context) or (
+    return ((bool(given.context) or "context" in empty) and given.context != existing.context) or (
         bool(flags) and flags != _flags(existing.mount_options)
     )
 
@@ -365,4 +446,5 @@ def _merged(state: State, existing: Volume, given: Volume) -> DatedVolume:
 APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     MergeVolumes: _merge_volumes,
     UpdateVolumes: _update_volumes,
+    PutVolumes: _merge_volumes,
 }

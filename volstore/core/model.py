@@ -156,8 +156,57 @@ class DatedVolume(Volume, frozen=True):
     modify_time: int = 0
 
 
+class StatedVolume(DatedVolume, frozen=True):
+    """A volume as of level 9, with the form in which it was registered. Only rows that differ from the defaults have
+    this type.
+
+    `top_level`: its modes were given as `AccessMode` and `AttachmentMode`, so reads show them while it is unused, too.
+    `own_modes`: these modes, if they aren't its first capability. It is then used in them alone.
+    `empty`: those of KEPT_EMPTY that were given as empty lists, which reads tell from absent ones.
+    """
+
+    top_level: bool = False
+    own_modes: Capability | None = None
+    empty: tuple[str, ...] = ()
+
+
+KEPT_EMPTY = ("required", "preferred", "mount_flags")
+
+
+def is_top_level(volume: Volume) -> bool:
+    """Whether the volume has modes of its own. All have that were last registered before level 3."""
+    return volume.top_level if isinstance(volume, StatedVolume) else not isinstance(volume, DatedVolume)
+
+
+def shown_modes(volume: Volume) -> tuple[str, str]:
+    """The access and attachment mode in reads: those of use, else the volume's own. Without any they are empty, as in
+    today's Nomad."""
+    if volume.read_claims or volume.write_claims or volume.past_claims or type(volume) is Volume:
+        return volume.access_mode, volume.attachment_mode
+    if isinstance(volume, StatedVolume) and volume.top_level:
+        own = volume.own_modes or volume.requested_capabilities[0]
+        return own.access_mode, own.attachment_mode
+    return "", ""
+
+
+def given_empty(volume: Volume) -> tuple[str, ...]:
+    """The names of the lists that were given as empty ones."""
+    return volume.empty if isinstance(volume, StatedVolume) else ()
+
+
+def stated(volume: Volume, top_level: bool, own_modes: Capability | None, empty: tuple[str, ...]) -> StatedVolume:
+    """The same volume as of level 9, in this form."""
+    fields: tuple[Any, ...] = (
+        *astuple(dated(volume))[: len(DatedVolume.__struct_fields__)],
+        top_level,
+        own_modes,
+        empty,
+    )
+    return StatedVolume(*fields)
+
+
 def dated(volume: Volume) -> DatedVolume:
-    """The same volume as of level 3."""
+    """The same volume as of level 3, or later."""
     return volume if isinstance(volume, DatedVolume) else DatedVolume(*astuple(volume))
 
 
@@ -251,6 +300,18 @@ class DatedPlugin(Plugin, frozen=True, kw_only=True):
 
     create_time: int = 0
     modify_time: int = 0
+
+
+class ControlledPlugin(DatedPlugin, frozen=True, kw_only=True):
+    """A plugin as of level 9 with a controller that attaches nothing, so that no mount needs it."""
+
+    has_controller: bool = True
+
+
+def shows_controller(plugin: Plugin) -> bool:
+    """The API's ControllerRequired. As in today's Nomad, it is true for any controller."""
+    has_one = plugin.controller_required or (isinstance(plugin, ControlledPlugin) and plugin.has_controller)
+    return has_one and plugin.present
 
 
 class Namespace(Frozen, frozen=True, kw_only=True):

@@ -2,6 +2,9 @@
 
 An unclaimed volume offers all its capabilities. The first claim chooses one of them, until the last claim is gone
 (`Volume.in_use`). A claim may name its modes. Otherwise it gets the one in use, or the first capability that allows it.
+
+Before level 3 a volume had one pair of modes, whatever its capabilities. Where that pair isn't its first capability, it
+stays the only one offered until the volume is registered again: it may be all that keeps a second writer out.
 """
 
 from __future__ import annotations
@@ -22,12 +25,32 @@ from volstore.core.claim_rules import (
 )
 from volstore.core.command_levels import taking
 from volstore.core.commands import UseVolume, UseVolumeV2
+from volstore.core.history.reading import modes_before_use
 from volstore.core.holders import claims_of, holders
-from volstore.core.model import ACCESS_MODES_TODAY, ATTACHMENT_MODES, READ, RELEASE, WRITE, Capability, Volume
+from volstore.core.model import (
+    ACCESS_MODES_TODAY,
+    ATTACHMENT_MODES,
+    READ,
+    RELEASE,
+    WRITE,
+    Capability,
+    StatedVolume,
+    Volume,
+    stated,
+)
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 
 _MANY_READERS = "multi-node-reader-only"
+_BY_WRITERS = (
+    *READER_ONLY_MODES,
+    "single-node-single-writer",
+    "single-node-writer",
+    "single-node-multi-writer",
+    "multi-node-single-writer",
+    "multi-node-multi-writer",
+)
+"""The access modes, from the strictest to the widest."""
 
 
 def check_use(state: State, command: UseVolume) -> Capability | Refusal:
@@ -71,6 +94,29 @@ def in_mode(volume: Volume, used: Capability) -> Volume:
     return replace(volume, access_mode=used.access_mode, attachment_mode=used.attachment_mode)
 
 
+def own_modes(state: State, volume: Volume) -> Capability | None:
+    """The only modes in which the volume may be used; None if its capabilities say that."""
+    if type(volume) is not Volume:
+        return volume.own_modes if isinstance(volume, StatedVolume) else None
+    modes, is_certain = modes_before_use(state, volume)
+    capabilities = volume.requested_capabilities
+    if modes == capabilities[0]:
+        return None
+    # They may be those of a forgotten claim, and then must not let more writers in than were registered.
+    is_wider = _BY_WRITERS.index(modes.access_mode) > _BY_WRITERS.index(capabilities[0].access_mode)
+    return None if is_wider and not is_certain and modes in capabilities else modes
+
+
+def is_used_as_stored(state: State, volume: Volume | None) -> bool:
+    """Whether the volume has modes of its own that a claim of level 3 would replace."""
+    return type(volume) is Volume and own_modes(state, volume) == Capability(volume.access_mode, volume.attachment_mode)
+
+
+def with_own_modes(state: State, volume: Volume) -> Volume:
+    """The volume in a form that keeps its registered modes apart from those of use."""
+    return stated(volume, True, own_modes(state, volume), ()) if type(volume) is Volume else volume
+
+
 def holds(volume: Volume, command: UseVolume) -> bool:
     """Whether the allocation already has exactly this claim."""
     return command.allocation_id in (volume.read_claims if command.mode == READ else volume.write_claims)
@@ -78,6 +124,8 @@ def holds(volume: Volume, command: UseVolume) -> bool:
 
 def _mode_of_use(state: State, volume: Volume, command: UseVolume) -> Capability | Refusal:
     """The volume's mode of use with this claim. The claim must be well-formed."""
+    if isinstance(command, UseVolumeV2) and (only := own_modes(state, volume)) is not None:
+        volume = replace(volume, requested_capabilities=(only,))
     wanted = Capability(command.access_mode, command.attachment_mode)
     own = len(claims_of(volume, command.allocation_id))
     used = Capability(volume.access_mode, volume.attachment_mode)

@@ -11,10 +11,11 @@ from typing import NamedTuple
 from msgspec.structs import asdict, replace
 
 from volstore.core.instances import effective, requires_controller
-from volstore.core.model import DatedPlugin, Fingerprint, Node, Plugin
+from volstore.core.model import ControlledPlugin, DatedPlugin, Fingerprint, Node, Plugin
 from volstore.core.state import State
 
 _DATED = 3
+_CONTROLLED = 9
 """The level since which plugins have dates."""
 
 
@@ -96,6 +97,12 @@ class _Step:
         return (self.after is not None and self.after.healthy) - (self.before is not None and self.before.healthy)
 
 
+def _with_controller(plugin: Plugin, has_one: bool) -> Plugin:
+    if isinstance(plugin, ControlledPlugin):
+        return replace(plugin, has_controller=has_one)
+    return ControlledPlugin(**asdict(plugin)) if has_one else plugin
+
+
 def _move(state: State, plugin_id: str, controllers: _Step, nodes: _Step, agreed: Agreed | None) -> None:
     row = state.plugin_row(plugin_id) or Plugin(id=plugin_id)
     moved = replace(
@@ -110,6 +117,8 @@ def _move(state: State, plugin_id: str, controllers: _Step, nodes: _Step, agreed
         moved = replace(moved, provider=agreed.provider, controller_required=agreed.controller_required)
     elif controllers.reported is not None:
         moved = replace(moved, controller_required=requires_controller(controllers.reported))
+    if state.level >= _CONTROLLED and controllers.after is not None:
+        moved = _with_controller(moved, controllers.after.requires_controller_plugin and not moved.controller_required)
     renamed = moved.provider != row.provider
     for fingerprint in (controllers.after, nodes.after) if renamed else (controllers.reported, nodes.reported):
         if fingerprint is None or (agreed is not None and fingerprint.provider != agreed.provider):
@@ -121,7 +130,7 @@ def _move(state: State, plugin_id: str, controllers: _Step, nodes: _Step, agreed
         if not state.uses_plugin(plugin_id):
             state.remove_plugin(plugin_id)
             return
-        moved = replace(moved, controller_required=False)
+        moved = _with_controller(replace(moved, controller_required=False), False)
     elif not row.present:
         moved = replace(moved, create_index=state.index)
     if replace(moved, modify_index=row.modify_index) != row:

@@ -14,6 +14,7 @@ from volstore.core.claim_rules import is_held
 from volstore.core.commands import Command, MergeVolumes, StoreAllocations, UpdateVolumes, UseVolume
 from volstore.core.host_volumes.commands import PutHostVolume
 from volstore.core.host_volumes.tables import volume_ids
+from volstore.core.merging import RETAKEN
 from volstore.core.model import Allocation, Volume
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
@@ -65,6 +66,7 @@ def _volume_grows(state: State, given: Volume) -> bool:
         old is None
         or len(given.requested_capabilities) > len(old.requested_capabilities)
         or _any_grows(old, given, "secrets", "context", "mount_options")
+        or (bool(given.access_mode) and _any_grows(old, given, *RETAKEN))
     )
 
 

@@ -22,6 +22,7 @@ from volstore.core.logtime import Timers
 from volstore.core.model import (
     DEFAULT_NAMESPACE,
     Allocation,
+    ControlledPlugin,
     DatedPlugin,
     Fingerprint,
     FullNamespace,
@@ -63,7 +64,9 @@ class StateReads:
         self._namespaces: Table[str, Namespace] = Table(
             "namespaces", Namespace, lambda row: row.name, grown(Namespace, FullNamespace)
         )
-        self._plugins: Table[str, Plugin] = Table("plugins", Plugin, lambda row: row.id, grown(Plugin, DatedPlugin))
+        self._plugins: Table[str, Plugin] = Table(
+            "plugins", Plugin, lambda row: row.id, grown(Plugin, DatedPlugin, ControlledPlugin)
+        )
         self._volumes = Volumes(self._plugins, self.departures)
         self._allocations = Allocations(self.departures)
         self.volume_sizes, self.allocation_sizes = self._volumes.sizes, self._allocations.sizes

@@ -19,14 +19,15 @@ AT_MOST_LATER = 16
 """The most rows not encoded yet: a snapshot or digest must wait for all of them."""
 
 
-def grown(first: type[V], later: type[V]) -> Callable[[bytes], V]:
-    """A decoder for rows whose type got fields at a later level: `later` extends `first`.
+def grown(first: type[V], later: type[V], *latest: type[V]) -> Callable[[bytes], V]:
+    """A decoder for rows whose type got fields at later levels: each type extends the one before it.
 
     Rows that weren't written at that level keep their bytes, and so the digest stays the same (levels.py).
     """
     count = len(first.__struct_fields__)
     beginning = _encode([None] * count)[: 1 if count < 16 else 3]
-    decode_first, decode_later = msgspec.msgpack.Decoder(first).decode, msgspec.msgpack.Decoder(later).decode
+    decode_first = msgspec.msgpack.Decoder(first).decode
+    decode_later = grown(later, *latest) if latest else msgspec.msgpack.Decoder(later).decode
 
     def decode(encoded: bytes) -> V:
         return decode_first(encoded) if encoded.startswith(beginning) else decode_later(encoded)

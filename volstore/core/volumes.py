@@ -11,12 +11,12 @@ from volstore.core import departures, recent
 from volstore.core.alike import shared
 from volstore.core.claim_counts import MANY, ClaimCounts, size
 from volstore.core.departures import Departure, Departures
-from volstore.core.model import DatedVolume, Key, Plugin, Volume
+from volstore.core.model import DatedVolume, Key, Plugin, StatedVolume, Volume
 from volstore.core.nodes.tables import Draining
 from volstore.core.queries import VolumeIndex, VolumeQuery
 from volstore.core.tables import Sizes, Table, grown
 
-_decode = grown(Volume, DatedVolume)
+_decode = grown(Volume, DatedVolume, StatedVolume)
 
 
 class ChangedRows:

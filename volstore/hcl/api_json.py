@@ -27,6 +27,7 @@ _COMPUTED = (
 _NAMES = {name.lower(): name for name in (*_SETTABLE, *_COMPUTED)}
 _IN_FILES_TOO = frozenset(("id", "name", "namespace", "secrets", "parameters", "context", "topologies"))
 _OF_THE_ANSWER = frozenset(("warnings", "index", "nexttoken", "lastcontact", "knownleader"))
+_MODES = ("AccessMode", "AttachmentMode")
 _HIDDEN = "[REDACTED]"
 _LONGEST_NUMBER = 400
 """Characters of a number; a float's longest plain spelling has 340."""
@@ -122,6 +123,7 @@ def _of_an_answer(volume: dict[str, Any], computed: set[str]) -> tuple[dict[str,
             f"take what `volume status -json ID` prints"
         )
     if volume.get("RequestedCapabilities"):
+        volume["RequestedCapabilities"] = _offered(volume)
         volume.pop("AccessMode", None)
         volume.pop("AttachmentMode", None)
     if volume.get("MountOptions"):
@@ -132,12 +134,25 @@ def _of_an_answer(volume: dict[str, Any], computed: set[str]) -> tuple[dict[str,
     ]
 
 
+def _offered(answer: Mapping[str, Any]) -> Any:
+    """The capabilities of a volume from an answer. Modes that aren't among them are the volume's own, and the only
+    ones in which it is used: they replace them, or a copy would let more writers in."""
+    modes, capabilities = {name: answer.get(name) for name in _MODES}, answer["RequestedCapabilities"]
+    return (
+        [modes]
+        if all(modes.values()) and isinstance(capabilities, list) and modes not in capabilities
+        else capabilities
+    )
+
+
 def definition(answer: Mapping[str, Any]) -> dict[str, Any]:
     """The user's definition of a volume from an answer. Registering it again makes the same volume. It has no empty,
     computed or hidden fields, except mount flags: "[REDACTED]" there keeps the present ones.
     """
     volume = {name: answer[name] for name in _SETTABLE if answer.get(name)}
-    modes = {name: volume[name] for name in ("AccessMode", "AttachmentMode") if name in volume}
+    modes = {name: volume[name] for name in _MODES if name in volume}
+    if "RequestedCapabilities" in volume and "CreateIndex" in answer:
+        volume["RequestedCapabilities"] = _offered(volume)
     if "RequestedCapabilities" in volume or len(modes) == 2:  # Nomad before 1.1 has only the modes
         volume.setdefault("RequestedCapabilities", [modes])
         volume = {name: value for name, value in volume.items() if name not in modes}

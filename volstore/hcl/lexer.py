@@ -46,6 +46,8 @@ class Lexer:
         self._text = text.replace("\r\n", "\n")
         self._lines = Lines(self._text)
         self._at = 0
+        self.takes_colons = False
+        """Whether a colon counts as an equals sign."""
 
     def place(self, at: int) -> Place:
         return self._lines.place(at)
@@ -78,6 +80,9 @@ class Lexer:
             return Token("EOF", "", at)
         if self._text[at] == '"':
             return self._string(at)
+        if self.takes_colons and self._text[at] == ":":
+            self._at = at + 1
+            return Token("ASSIGN", ":", at)
         if at == self._at:
             raise self._illegal(at)
         self._at = at

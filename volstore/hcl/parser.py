@@ -12,13 +12,15 @@ _SHOWN = {
 }  # fmt: skip
 
 
-def parse(text: str) -> Items:
-    """The items of an HCL text, in order. Raises HclError."""
-    return _Parser(text).file()
+def parse(text: str, *, hcl2_objects: bool = False) -> Items:
+    """The items of an HCL text, in order. Raises HclError. `hcl2_objects`: an object that is a value may have colons,
+    and numbers as names, as in HCL 2: `a = { "b" : "c", 1 = "d" }`."""
+    return _Parser(text, hcl2_objects).file()
 
 
 class _Parser:
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, hcl2_objects: bool) -> None:
+        self._hcl2_objects = hcl2_objects
         self._lexer = Lexer(text)
         self._last = self._next = self._lexer.scan()
 
@@ -39,6 +41,8 @@ class _Parser:
     def _item(self, depth: int) -> Item:
         first = self._next
         keys: list[str] = []
+        if first.kind == "NUMBER" and self._lexer.takes_colons:
+            keys.append(self._take().text)
         while self._next.kind in ("IDENT", "STRING"):
             keys.append(self._take().text)
         place = self._lexer.place(first.at)
@@ -78,7 +82,10 @@ class _Parser:
             case "BOOL":
                 return token.text == "true"
             case "LBRACE":
-                return self._object(depth)
+                outside, self._lexer.takes_colons = self._lexer.takes_colons, self._hcl2_objects
+                items = self._object(depth)
+                self._lexer.takes_colons = outside
+                return items
             case "LBRACK":
                 return self._list(depth)
             case _:

@@ -58,7 +58,7 @@ def parse(source: str, name: str) -> VolumeFile:
     try:
         if json_form.is_json(source) or source.lstrip(" \t\r\n").startswith("["):
             return _from_json(json_form.parse_value(source, last_commas=True))
-        items = parser.parse(source)
+        items = parser.parse(source, hcl2_objects=True)
         if items and items[0].name == _BLOCK:
             return _file([_volume(_in_block(item)) for item in items], [])
         return _file([_volume(items)], [])

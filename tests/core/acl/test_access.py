@@ -76,6 +76,7 @@ from volstore.core.commands import (
     NoteLeader,
     PutAllocations,
     PutNode,
+    PutVolumes,
     RegisterVolumes,
     ReleaseClaim,
     ReplaceRegistry,
@@ -87,6 +88,7 @@ from volstore.core.commands import (
     RestoreState,
     SetNodeStatus,
     StoreAllocations,
+    StoreAllocationsV2,
     SweepClaims,
     SweepNode,
     TakeClaim,
@@ -107,6 +109,7 @@ from volstore.core.nodes.commands import (
     ReportNode,
     SetEligibility,
     UpdateDrain,
+    UpdateDrainV2,
 )
 from volstore.core.nodes.rows import Drain, NodePool, reported
 
@@ -180,6 +183,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (RegisterVolumes("default", (volume("w"),)), {"write"}),
     (RegisterVolumes("other", (volume("w"),)), set()),
     (MergeVolumes((volume("w"),)), {"write"}),
+    (PutVolumes((volume("w"),), keep_secrets=True), {"write"}),
+    (PutVolumes((volume("w", namespace="other"),)), set()),
     (UpdateVolumes((volume("w"),)), {"write"}),
     (UpdateVolumes((volume("w", namespace="other"),)), set()),
     (MergeVolumes((volume("w"), volume("w", namespace="other"))), set()),
@@ -225,6 +230,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReportAllocations((allocation("mine", node_id="n1", namespace="lent"),)), {"nodes"}),
     (ReportAllocations((allocation("mine", node_id="n2", namespace="other"),)), {"nodes"}),
     (StoreAllocations((allocation("a1"),)), {"nodes", "n1"}),
+    (StoreAllocationsV2((allocation("a1"),)), {"nodes", "n1"}),
     (StoreAllocations((allocation("a1"), allocation("a3"))), {"nodes"}),
     (DeleteAllocation("a1"), {"nodes", "n1"}),
     (DeleteAllocation("none"), {"nodes"}),
@@ -270,6 +276,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (DeleteAclToken("write"), set()),
     (PutNamespace("web"), set()),
     (UpdateDrain("n1", Drain()), {"nodes"}),
+    (UpdateDrainV2("n1", Drain()), {"nodes"}),
     (SetEligibility("n1", False), {"nodes"}),
     (EndDrain("n1"), set()),
     (PutNodePool(NodePool(name="gpu")), set()),
@@ -332,7 +339,10 @@ def test_secrets_are_kept_for_another_server_only_by_who_may_see_them(
     plain, moved = volume("s", external_id="s"), volume("s", external_id="s", **elsewhere)
     assert do_as(machine, Caller("blind"), UpdateVolumes((plain,))).status == 200
     assert refusal(do_as(machine, Caller("blind"), UpdateVolumes((moved,)))) == DENIED
+    assert refusal(do_as(machine, Caller("blind"), PutVolumes((moved,), keep_secrets=True))) == DENIED
     assert do_as(machine, Caller("write"), UpdateVolumes((moved,))).status == 200
+    cleared = PutVolumes((plain,), keep_secrets=True, empty={(plain.namespace, plain.id): ("context",)})
+    assert do_as(machine, Caller("blind"), cleared).status == (403 if moved.context else 200)
     assert machine.volume("s").secrets == {"k": "secret"}
     assert do_as(machine, Caller("blind"), MergeVolumes((plain,))).status == 200  # which has no secrets after that
 

@@ -55,8 +55,8 @@ DAY = 24 * 3600
 
 
 def shown(row: Volume) -> Row:
-    """The comparable form: without secrets, and without the indexes and dates that a repetition moves."""
-    untold = ("secrets", "modify_index", "touch_index", "modify_time", "create_time")
+    """The comparable form: without secrets, its form, and the indexes and dates that a repetition moves."""
+    untold = ("secrets", "modify_index", "touch_index", "modify_time", "create_time", "top_level", "own_modes", "empty")
     return {name: value for name, value in asdict(row).items() if name not in untold}
 
 

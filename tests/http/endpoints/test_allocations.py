@@ -104,7 +104,8 @@ async def test_many_come_and_a_malformed_one_is_refused_alone(api: Api) -> None:
 
 
 async def test_an_allocation_is_in_the_namespace_that_it_names_or_the_querys(api: Api) -> None:
-    assert (await api.do("PUT", "/v1/allocation/a1?namespace=q", json=stub("a1", Namespace="own")))[0] == 400
+    status, headers, _ = await api.do("PUT", "/v1/allocation/a1?namespace=q", json=stub("a1", Namespace="own"))
+    assert (status, """namespace "own" doesn't exist""" in headers["X-Volstore-Warning"]) == (200, True)
     for name in ("own", "q"):
         api.registry.apply(PutNamespace(name))
     await api.do("PUT", "/v1/allocation/a1?namespace=q", json=stub("a1", Namespace="own"))
@@ -251,14 +252,14 @@ async def test_a_field_that_a_report_leaves_out_is_there_and_empty(api: Api) -> 
     await api.report_node()
     await api.allocate("a1", AllocatedResources={"Tasks": {}})
     _, _, (listed,) = await api.get("/v1/allocations")
-    _, _, (with_resources,) = await api.get("/v1/allocations?resources=true")
+    _, _, (without_resources,) = await api.get("/v1/allocations?resources=false")
     _, _, read = await api.get("/v1/allocation/a1")
     _, _, (of_node,) = await api.get("/v1/node/node-1/allocations")
     for shown in (listed, read, of_node):
         assert {"TaskStates": None, "DeploymentStatus": None, "EvalID": "", "JobVersion": 0}.items() <= shown.items()
         assert shown["DesiredTransition"]["Migrate"] is None
-    assert "AllocatedResources" not in listed
-    assert with_resources["AllocatedResources"] == {"Tasks": {}}
+    assert "AllocatedResources" not in without_resources
+    assert listed["AllocatedResources"] == {"Tasks": {}}
     assert (read["AllocModifyIndex"], read["PreviousAllocation"]) == (read["ModifyIndex"], "")
     assert of_node == read
 
@@ -276,7 +277,7 @@ async def test_malformed_allocations_are_refused_by_name_and_the_others_stored(a
         *[(stub("twin"), "twin", "is given twice")] * 2,
         *[(stub(f"s{n}", ClientStatus="odd"), f"s{n}", "unknown client status") for n in range(60)],
         *[(odd, "", "expected an object") for odd in (None, -1.5e30, True, 'a"],{\\', [stub("inner")])],
-        *[(stub(f"lost{n}", Namespace="none"), f"lost{n}", "nonexistent namespace") for n in range(60)],
+        *[(stub(f"lost{n}", Namespace="no name"), f"lost{n}", "nonexistent namespace") for n in range(60)],
     ]
     good = [stub(f"good{n}", Name="n" * padding) for n in range(5)]
     body = {"Allocations": [*(one for one, _, _ in flawed), *good]}
@@ -296,10 +297,9 @@ async def test_an_allocation_that_is_too_large_is_refused_by_its_place(api: Api,
 
 
 async def test_a_repeated_report_with_many_refusals_names_the_same_allocations(api: Api) -> None:
-    body = {"Allocations": [*(stub(f"a{n}", Namespace="later") for n in range(250)), stub("good")]}
+    body = {"Allocations": [*(stub(f"a{n}", Namespace="no name") for n in range(250)), stub("good")]}
     path = "/v1/allocations?idempotency_token=k"
     first = (await api.do("PUT", path, json=body))[2]
     assert (await api.do("PUT", path, json=body))[2] == first
-    api.registry.apply(PutNamespace("later"))
     for answer in (first, (await api.do("PUT", path, json=body))[2]):
         assert (answer["Stored"], len(answer["Refused"])) == (["good"], 250)

@@ -80,8 +80,31 @@ async def test_a_release_without_a_state_frees_and_a_repeated_one_finds_nothing(
     assert (status, released["WriteClaims"], released["PastClaims"]) == (200, {}, {})
     assert (released["Secrets"], released["MountOptions"]) == (None, REDACTED)
     index = released["ModifyIndex"]
-    assert await claimable.claim("v", "a1", mode) == (404, NOTHING)
+    status, headers, again = await claimable.do("PUT", f"{VOLUME}/claim", json={"AllocationID": "a1", "Mode": mode})
+    assert (status, again, headers["X-Volstore-Warning"]) == (200, released, NOTHING)
+    assert await claimable.claim("v", "a1", mode, Force=False) == (404, NOTHING)  # as node agents send it
     assert (await claimable.get(VOLUME))[2]["ModifyIndex"] == index
+
+
+async def test_the_beginning_of_an_id_is_not_taken_for_a_repeated_release_or_detach(claimable: Api) -> None:
+    await claimable.claim("v", "a1", "write")
+    assert (await claimable.claim("v", "a", "release"))[0] == 404
+    assert (await claimable.do("DELETE", f"{VOLUME}/detach?node=node"))[0] == 404
+    assert (await claimable.do("DELETE", f"{VOLUME}/detach?node=gone"))[0] == 200
+    assert list((await claimable.get(VOLUME))[2]["WriteClaims"]) == ["a1"]
+
+
+async def test_racing_releases_all_succeed(claimable: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    await claimable.claim("v", "a1", "write")
+    submit, both = claimable.registry.submit, asyncio.Barrier(2)
+
+    async def together(*arguments: Any) -> Any:
+        await both.wait()
+        return await submit(*arguments)
+
+    monkeypatch.setattr(claimable.registry, "submit", together)
+    answers = await asyncio.gather(*(claimable.claim("v", "a1", "release") for _ in range(2)))
+    assert [status for status, _ in answers] == [200, 200]
 
 
 async def test_a_release_with_a_state_tells_how_far_it_has_come(claimable: Api) -> None:

@@ -88,8 +88,10 @@ async def test_a_filter_chooses_rows_of_every_list(
 )
 async def test_a_filter_sees_who_holds_a_volume(api: Api, expression: str) -> None:
     await api.report_node()
-    await api.register("v", "w", RequestedTopologies={"Required": [{"Segments": {"zone": "z2"}}]})
-    await api.register("u", RequestedTopologies={"Required": [{"Segments": {"zone": "z1"}}]})
+    offered = [{"AccessMode": "multi-node-multi-writer", "AttachmentMode": "file-system"}]
+    for zone, volumes in (("z2", "vw"), ("z1", "u")):
+        request = {"Required": [{"Segments": {"zone": zone}}]}
+        await api.register(*volumes, RequestedCapabilities=offered, RequestedTopologies=request)
     await api.allocate("a1")
     status, claimed = await api.claim("v", "a1", "write")
     assert status == 200, claimed
@@ -230,7 +232,7 @@ async def test_allocations_come_as_they_were_made_and_under_a_prefix_by_id(api: 
 
 async def test_fields_of_allocations_are_chosen(api: Api) -> None:
     await fill(api)
-    (item,) = (await api.get("/v1/allocations?prefix=w2"))[2]
+    (item,) = (await api.get("/v1/allocations?prefix=w2&resources=false"))[2]
     assert (item["TaskStates"], "AllocatedResources" in item) == ({"t": {"State": "dead"}}, False)
     (item,) = (await api.get("/v1/allocations?prefix=w2&resources=true&task_states=false"))[2]
     assert (item["TaskStates"], item["AllocatedResources"]) == (None, {"Cpu": 1})

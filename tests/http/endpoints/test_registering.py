@@ -93,7 +93,9 @@ async def test_a_risk_that_a_user_should_know_is_warned_of(api: Api) -> None:
         "too: two writers of one disk destroy each other's data, and claims on one volume don't count for the other\n"
         '* volume "w": access mode "single-node-reader" is none of CSI\'s, and is read as "single-node-reader-only"'
     )
-    _, answer = await put(api, volume("v", ExternalID="", RequestedTopologies=request))
+    _, answer = await put(
+        api, volume("v", ExternalID="", RequestedTopologies=request, RequestedCapabilities=[mode], **unused)
+    )
     assert '* volume "v": its topology request is ignored: a volume that exists stays where' in answer["Warnings"]
     await api.report_node(Healthy=False)
     _, answer = await put(api, volume("x"))

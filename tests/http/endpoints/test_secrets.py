@@ -90,7 +90,7 @@ async def test_a_release_gets_none(api: Api, state: int, who: str) -> None:
 @pytest.mark.parametrize("mode", ["release", 2])
 @pytest.mark.parametrize("allocation_id", ["nonexistent", "alloc-default", "alloc-prod"])
 @pytest.mark.parametrize("who", ["node", "token", "management"])
-async def test_a_release_of_nothing_says_so_and_moves_nothing(
+async def test_a_release_of_nothing_shows_no_secrets_and_moves_nothing(
     api: Api, mode: Any, allocation_id: str, who: str
 ) -> None:
     caller = {"node": NODE, "token": with_token(client(api, 1, MOUNTS_PROD)), "management": with_token(MANAGEMENT)}[who]
@@ -98,10 +98,7 @@ async def test_a_release_of_nothing_says_so_and_moves_nothing(
     for state in (None, 0, 1, 3):
         asked = body(mode, allocation_id, NodeID="n1", State=state)
         status, answer = await put(api, IN_PROD, asked, **caller)
-        assert (status, answer) == (
-            404,
-            f"nothing to release: allocation {allocation_id} has no claim on volume of-prod",
-        )
+        assert (status, shows_secrets(answer), answer["Secrets"]) == (200, False, None)
     assert api.registry.state.index == index  # nor does it cost an entry of the log
 
 

@@ -140,7 +140,8 @@ async def test_a_detach_finds_nothing_to_release_and_says_what_is_missing(api: A
     await api.report_node()
     await api.register("v")
     nothing = "nothing to detach: nothing on node node-1 has a claim on volume v"
-    assert (await api.do("DELETE", "/v1/volume/csi/v/detach?node=node-1"))[::2] == (404, nothing)
+    status, headers, _ = await api.do("DELETE", "/v1/volume/csi/v/detach?node=node-1")
+    assert (status, headers["X-Volstore-Warning"]) == (200, nothing)
     assert (await api.do("DELETE", "/v1/volume/csi/w/detach?node=node-1"))[::2] == (404, "volume not found: w")
     assert (await api.do("DELETE", "/v1/volume/csi/v/detach"))[::2] == (400, "detach requires node ID")
 

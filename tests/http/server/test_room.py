@@ -149,10 +149,12 @@ async def test_nobody_can_send_a_batch_that_holds_every_member(
         (NODE_SECRET, "Allocations", [stub(id, NodeID="n1", Other=much) for id in ids]),
     ):
         path, body = f"/v1/{name.lower()}", json.dumps({name: rows}, ensure_ascii=escaped).encode()
-        for caller in (secret, MANAGEMENT):
-            status, _, text = await api.do("PUT", path, data=BytesIO(body), **with_token(caller))
-            assert status == 413
-            (advice,) = re.findall(rf"{name}: a batch may store \d+ {what}.*: send (\d+) at once", text)
+        status, _, text = await api.do("PUT", path, data=BytesIO(body), **with_token(secret))
+        assert status == 413
+        (advice,) = re.findall(rf"{name}: a batch may store \d+ {what}.*: send (\d+) at once", text)
+        index = api.registry.state.index
+        assert (await api.do("PUT", path, data=BytesIO(body), **with_token(MANAGEMENT)))[0] == 200
+        assert api.registry.state.index >= index + 4  # in pieces
         fewer = json.dumps({name: rows[: int(advice)]}).encode()
         assert (await api.do("PUT", path, data=BytesIO(fewer), **with_token(MANAGEMENT)))[0] == 200
 

@@ -47,12 +47,14 @@ from volstore.core.commands import (
     MergeVolumes,
     PutAllocations,
     PutNode,
+    PutVolumes,
     RegisterVolumes,
     ReleaseClaim,
     ReportAllocations,
     RestorePiece,
     SetNodeStatus,
     StoreAllocations,
+    StoreAllocationsV2,
     TakeClaim,
     UpdateVolumes,
     UseVolume,
@@ -67,6 +69,7 @@ from volstore.core.nodes.commands import (
     ReportNode,
     SetEligibility,
     UpdateDrain,
+    UpdateDrainV2,
 )
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -108,6 +111,15 @@ def _update(state: State, rights: Rights, command: UpdateVolumes) -> bool:
     """Sending secrets to another place needs the right to see them."""
     return _merge(state, rights, command) and all(
         _may_mount(rights, volume.namespace) for volume in command.volumes if moves_kept_secrets(state, volume)
+    )
+
+
+def _put_volumes(state: State, rights: Rights, command: PutVolumes) -> bool:
+    """As for UpdateVolumes, if it keeps secrets."""
+    return _merge(state, rights, command) and all(
+        _may_mount(rights, volume.namespace)
+        for volume in (command.volumes if command.keep_secrets else ())
+        if moves_kept_secrets(state, volume, command.empty.get((volume.namespace, volume.id), ()))
     )
 
 
@@ -263,6 +275,7 @@ ALLOWED: dict[type, Callable[[State, Rights, Any], bool]] = {
     RegisterVolumes: _register,
     MergeVolumes: _merge,
     UpdateVolumes: _update,
+    PutVolumes: _put_volumes,
     DeregisterVolume: _deregister,
     ClaimVolume: _claim,
     TakeClaim: _claim,
@@ -275,6 +288,7 @@ ALLOWED: dict[type, Callable[[State, Rights, Any], bool]] = {
     ReportNode: _put_node,
     DescribeNode: _put_node,
     UpdateDrain: _operate_node,
+    UpdateDrainV2: _operate_node,
     SetEligibility: _operate_node,
     PutHostVolume: _put_host_volume,
     DeleteHostVolume: _delete_host_volume,
@@ -292,6 +306,7 @@ ALLOWED: dict[type, Callable[[State, Rights, Any], bool]] = {
     PutAllocations: _put_allocations,
     ReportAllocations: _report_allocations,
     StoreAllocations: _report_allocations,
+    StoreAllocationsV2: _report_allocations,
     DeleteAllocation: _delete_allocation,
     BootstrapAcl: _once,
     OpenSession: _once,

@@ -19,6 +19,7 @@ from volstore.core.commands import (
     PutAllocations,
     ReportAllocations,
     StoreAllocations,
+    StoreAllocationsV2,
     SweepClaims,
     SweepNode,
 )
@@ -32,11 +33,13 @@ from volstore.core.history.changes import (
     NODE_REPORTED,
     SWEPT,
 )
+from volstore.core.nodes.commands import UpdateDrainV2
 
 CAUSES: dict[type, int] = {
     PutAllocations: ALLOCATION_ENDED,
     ReportAllocations: ALLOCATION_ENDED,
     StoreAllocations: ALLOCATION_ENDED,
+    StoreAllocationsV2: ALLOCATION_ENDED,
     DeleteNode: NODE_GONE,
     SweepNode: SWEPT,
     SweepClaims: SWEPT,
@@ -49,5 +52,6 @@ CAUSES: dict[type, int] = {
     FenceHost: NODE_FENCED,
     FenceHostV2: NODE_FENCED,
     DrainNode: NODE_DRAINED,
+    UpdateDrainV2: NODE_DRAINED,
     CancelOperation: CANCELLED,
 }

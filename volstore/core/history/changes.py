@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from volstore.core.frozen import Frozen
-from volstore.core.model import NOTHING, Claim, DatedVolume, Volume, dated
+from volstore.core.model import NOTHING, Claim, DatedVolume, StatedVolume, Volume, dated
 
 MOST_BYTES = 8 * 1024
 MOST_CLAIMS = 32
@@ -86,7 +86,7 @@ class Change(Frozen, frozen=True):
     came: bool = False
     fields: tuple[FieldMoved, ...] = ()
     claims: tuple[ClaimMoved, ...] = ()
-    row: DatedVolume | None = None
+    row: StatedVolume | None = None
     gone: bool = False
     cut: bool = False
 
@@ -116,7 +116,8 @@ def difference(context: Context, old: Volume, new: Volume | None, claimants: Col
     """The encoded change; None if there is nothing to record. `claimants` as in events.VolumeChanged."""
     index, date, at, cause, who = context.index, context.date, context.at, context.cause, context.who
     if new is None:
-        whole = _encode(Change(index, date, at, cause, who, row=replace(dated(old), secrets=NOTHING), gone=True))
+        row: Any = replace(dated(old), secrets=NOTHING)  # with the fields of its own level alone
+        whole = _encode(Change(index, date, at, cause, who, row=row, gone=True))
         return whole if len(whole) <= MOST_BYTES else _encode(Change(index, date, at, cause, who, gone=True, cut=True))
     before, after = astuple(old)[:_TOLD_COUNT], astuple(new)[:_TOLD_COUNT]
     fields = () if before == after else tuple(_fields_moved(before, after))

@@ -8,9 +8,9 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from volstore.core.history.changes import CanNotUndo, Change, undone
+from volstore.core.history.changes import CanNotUndo, Change, undone, values
 from volstore.core.history.table import BEGINNING, PLUGINS, RESTORES
-from volstore.core.model import DatedVolume, Key, Volume, dates
+from volstore.core.model import Capability, DatedVolume, Key, Volume, dates
 from volstore.core.state import State
 
 _by_index = attrgetter("index")
@@ -56,6 +56,17 @@ def end_of(state: State, namespace: str, id: str) -> Change | None:
         return own[-1] if own else None
     restores = state.recorder.table.changes(RESTORES)
     return next((restore for restore in restores if restore.index > own[-1].index), None)
+
+
+def modes_before_use(state: State, row: Volume) -> tuple[Capability, bool]:
+    """The modes that a row had before claims chose others, as far as its history goes, and whether that is whole."""
+    table, key = state.recorder.table, (row.namespace, row.id)
+    modes = {"access_mode": row.access_mode, "attachment_mode": row.attachment_mode}
+    for change in reversed(table.changes(key)):
+        for moved in change.fields if change.index > row.create_index else ():
+            if moved.name in modes and (known := values(moved)) is not None:
+                modes[moved.name] = known[0]
+    return Capability(**modes), BEGINNING not in table or table.forgotten(key) <= row.create_index
 
 
 def _last_plugin(own: list[Change]) -> str:

@@ -24,6 +24,7 @@ from volstore.core.nodes.commands import (
     ReportNode,
     SetEligibility,
     UpdateDrain,
+    UpdateDrainV2,
 )
 from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, LastDrain, NodePool, ReportedNode, reported
 from volstore.core.plugins import Agreed, follow_node
@@ -265,6 +266,7 @@ APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     ReportNode: _report_node,
     DescribeNode: _report_node,
     UpdateDrain: _update_drain,
+    UpdateDrainV2: _update_drain,
     EndDrain: _end_drain,
     SetEligibility: _set_eligibility,
     PutNodePool: _put_pool,

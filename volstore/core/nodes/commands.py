@@ -32,6 +32,10 @@ class UpdateDrain(Frozen, frozen=True, tag="update-drain"):
     meta: dict[str, str] = field(default_factory=dict)
 
 
+class UpdateDrainV2(UpdateDrain, frozen=True, tag="update-drain-v2"):
+    """As UpdateDrain, and the histories of the node's volumes name the drain as the cause."""
+
+
 class EndDrain(Frozen, frozen=True, tag="end-drain"):
     """End a drain if no claims are left on its node."""
 
@@ -55,4 +59,6 @@ class DeleteNodePool(Frozen, frozen=True, tag="delete-node-pool"):
     name: str
 
 
-NodeCommand = ReportNode | DescribeNode | UpdateDrain | EndDrain | SetEligibility | PutNodePool | DeleteNodePool
+NodeCommand = (
+    ReportNode | DescribeNode | UpdateDrain | UpdateDrainV2 | EndDrain | SetEligibility | PutNodePool | DeleteNodePool
+)

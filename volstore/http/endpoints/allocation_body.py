@@ -6,6 +6,7 @@ A Go client rejects a whole answer because of one field of a wrong type, so such
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -31,6 +32,7 @@ from volstore.http.json.shape import (
 )
 
 _UINT64_MAX = 2**64 - 1
+_DIGITS = re.compile("[0-9]{1,18}")
 _INDEXES = ("CreateIndex", "ModifyIndex")
 
 
@@ -91,6 +93,18 @@ class GoTimeKind:
         return self._time.schema()
 
 
+class NanosecondsKind:
+    """A duration as a number, or as its digits in a text: the Volumes API page has that. Stored as given."""
+
+    def read(self, value: object) -> object:
+        is_digits = isinstance(value, str) and _DIGITS.fullmatch(value)
+        _INT.read(int(str(value)) if is_digits else value)
+        return value
+
+    def schema(self) -> dict[str, Any]:
+        return {"anyOf": [_INT.schema(), {"type": "string", "pattern": f"^{_DIGITS.pattern}$"}]}
+
+
 class Checked:
     """An object stored as given, whose members of these names must be of these kinds. Go ignores the case of names (it
     reads `modifytime` as ModifyTime), so other spellings of a known name are refused.
@@ -129,6 +143,7 @@ _INT = Integer()
 _UINT = Integer(minimum=0, maximum=_UINT64_MAX)
 _BOOLEAN = Boolean()
 _TIME = GoTimeKind()
+_DELAY = NanosecondsKind()
 
 _TASK_EVENT = Checked(
     {
@@ -170,7 +185,7 @@ _TASK_STATE = Checked(
         "Events": ListOf(_TASK_EVENT),
     }
 )
-_RESCHEDULE_EVENT = Checked({"RescheduleTime": _INT, "PrevAllocID": _TEXT, "PrevNodeID": _TEXT, "Delay": _INT})
+_RESCHEDULE_EVENT = Checked({"RescheduleTime": _INT, "PrevAllocID": _TEXT, "PrevNodeID": _TEXT, "Delay": _DELAY})
 _TRANSITION = Checked({"Migrate": _BOOLEAN, "Reschedule": _BOOLEAN, "ForceReschedule": _BOOLEAN})
 _DEPLOYMENT = Checked({"Healthy": _BOOLEAN, "Timestamp": _TIME, "Canary": _BOOLEAN, "ModifyIndex": _UINT})
 

@@ -11,9 +11,10 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from volstore.core.acl.apply import name_errors
 from volstore.core.acl.callers import READ_JOB, Rights
 from volstore.core.allocation_rules import MOST_REFUSED, allocation_refusal, refused_parts_of
-from volstore.core.commands import Command, DeleteAllocation, StoreAllocations
+from volstore.core.commands import Command, DeleteAllocation, StoreAllocations, StoreAllocationsV2
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
 from volstore.core.model import Allocation
@@ -34,7 +35,9 @@ from volstore.http.registry import Contact
 from volstore.http.server.call import Call, path_disagrees
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import Absent, Question, Read, Write
+from volstore.http.server.pieces import Pieces
 from volstore.http.server.rights import Need, allows_somewhere, speaks_for_nodes
+from volstore.http.server.shares import has_quota
 from volstore.http.server.slices import next_slice
 from volstore.http.server.watch_topics import AllocationsTopic, AllocationTopic, Topic
 
@@ -116,7 +119,7 @@ def _list(call: Call) -> Question:
         query.text("prefix"),
         None if query.namespace == "*" else query.namespace,
         wanted(query, ALLOCATION),
-        query.field_flag("resources"),
+        query.field_flag("resources", True),
         query.field_flag("task_states", True),
         call.caller,
     )
@@ -130,7 +133,7 @@ def _put(call: Call) -> Command:
     path_id, allocation = call.new_id(_MISSING), read_allocation(call.body)
     if allocation.id not in ("", path_id):
         raise path_disagrees("allocation", path_id, allocation.id)
-    return StoreAllocations((_placed(call, replace(allocation, id=path_id)),))
+    return _storing(call, (_placed(call, replace(allocation, id=path_id)),))
 
 
 def _put_many(call: Call) -> Command:
@@ -146,7 +149,34 @@ def _put_many(call: Call) -> Command:
     if not sound:
         first, more = call.left_out[0][1], len(listed) - 1
         raise ApiError(400, f"{first}; {more} more are refused, and none was stored" if more else first)
-    return StoreAllocations(tuple(sound))
+    return _storing(call, tuple(sound))
+
+
+def _storing(call: Call, allocations: tuple[Allocation, ...]) -> StoreAllocations:
+    """Callers with a quota need namespaces that exist: each new name would give them another one."""
+    state = call.service.registry.state
+    unknown = sorted(name for name in {one.namespace for one in allocations} if state.namespace(name) is None)
+    if not unknown or any(map(name_errors, unknown)) or (call.caller.restricted and has_quota(call)):
+        return StoreAllocations(allocations)
+    call.remarks.append(f"namespace {quoted(unknown[0])} doesn't exist: its allocations can claim no volume yet")
+    return StoreAllocationsV2(allocations)
+
+
+async def _put_in_pieces(call: Call, command: Command, pieces: Pieces) -> Json:
+    assert isinstance(command, StoreAllocations)
+    sound, stored = {one.id: one for one in command.allocations}, []
+    for number, listed in enumerate(pieces.of(call.batch or ())):
+        await next_slice()
+        piece = replace(command, allocations=tuple(sound[one.id] for one in listed if one.id in sound))
+        refused = {id: why.text for id, why in refused_parts_of(call.service.registry.state, piece).items()}
+        piece = replace(piece, allocations=tuple(one for one in piece.allocations if one.id not in refused))
+        if piece.allocations:
+            refused |= _refused(call, piece, await pieces.write(number, piece), check=True)
+        call.left_out.extend(refused.items())
+        stored += [one.id for one in piece.allocations if one.id not in refused]
+    if not stored:
+        raise ApiError(400, f"{call.left_out[0][1]}; {len(call.left_out) - 1} more are refused, and none was stored")
+    return _reported(call, stored)
 
 
 def _is_short(command: Command) -> bool:
@@ -161,12 +191,12 @@ async def _sifted(call: Call, command: Command) -> Command:
     for start in range(0, len(command.allocations), _SIFTED_AT_ONCE):
         if start:
             await next_slice()
-        some = StoreAllocations(command.allocations[start : start + _SIFTED_AT_ONCE])
+        some = replace(command, allocations=command.allocations[start : start + _SIFTED_AT_ONCE])
         refused |= refused_parts_of(call.service.registry.state, some)
     if not MOST_REFUSED < len(refused) < len(command.allocations):
         return command
     call.left_out.extend((id, refusal.text) for id, refusal in refused.items())
-    return StoreAllocations(tuple(one for one in command.allocations if one.id not in refused))
+    return replace(command, allocations=tuple(one for one in command.allocations if one.id not in refused))
 
 
 def _sound(one: Listed, place: int, times: int) -> Allocation:
@@ -196,21 +226,27 @@ def _stored(call: Call, command: Command, outcome: Outcome) -> Json:
     """The stored allocations, and the others with their refusals."""
     if not isinstance(command, StoreAllocations):
         raise TypeError(f"{type(command).__name__} reports no allocations")
+    refused = _refused(call, command, outcome, check=call.caller.restricted or not _is_short(command))
+    call.left_out.extend(refused.items())
+    return _reported(call, [allocation.id for allocation in command.allocations if allocation.id not in refused])
+
+
+def _refused(call: Call, command: StoreAllocations, outcome: Outcome, *, check: bool) -> dict[str, str]:
+    """The refusals by ID. `check`: some may have been left out before the log. A repeated request gets the first one's
+    outcome, which doesn't name these."""
     refused, state = refused_parts(outcome), call.service.registry.state
-    # A repeated request gets the first one's outcome, which doesn't name what `fitting` and `_sifted` left out.
-    for one in command.allocations if call.caller.restricted or not _is_short(command) else ():
+    for one in command.allocations if check else ():
         row = state.allocation(one.id)
         if one.id not in refused and (row is None or row.modify_index < outcome.index):
-            why = refused_parts_of(state, StoreAllocations((one,))).get(one.id)
+            why = refused_parts_of(state, replace(command, allocations=(one,))).get(one.id)
             refused[one.id] = why.text if why else "it was refused at first, or deleted since: send a new request"
-    return Json(
-        encode(
-            ReportedView(
-                refused=[RefusedView(error=error, id=id) for id, error in (*call.left_out, *refused.items())],
-                stored=[allocation.id for allocation in command.allocations if allocation.id not in refused],
-            )
-        )
-    )
+    return refused
+
+
+def _reported(call: Call, stored: list[str]) -> Json:
+    if call.left_out:
+        call.remarks.append(f"{len(call.left_out)} allocation(s) of this report were not stored: see Refused")
+    return Json(encode(ReportedView([RefusedView(error=error, id=id) for id, error in call.left_out], stored)))
 
 
 def _delete(call: Call) -> Command:
@@ -260,6 +296,7 @@ PUT_MANY = Write(
     batch=MANY,
     command=_put_many,
     fitting=fitting,
+    in_pieces=_put_in_pieces,
     complete=_sifted,
     is_complete=_is_short,
     render=_stored,

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from msgspec import Struct
@@ -13,6 +15,8 @@ from volstore.core.commands import Command, DetachVolume, ReleaseClaim, UseVolum
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
 from volstore.core.model import READY_TO_FREE, RELEASE, TAKEN
+from volstore.core.modes_of_use import check_use, is_used_as_stored
+from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.http.endpoints.claim_wait import attachment_of, until_attached
 from volstore.http.endpoints.kinds import IDENTIFIER, NAME
@@ -54,7 +58,7 @@ class ClaimRequest(Struct, frozen=True):
     mode: int | None = None
     state: int | None = None
     path: str = ""
-    force: bool = False
+    force: bool | None = None
     access_mode: str = ""
     attachment_mode: str = ""
     share: bool = False
@@ -76,7 +80,7 @@ REQUEST = _RequestKind(
         "Mode": ("mode", ModeKind()),
         "State": ("state", Nullable(Integer(minimum=TAKEN, maximum=READY_TO_FREE))),
         "Path": ("path", Text(longest=1024)),
-        "Force": ("force", Boolean()),
+        "Force": ("force", Nullable(Boolean())),
         "AccessMode": ("access_mode", NAME),
         "AttachmentMode": ("attachment_mode", NAME),
         "Share": ("share", Boolean()),
@@ -94,9 +98,8 @@ def _claim(call: Call) -> Command:
     if asked.mode == RELEASE:
         if wait is not None:
             raise ApiError(400, "validation: wait is for claims to read or write: a release is answered at once")
-        return ReleaseClaim(
-            namespace, id, asked.allocation_id, READY_TO_FREE if state is None else state, asked.node_id, asked.force
-        )
+        state = READY_TO_FREE if state is None else state
+        return ReleaseClaim(namespace, id, asked.allocation_id, state, asked.node_id, bool(asked.force))
     if state not in (None, TAKEN):
         raise ApiError(400, f"validation: claim state {state} is for releases: a claim begins as 0 (taken)")
     fields = (
@@ -109,7 +112,32 @@ def _claim(call: Call) -> Command:
         asked.access_mode,
         asked.attachment_mode,
     )
-    return UseVolumeV2(*fields, asked.share, asked.resume) if asked.share or asked.resume else UseVolume(*fields)
+    known = call.service.registry.state
+    return UseVolumeV2(*fields, asked.share, asked.resume, is_used_as_stored(known, known.volume(namespace, id)))
+
+
+def _foreseen(state: State, command: Command) -> Refusal | None:
+    """A claim `as_stored` is checked in full: its older form checks less."""
+    if not (isinstance(command, UseVolumeV2) and command.as_stored):
+        return foreseen_refusal(state, command)
+    used = check_use(state, command)
+    return used if isinstance(used, Refusal) else None
+
+
+def _released_already(call: Call, command: Command, refusal: str) -> bool:
+    """A release may be repeated. Two callers need the 404: the command line then looks for the claimant whose ID begins
+    with the given one, and a node agent, which always names `Force`, would wait for work that never comes."""
+    if not isinstance(command, ReleaseClaim) or not refusal.startswith("nothing to release"):
+        return False
+    state, id = call.service.registry.state, command.allocation_id
+    volume = state.volume(command.namespace, command.id)
+    claimants = chain(volume.read_claims, volume.write_claims, volume.past_claims) if volume else ()
+    is_short = state.allocation(id) is None and _begins_any(id, claimants)
+    return not is_short and read_json(call.body, REQUEST).force is None
+
+
+def _begins_any(short: str, ids: Iterable[str]) -> bool:
+    return any(id.startswith(short) and id != short for id in ids)
 
 
 def _claimed(call: Call, command: Command, outcome: Outcome) -> Json:
@@ -147,6 +175,18 @@ def _detach(call: Call) -> Command:
     return DetachVolume(call.query.namespace, call.path_id(MISSING_ID), node_id)
 
 
+def _detached_already(call: Call, command: Command, refusal: str) -> bool:
+    """A detach may be repeated. A claiming node's name, or the beginning of its ID, needs the 404, as in a release."""
+    if not isinstance(command, DetachVolume) or not refusal.startswith("nothing to detach"):
+        return False
+    state, id = call.service.registry.state, command.node_id
+    volume = state.volume(command.namespace, command.id)
+    if volume is None or state.node(id) is not None:
+        return True
+    nodes = state.claimed_nodes(volume)
+    return not _begins_any(id, nodes) and all(node.name != id for node in filter(None, map(state.node, nodes)))
+
+
 def _may_claim(call: Call, state: State, rights: Rights) -> bool:
     if rights.node_secret_hash:
         return True
@@ -162,7 +202,8 @@ CLAIM = Write(
     statuses=(404,),
     body=REQUEST,
     command=_claim,
-    foresee=foreseen_refusal,
+    foresee=_foreseen,
+    done_already=_released_already,
     settled=until_attached,
     render=_claimed,
 )
@@ -173,5 +214,6 @@ DETACH = Write(
     statuses=(404,),
     command=_detach,
     foresee=nothing_to_detach,
+    done_already=_detached_already,
     render=no_body,
 )

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from volstore.bexpr.shapes import DYNAMIC, INT64, STRING, UINT64, Getter, Nullable, Record, Sequence, Shape, Table
-from volstore.core.model import Node, Plugin, Volume, dates
+from volstore.core.model import Node, Plugin, Volume, dates, shown_modes, shows_controller
 from volstore.core.nodes.rows import reported
 from volstore.http.endpoints.acl_views import AclPolicyItem, AclRoleView, AclTokenView
 from volstore.http.endpoints.filters import shape_of
@@ -47,13 +47,8 @@ def _of_plugin(name: str) -> Getter:
     return lambda row: get(row[1] or plugin_of(row[0]))
 
 
-def _while_used(name: str) -> Getter:
-    get = attrgetter(name)
-    return lambda row: get(row[0]) if row[0].in_use else ""
-
-
 def _controller_required(row: VolumeRow) -> bool:
-    return row[1] is not None and row[1].controller_required and row[1].present
+    return row[1] is not None and shows_controller(row[1])
 
 
 def _topologies(row: VolumeRow) -> list[TopologyView]:
@@ -62,12 +57,12 @@ def _topologies(row: VolumeRow) -> list[TopologyView]:
 
 def _requested_topologies(row: VolumeRow) -> TopologyRequestView | None:
     request = row[0].requested_topologies
-    return None if request is None else topology_request_view(request)
+    return None if request is None else topology_request_view(row[0], request)
 
 
 _COMPUTED: dict[str, Getter] = {
-    "access_mode": _while_used("access_mode"),
-    "attachment_mode": _while_used("attachment_mode"),
+    "access_mode": lambda row: shown_modes(row[0])[0],
+    "attachment_mode": lambda row: shown_modes(row[0])[1],
     "controller_required": _controller_required,
     "create_time": lambda row: dates(row[0])[0],
     "current_readers": lambda row: len(row[0].read_claims),

@@ -13,7 +13,9 @@ from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import DeleteNamespace, StoreNamespace
 from volstore.core.commands import Command
 from volstore.core.errors import ApiError
-from volstore.core.model import Choice, TaskRules
+from volstore.core.model import DEFAULT_NAMESPACE, Choice, TaskRules
+from volstore.core.queries import VolumeQuery
+from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.http.endpoints.acl_bodies import LINE
 from volstore.http.endpoints.filter_shapes import NAMESPACE
@@ -157,12 +159,24 @@ def _put_unnamed(call: Call) -> Command:
 def _checked(command: StoreNamespace) -> Command:
     refusal = namespace_refusal(command.name, command.description)
     if refusal is not None:
-        raise ApiError(*refusal)
+        raise ApiError(refusal.status, f"Invalid namespace {quoted(command.name)}: {refusal.text}")
     return command
 
 
 def _delete(call: Call) -> Command:
     return DeleteNamespace(call.path_id(_MISSING))
+
+
+def _stays(state: State, command: Command) -> Refusal | None:
+    """The refusals of a delete that Nomad's clients know by their words."""
+    assert isinstance(command, DeleteNamespace)
+    if command.name == DEFAULT_NAMESPACE:
+        return Refusal(400, "validation: can not delete default namespace")
+    volume = next(state.volumes(VolumeQuery(namespace=command.name)), None)
+    if volume is None:
+        return None
+    text = f"namespace {command.name} has volumes associated with it, {volume.id} among them: deregister them first"
+    return Refusal(409, text)
 
 
 def _sees(call: Call, state: State, rights: Rights) -> bool:
@@ -207,6 +221,7 @@ DELETE = Write(
     summary="Remove a namespace that holds nothing",
     statuses=(404,),
     command=_delete,
+    foresee=_stays,
     render=no_body,
     index_only=True,
 )

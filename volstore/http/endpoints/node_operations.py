@@ -12,7 +12,7 @@ from volstore.core.commands import Command, DeleteNode
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
 from volstore.core.model import Allocation
-from volstore.core.nodes.commands import EndDrain, SetEligibility, UpdateDrain
+from volstore.core.nodes.commands import EndDrain, SetEligibility, UpdateDrain, UpdateDrainV2
 from volstore.core.nodes.rows import Drain
 from volstore.core.state import State
 from volstore.http.endpoints.allocation_view import allocation_view
@@ -132,17 +132,17 @@ _AT_ONCE = -1_000_000_000
 def _drain(call: Call) -> Command:
     if call.query.text("enable"):  # the form of clients before Nomad 0.8, and of python-nomad today
         on = call.query.flag("enable")
-        return UpdateDrain(call.path_id(_MISSING), Drain(deadline=_AT_ONCE) if on else None, eligible=not on)
+        return UpdateDrainV2(call.path_id(_MISSING), Drain(deadline=_AT_ONCE) if on else None, eligible=not on)
     request = read_json(call.body, DRAIN_REQUEST)
     if not request.asks:
         raise ApiError(
             400, 'validation: missing DrainSpec: {"DrainSpec": {"Deadline": 0}} drains a node, null ends its drain'
         )
-    return UpdateDrain(_id(call, request.node_id), request.spec, request.eligible, request.meta)
+    return UpdateDrainV2(_id(call, request.node_id), request.spec, request.eligible, request.meta)
 
 
 def _undrain(call: Call) -> Command:
-    return UpdateDrain(call.path_id(_MISSING), eligible=True)
+    return UpdateDrainV2(call.path_id(_MISSING), eligible=True)
 
 
 def _end_if_done(state: State, command: Command) -> Command | None:

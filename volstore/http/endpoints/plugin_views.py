@@ -9,7 +9,7 @@ from typing import Any
 from volstore.core.acl.callers import READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.instances import effective
-from volstore.core.model import Allocation, Fingerprint, Node, Plugin, dates
+from volstore.core.model import Allocation, Fingerprint, Node, Plugin, dates, shows_controller
 from volstore.core.state import State
 from volstore.http.endpoints.large_views import Render, encoded, stubs
 from volstore.http.endpoints.node_views import FingerprintView, fingerprint_view
@@ -66,7 +66,7 @@ class PluginView(View):
 
 def plugin_item(plugin: Plugin) -> PluginItem:
     return PluginItem(
-        controller_required=plugin.controller_required,
+        controller_required=shows_controller(plugin),
         controllers_expected=plugin.controllers_expected,
         controllers_healthy=plugin.controllers_healthy,
         create_index=plugin.create_index,
@@ -107,7 +107,7 @@ def _without_instances(
     return PluginView(
         allocations=None,
         controller_jobs=_jobs(controllers, by_id),
-        controller_required=plugin.controller_required,
+        controller_required=shows_controller(plugin),
         controllers={},
         controllers_expected=plugin.controllers_expected,
         controllers_healthy=plugin.controllers_healthy,

@@ -7,13 +7,13 @@ from operator import attrgetter
 
 from msgspec import Struct
 
-from volstore.core.errors import ApiError
 from volstore.core.state import State
 from volstore.http.endpoints.filter_shapes import PLUGIN
 from volstore.http.endpoints.paging import Asked, Order, answer, wanted
 from volstore.http.endpoints.plugin_views import PluginItem, PluginView, plugin_item, plugin_view
 from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.replies import Json, Reply
+from volstore.http.json.shape import printable
 from volstore.http.registry import Contact
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Absent, Question, Read
@@ -60,8 +60,8 @@ def _list(call: Call) -> Question | Reply:
     want = wanted(call.query, PLUGIN)
     kind = call.query.text("type")
     if kind not in ("", "csi"):
-        raise ApiError(404, "resource not found")
-    return ListPlugins(call.query.text("prefix"), want) if kind else Reply(json=Json(b"[]"))
+        call.remarks.append(f'there are no plugins of type "{printable(kind, 64)}": the type is csi')
+    return ListPlugins(call.query.text("prefix"), want) if kind == "csi" else Reply(json=Json(b"[]"))
 
 
 def _read(call: Call) -> Question:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
 from msgspec import structs
 
 from volstore.core.errors import ApiError
-from volstore.core.model import Volume
+from volstore.core.model import KEPT_EMPTY, Volume
 from volstore.http.endpoints.kinds import (
     CAPABILITY,
     IDENTIFIER,
@@ -26,6 +28,33 @@ from volstore.http.json.shape import Integer, Kind, ListOf, Misshapen, Nullable,
 from volstore.http.json.typed import Typed
 
 
+class WithEmpty(Volume, frozen=True):
+    """A volume that was given with empty lists or maps, which mean something else than absent ones. `empty`: their
+    names, as in PutVolumes."""
+
+    empty: tuple[str, ...] = ()
+
+
+_MAY_BE_EMPTY = {
+    "context": "context",
+    "parameters": "parameters",
+    "topologies": "topologies",
+    "requestedtopologies.required": "required",
+    "requestedtopologies.preferred": "preferred",
+    "mountoptions.mountflags": "mount_flags",
+}
+_HAS_EMPTY_LIST = re.compile(rb'(?:Required|Preferred|MountFlags)"\s*+:\s*+\[\s*+]').search
+_HAS_EMPTY_FIELD = re.compile(rb'"(?:Context|Parameters|Topologies)"\s*+:\s*+[\[{]\s*+[]}]').search
+
+
+def _empty_in(value: dict[str, Any], around: str = "") -> Iterator[str]:
+    for name, member in value.items():
+        if member in ([], {}) and (found := _MAY_BE_EMPTY.get(around + name.lower())):
+            yield found
+        elif isinstance(member, dict) and not around and name.lower() in ("requestedtopologies", "mountoptions"):
+            yield from _empty_in(member, f"{name.lower()}.")
+
+
 class _VolumeKind(Object[Volume]):
     """A volume in the list; null is refused."""
 
@@ -34,7 +63,12 @@ class _VolumeKind(Object[Volume]):
     def read(self, value: object) -> Volume:
         if value is None:
             raise Misshapen("missing volume definition: expected an object, got null")
-        return Object.read(self, value)
+        volume = Object.read(self, value)
+        empty = tuple(sorted(_empty_in(value))) if isinstance(value, dict) else ()
+        if not volume.access_mode:  # only a volume with top-level modes loses fields so
+            empty = tuple(name for name in empty if name in KEPT_EMPTY)
+        fields: tuple[Any, ...] = (*structs.astuple(volume), empty) if empty else ()
+        return WithEmpty(*fields) if empty else volume
 
 
 _BESIDE = ("PolicyOverride", *REQUESTS)
@@ -144,8 +178,8 @@ def read_volumes(body: bytes) -> tuple[Volume, ...]:
     """The volumes in the body of a register. Only their form is checked. Raises InvalidBody. The text for a missing
     definition begins like Nomad's, as clients look for it.
     """
-    typed = _typed.read(body) if in_one_turn(body) else None
-    if typed is not None:
+    typed = _typed.read(body) if in_one_turn(body) and not _HAS_EMPTY_LIST(body) else None
+    if typed is not None and not (any(volume.access_mode for volume in typed) and _HAS_EMPTY_FIELD(body)):
         return typed
     try:
         return read_json(body, REGISTER)

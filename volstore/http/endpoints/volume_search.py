@@ -10,7 +10,7 @@ from collections import Counter
 from contextlib import AbstractAsyncContextManager, nullcontext
 
 from volstore.core.errors import ApiError
-from volstore.core.model import Plugin, Volume, dates
+from volstore.core.model import Plugin, Volume, dates, shown_modes, shows_controller
 from volstore.core.queries import VolumeQuery, claimed_nodes
 from volstore.core.state import State
 from volstore.http.endpoints.lists import Page, rows_of_one_moment
@@ -165,10 +165,10 @@ def _found(volume: Volume, plugin: Plugin | None, holders: list[HolderView] | No
     shown = plugin or Plugin(id=volume.plugin_id, provider=volume.provider)
     created, modified = dates(volume)
     return FoundVolumeView(
-        access_mode=volume.access_mode if volume.in_use else "",
+        access_mode=shown_modes(volume)[0],
         access_modes=list(dict.fromkeys(offered.access_mode for offered in volume.requested_capabilities)),
         capacity=volume.capacity or volume.requested_capacity_min,
-        controller_required=shown.controller_required and shown.present,
+        controller_required=shows_controller(shown),
         controllers_expected=shown.controllers_expected,
         controllers_healthy=shown.controllers_healthy,
         create_time=created,

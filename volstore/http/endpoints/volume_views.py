@@ -11,7 +11,22 @@ from msgspec.structs import astuple, replace
 
 from volstore.core.alike import remembering
 from volstore.core.merging import REDACTED
-from volstore.core.model import Allocation, Capability, Claim, Plugin, Topology, TopologyRequest, Volume, dates
+from volstore.core.model import (
+    KEPT_EMPTY,
+    Allocation,
+    Capability,
+    Claim,
+    MountOptions,
+    Plugin,
+    Topology,
+    TopologyRequest,
+    Volume,
+    dates,
+    given_empty,
+    is_top_level,
+    shown_modes,
+    shows_controller,
+)
 from volstore.core.state import State
 from volstore.http.endpoints.allocation_view import stub_of
 from volstore.http.endpoints.node_views import TopologyView, topology_view
@@ -155,12 +170,12 @@ def plugin_of(volume: Volume) -> Plugin:
 def volume_item(volume: Volume, plugin: Plugin | None) -> VolumeItem:
     shown = plugin or plugin_of(volume)
     readers, writers, (created, modified) = volume.read_claims, volume.write_claims, dates(volume)
-    used = bool(readers or writers or volume.past_claims)
+    access, attachment = shown_modes(volume)
     # Arguments by position, in the order of the names, as in volume_view: a list may have 100,000 of them.
     return VolumeItem(
-        volume.access_mode if used else "",
-        volume.attachment_mode if used else "",
-        shown.controller_required and shown.present,
+        access,
+        attachment,
+        shows_controller(shown),
         shown.controllers_expected,
         shown.controllers_healthy,
         volume.create_index,
@@ -197,16 +212,17 @@ def volume_view(state: State, volume: Volume, plugin: Plugin | None, sees: Sees)
     request = volume.requested_topologies
     # A fast path for volumes without claims, which are most, above all in the answers to registers.
     readers, writers, past = volume.read_claims, volume.write_claims, volume.past_claims
-    used, options, (created, modified) = bool(readers or writers or past), volume.mount_options, dates(volume)
+    (access, attachment), (created, modified), empty = shown_modes(volume), dates(volume), given_empty(volume)
+    options = volume.mount_options
     # Arguments by position, in the order of the names: passing 37 by name would double the time for a view.
     return VolumeView(
-        volume.access_mode if used else "",
+        access,
         _claimants(state, volume, sees) if (readers or writers) and sees is not nobody else [],
-        volume.attachment_mode if used else "",
+        attachment,
         volume.capacity,
         volume.clone_id,
         volume.context,
-        shown.controller_required and shown.present,
+        shows_controller(shown),
         shown.controllers_expected,
         shown.controllers_healthy,
         volume.create_index,
@@ -215,9 +231,7 @@ def volume_view(state: State, volume: Volume, plugin: Plugin | None, sees: Sees)
         volume.id,
         volume.modify_index,
         modified,
-        _NO_OPTIONS
-        if options is None
-        else MountOptionsView(options.fs_type, [REDACTED] if options.mount_flags else None),
+        _NO_OPTIONS if options is None and not empty else _hidden_options(options or MountOptions(), empty),
         volume.name,
         volume.namespace,
         shown.nodes_expected,
@@ -232,7 +246,7 @@ def volume_view(state: State, volume: Volume, plugin: Plugin | None, sees: Sees)
         _capabilities(volume.requested_capabilities),
         volume.requested_capacity_max,
         volume.requested_capacity_min,
-        None if request is None else topology_request_view(request),
+        None if request is None else topology_request_view(volume, request),
         ZERO_TIME,  # resource_exhausted
         shown.schedulable,
         None,  # secrets
@@ -296,14 +310,30 @@ def claimed_volume_view(
         shown.access_mode, shown.attachment_mode = volume.access_mode, volume.attachment_mode
     if held:
         if (options := volume.mount_options) is not None:
-            shown.mount_options = MountOptionsView(options.fs_type, list(options.mount_flags) or None)
+            flags = list(options.mount_flags) or shown.mount_options.mount_flags
+            shown.mount_options = MountOptionsView(options.fs_type, flags)
         shown.secrets = volume.secrets
     return shown
 
 
+def _hidden_options(options: MountOptions, empty: tuple[str, ...]) -> MountOptionsView:
+    if options.mount_flags:
+        return MountOptionsView(options.fs_type, [REDACTED])
+    return MountOptionsView(options.fs_type, [] if "mount_flags" in empty else None)
+
+
+def topology_request_view(volume: Volume, request: TopologyRequest) -> TopologyRequestView:
+    """A list that wasn't given is null, as in today's Nomad. A volume with top-level modes always has both lists."""
+    return _request_view((request, KEPT_EMPTY if is_top_level(volume) else given_empty(volume)))
+
+
 @remembering
-def topology_request_view(request: TopologyRequest) -> TopologyRequestView:
-    return TopologyRequestView(_topologies(request.preferred) or None, _topologies(request.required) or None)
+def _request_view(given: tuple[TopologyRequest, tuple[str, ...]]) -> TopologyRequestView:
+    request, empty = given
+    return TopologyRequestView(
+        _topologies(request.preferred) if request.preferred or "preferred" in empty else None,
+        _topologies(request.required) if request.required or "required" in empty else None,
+    )
 
 
 @remembering

@@ -6,18 +6,18 @@ from dataclasses import replace as replaced
 from functools import partial
 
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, sees_allocation
 from volstore.core.attach.claiming import listed_refusal
-from volstore.core.commands import Command, DeregisterVolume, MergeVolumes, UpdateVolumes
+from volstore.core.commands import Command, DeregisterVolume, PutVolumes
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
-from volstore.core.merging import merge_form_refusal
+from volstore.core.merging import check_merge, merge_form_refusal
 from volstore.core.model import Key, Volume
 from volstore.core.queries import VolumeQuery
 from volstore.core.room import rewriting_refusal
-from volstore.core.rules import Refusal
+from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.http.endpoints import warnings
 from volstore.http.endpoints.crowded_volumes import crowded_view, weight_of_claims, without_claims
@@ -28,7 +28,7 @@ from volstore.http.endpoints.large_views import AT_ONCE_BYTES
 from volstore.http.endpoints.lists import Page, VolumeLists
 from volstore.http.endpoints.paging import NEXT, wanted
 from volstore.http.endpoints.views import encode
-from volstore.http.endpoints.volume_body import REGISTER, read_volumes
+from volstore.http.endpoints.volume_body import REGISTER, WithEmpty, read_volumes
 from volstore.http.endpoints.volume_changes import ChangesView
 from volstore.http.endpoints.volume_views import (
     AttachedVolumeView,
@@ -42,10 +42,12 @@ from volstore.http.endpoints.volume_views import (
 from volstore.http.json.parameters import BLOCKING, LISTING, WRITING
 from volstore.http.json.reader import PIECE_BYTES
 from volstore.http.json.replies import Json, Reply
+from volstore.http.json.shape import printable
 from volstore.http.registry import Contact
 from volstore.http.server.call import Call, path_disagrees
 from volstore.http.server.caller import Denied, HttpCaller
 from volstore.http.server.declaration import Absent, Local, Question, Read, Write
+from volstore.http.server.pieces import Pieces
 from volstore.http.server.rights import (
     EVERY,
     LIST_VOLUMES,
@@ -55,6 +57,7 @@ from volstore.http.server.rights import (
     nothing,
     visible_namespaces,
 )
+from volstore.http.server.slices import next_slice
 from volstore.http.server.watch_topics import Topic, VolumeTopic
 
 _EMPTY_LIST = b"[]"
@@ -124,7 +127,7 @@ def _list(call: Call) -> Question | Reply:
     if kind == "host":
         return list_host_volumes(call)
     if kind not in ("", "csi"):
-        raise ApiError(404, "resource not found")
+        call.remarks.append(f'there are no volumes of type "{printable(kind, 64)}": the types are csi and host')
     if query.given("node_pool"):
         raise ApiError(400, "validation: node_pool is of host volumes: ask with type=host")
     want = wanted(query, VOLUME)
@@ -171,7 +174,33 @@ def _register(call: Call) -> Command:
         volumes = (_named_by_path(volumes[0], call.ids[0]),)
     namespace = call.query.namespace
     placed = tuple([volume if volume.namespace else replace(volume, namespace=namespace) for volume in volumes])
-    return UpdateVolumes(placed) if call.query.flag("keep_secrets") else MergeVolumes(placed)
+    empty = {(volume.namespace, volume.id): volume.empty for volume in placed if isinstance(volume, WithEmpty)}
+    if empty:
+        placed = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in placed])
+    if_exists = 412 if call.only_if_absent else 409 if call.service.settings.strict_register else 0
+    return PutVolumes(placed, call.query.flag("keep_secrets"), if_exists, empty)
+
+
+async def _register_in_pieces(call: Call, command: Command, pieces: Pieces) -> Json:
+    """Check all volumes before any is written. Only a failure or another request can stop it halfway."""
+    assert isinstance(command, PutVolumes)
+    registry, seen, commands = call.service.registry, set[Key](), []
+    for volumes in pieces.of(command.volumes):
+        await next_slice()
+        keys = [(volume.namespace, volume.id) for volume in volumes]
+        empty = {key: command.empty[key] for key in keys if key in command.empty}
+        commands.append(piece := replace(command, volumes=tuple(volumes), empty=empty))
+        if twice := seen.intersection(keys):
+            raise ApiError(400, f"validation: volume id {quoted(min(twice)[1])} is given twice")
+        seen.update(keys)
+        refusal = check_merge(registry.state, piece) or rewriting_refusal(registry.state, piece)
+        if refusal is not None and not pieces.is_repeated:
+            raise ApiError(*refusal)
+    answer = _Registered(call)
+    for number, piece in enumerate(commands):
+        await pieces.write(number, piece)
+        answer.add(piece)
+    return answer.json(pieces.index)
 
 
 def _named_by_path(volume: Volume, path_id: str) -> Volume:
@@ -197,36 +226,55 @@ def _has_modes(volume: Volume) -> bool:
 
 
 def _registered(call: Call, command: Command, outcome: Outcome) -> Json:
-    """The volumes as in reads, without those removed meanwhile."""
-    if not isinstance(command, (MergeVolumes, UpdateVolumes)):
+    if not isinstance(command, PutVolumes):
         raise TypeError(f"{type(command).__name__} registers no volumes")
-    state = call.service.registry.state
-    rights = _rights(call)
-    sees: Sees = nobody if rights is None else partial(sees_allocation, state, rights)
+    answer = _Registered(call)
+    answer.add(command)
+    return answer.json(outcome.index)
 
-    def visible(namespace: str) -> bool:
-        return rights is not None and rights.acl.allows_one(LIST_VOLUMES, namespace)
 
-    views, weight = [], 0
-    texts: list[tuple[str, str]] = []
-    for given in command.volumes:
-        row = state.volume(given.namespace, given.id)
-        if row is not None:
-            if row.in_use and weight <= AT_ONCE_BYTES:
-                weight += weight_of_claims(state, row)
-                if weight > AT_ONCE_BYTES:
+class _Registered:
+    """The answer to a register: the volumes as in reads, without those removed meanwhile."""
+
+    __slots__ = ("_call", "_texts", "_views", "_weight")
+
+    def __init__(self, call: Call) -> None:
+        self._call, self._weight = call, 0
+        self._views: list[bytes] = []
+        self._texts: list[tuple[str, str]] = []
+
+    def add(self, command: PutVolumes) -> None:
+        """Add the volumes of a command that was just applied."""
+        state, rights, texts = self._call.service.registry.state, _rights(self._call), self._texts
+        sees: Sees = nobody if rights is None else partial(sees_allocation, state, rights)
+        asked = self._call.query.text("namespace")
+
+        def visible(namespace: str) -> bool:
+            return rights is not None and rights.acl.allows_one(LIST_VOLUMES, namespace)
+
+        for given in command.volumes:
+            row = state.volume(given.namespace, given.id)
+            if row is None:
+                continue
+            if row.in_use and self._weight <= AT_ONCE_BYTES:
+                self._weight += weight_of_claims(state, row)
+                if self._weight > AT_ONCE_BYTES:
                     texts.insert(0, (row.id, "from here on this answer has no room for claims: a read shows them"))
-            if weight > AT_ONCE_BYTES and row.in_use:
+            if self._weight > AT_ONCE_BYTES and row.in_use:
                 view = without_claims(state, row, state.plugin_row(row.plugin_id))
             else:
                 view = volume_view(state, row, state.plugin_row(row.plugin_id), sees)
-            views.append(encode(view))
+            self._views.append(encode(view))
+            if asked not in ("", EVERY, row.namespace):
+                texts.append((row.id, warnings.other_namespace(row.namespace, asked)))
             for text in warnings.of(state, given, row, visible, view.schedulable):
-                texts.append((given.id, text))
-    return Json(
-        b'{"Index":%d,"KnownLeader":true,"LastContact":0,"NextToken":"","Volumes":[%b],"Warnings":%b}'
-        % (outcome.index, b",".join(views), encode(warnings.listed(texts)) if texts else b'""')
-    )
+                texts.append((row.id, text))
+
+    def json(self, index: int) -> Json:
+        return Json(
+            b'{"Index":%d,"KnownLeader":true,"LastContact":0,"NextToken":"","Volumes":[%b],"Warnings":%b}'
+            % (index, b",".join(self._views), encode(warnings.listed(self._texts)) if self._texts else b'""')
+        )
 
 
 def _rights(call: Call) -> Rights | None:
@@ -297,10 +345,12 @@ REGISTER_VOLUMES = Write(
     summary="Register volumes, all or none",
     answer=RegisteredView,
     parameters=("namespace", "keep_secrets", "index", "wait"),
+    statuses=(412,),
     body=REGISTER,
     batch=REGISTER,
     command=_register,
     foresee=rewriting_refusal,
+    in_pieces=_register_in_pieces,
     render=_registered,
 )
 REGISTER_ANY = replaced(REGISTER_VOLUMES, name="putVolumes")

@@ -31,6 +31,10 @@ BATCH_BYTES, BATCH_VALUES = 1024 * 1024, 20_000
 """The most bytes that a batch stores, and the most values in its maps and lists. Every member of the cluster decodes
 them in one turn of its loop. Text beyond ASCII takes longer there, and up to four bytes a character, so its row counts
 twice."""
+BULK_MEMBERS, BULK_WEIGHT = 50_000, 2_000_000
+"""The bounds of a batch that is written in pieces."""
+_PIECES_OF_A_BATCH = 4
+"""A piece ends once it has this fraction (1/n) of any bound of a batch."""
 _SURELY_LIGHT = PIECE_WEIGHT // 4
 """The length up to which a body can't weigh more than PIECE_WEIGHT."""
 
@@ -88,15 +92,25 @@ def in_one_turn(body: bytes) -> bool:
     return len(body) <= _SURELY_LIGHT or (len(body) <= PIECE_BYTES and weight_at_most(body) <= PIECE_WEIGHT)
 
 
-def read_batch(body: bytes, kind: Batch[T]) -> Generator[None, None, tuple[T, ...]]:
+def is_small_batch(body: bytes, kind: Batch[Any]) -> bool:
+    """Whether the body is certainly small enough for `read_json`, and has no more members than one command takes."""
+    return in_one_turn(body) and (len(body) <= _SURELY_LIGHT or body.count(b"{") <= kind.most)
+
+
+def read_batch(body: bytes, kind: Batch[T], cuts: list[int] | None = None) -> Generator[None, None, tuple[T, ...]]:
     """Read the members of a large body one by one. It yields after each, so that other tasks can run. The body without
     its list must be a valid document, too, and each member a small one. So the result is the same as from `read_json`.
     Raises InvalidBody, and ApiError 413 as soon as the members exceed BATCH_BYTES or BATCH_VALUES.
+
+    With `cuts`, a batch beyond the bounds of one command is read, too. `cuts` then gets the places where its further
+    pieces begin.
     """
     found, name = Outline(), kind.list_name
+    most, weight = (kind.most, BODY_WEIGHT) if cuts is None else (BULK_MEMBERS, BULK_WEIGHT)
     size = values = 0
+    begins = [(0, 0, 0)]  # of each piece: the members, bytes and values before it
     try:
-        yield from outline(body, found, BODY_WEIGHT, name, kind.most)
+        yield from outline(body, found, weight, name, most)
         around = _around(body, found, name)
         read: list[T] = []
         if around is body:
@@ -106,8 +120,12 @@ def read_batch(body: bytes, kind: Batch[T]) -> Generator[None, None, tuple[T, ..
             raise Misshapen(f"expected an object with the array {name}")
         kind.names.exact(envelope)
         for start, end in places(body, found, name, PIECE_BYTES):
-            if len(read) == kind.most:
-                raise too_many(f"more than {kind.most} elements", kind.most).inside(name)
+            if len(read) == most:
+                raise too_many(f"more than {most} elements", most).inside(name)
+            so_far = len(read), size, values
+            bounds = zip(so_far, begins[-1], (kind.most, BATCH_BYTES, BATCH_VALUES), strict=True)
+            if any((now - then) * _PIECES_OF_A_BATCH >= bound for now, then, bound in bounds):
+                begins.append(so_far)
             try:
                 read.append(_member(body, start, end, kind))
             except Misshapen as error:
@@ -116,12 +134,14 @@ def read_batch(body: bytes, kind: Batch[T]) -> Generator[None, None, tuple[T, ..
             times = 1 if text.isascii() and b"\\u" not in text else 2
             size += times * len(msgspec.msgpack.encode(read[-1]))
             values += times * kind.stored_values(read[-1], text)
-            if size > BATCH_BYTES or values > BATCH_VALUES:
+            if cuts is None and (size > BATCH_BYTES or values > BATCH_VALUES):
                 bound = f"{BATCH_BYTES} bytes" if size > BATCH_BYTES else f"{BATCH_VALUES} values"
                 if times > 1:
                     bound += ", and a row with text beyond ASCII counts twice"
                 raise ApiError(413, f"validation: {name}: a batch may store {bound}: send {len(read) - 1} at once")
             yield
+        if cuts is not None and (len(read) > kind.most or size > BATCH_BYTES or values > BATCH_VALUES):
+            cuts += [members for members, _, _ in begins[1:]]
         return tuple(read)
     except Misshapen as error:
         raise _invalid_body(error) from None

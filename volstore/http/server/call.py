@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Hashable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Any
@@ -80,6 +80,12 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     left_out: list[tuple[str, str]] = msgspec.field(default_factory=list)
     """The members of a batch that its command doesn't have: ID and refusal, for the answer."""
     audited: AuditedRequest = NOT_AUDITED
+    cuts: Sequence[int] = ()
+    """The places in `batch` where a further piece begins, if it is too large for one command (pieces.py)."""
+    only_if_absent: bool = False
+    """The request has `If-None-Match: *`."""
+    remarks: list[str] = msgspec.field(default_factory=list)
+    """Warnings for the answer."""
 
     def turn(self) -> Awaitable[None]:
         """Wait for the caller's turn, before costly work."""

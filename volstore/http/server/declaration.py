@@ -17,6 +17,7 @@ from volstore.http.json.replies import Json, Reply
 from volstore.http.json.shape import Batch, Kind
 from volstore.http.registry import Contact
 from volstore.http.server.call import Call
+from volstore.http.server.pieces import Pieces
 from volstore.http.server.rights import Rule, management
 from volstore.http.server.watch_topics import Topic
 
@@ -144,6 +145,10 @@ class Write(Endpoint):
     """Whether a command needs no `complete`, and so no barrier."""
     fitting: Callable[[Call, Command], Awaitable[Command]] | None = None
     """Leaves out the parts of a batch that their namespaces have no room for. Without it they refuse the whole."""
+    in_pieces: Callable[[Call, Command, Pieces], Awaitable[Json]] | None = None
+    """Writes a batch that is too large for one command, after a barrier, and makes the answer."""
+    done_already: Callable[[Call, Command, str], bool] | None = None
+    """Whether a refusal's text only says that there was nothing to do. The answer is then a success, with a warning."""
     settled: Callable[[Call, Command, Outcome], Awaitable[None]] | None = None
     always: ClassVar[tuple[str, ...]] = (*EVERYWHERE, *WRITING)
 

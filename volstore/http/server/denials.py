@@ -8,6 +8,7 @@ from volstore.http.json.parameters import Query
 from volstore.http.server.declaration import Endpoint
 from volstore.http.server.rights import EVERY, LIST_VOLUMES, Need
 
+_GONE = "404"
 _MANAGEMENT = "a management token"
 _NODES = 'node { policy = "write" }, or the secret of the node'
 _PLACES = f"{_NODES}, which places no new allocation"
@@ -63,8 +64,16 @@ def text_of(error: ApiError, endpoint: Endpoint, query: Query) -> str:
     return f"{error.text}: this takes {_words(endpoint, query.namespace)}"
 
 
+def never_as_gone(text: str) -> str:
+    """The text of an error other than 404. Terraform's provider forgets a volume if a failed read of it has these
+    digits anywhere, as in a name, an index or a request's ID."""
+    return text.replace(_GONE, "4.0.4")
+
+
 def _words(endpoint: Endpoint, namespace: str) -> str:
     where = "some namespace" if namespace == EVERY else f'namespace "{namespace}"'
+    if _GONE in namespace:
+        where = "the request's namespace"
     if endpoint.name in _OF:
         return _OF[endpoint.name].replace("{namespace}", where)
     need = endpoint.need

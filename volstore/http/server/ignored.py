@@ -153,9 +153,10 @@ class Ignored:
         ):
             raise ApiError(400, "validation: this takes no body: it concerns all claims on the node of ?node=ID")
 
-    def warn(self, reply: Reply) -> None:
-        """Name all that was ignored: in a header, and in the `Warnings` of an answer that has them."""
-        texts = self._texts
+    def warn(self, reply: Reply, remarks: list[str]) -> None:
+        """Name all that was ignored, and the endpoint's `remarks`: in a header, and in the `Warnings` of an answer that
+        has them."""
+        texts = [*remarks, *self._texts] if remarks else self._texts
         if self._fields:
             names = list(dict.fromkeys(name for name, _ in self._fields))
             texts = [*texts, f"the field {_quoted(names)} is unknown, and is ignored"]

@@ -56,6 +56,13 @@ def idempotency_keys(request: Incoming, query: Query) -> list[str]:
     return list(dict.fromkeys((*keys, token))) if token else list(keys)
 
 
+def wants_absence(request: Incoming) -> bool:
+    """Whether the request has `If-None-Match: *`. Other tags match nothing, as no answer has an ETag."""
+    if "If-None-Match" not in request.headers:
+        return False
+    return any(tag.strip(' \t"') == "*" for line in request.headers.getall("If-None-Match") for tag in line.split(","))
+
+
 async def idempotency_of(keys: list[str], request: Incoming, path: str, raw_query: str, body: bytes) -> Idempotency:
     """The client's key, with the hash of the whole request."""
     key = keys[0]

@@ -26,6 +26,7 @@ _REASONS = {
     408: "The body did not come in time",
     409: "In conflict with the present state",
     410: "The history doesn't reach back that far; the text says how far it does",
+    412: "The volume exists, and the request has If-None-Match: *",
     413: "The body is too large",
     429: "A limit of this node; nothing was done",
     501: "Not supported",
@@ -111,6 +112,9 @@ def _operation(route: Route, method: str, endpoint: Endpoint, schema_of: dict[st
                 "schema": {"type": "string", "minLength": 1, "maxLength": 255, "pattern": "^[!-~]+$"},
             }
         )
+    if 412 in endpoint.statuses:
+        describe = "`*`: the request is refused if a volume exists already."
+        parameters.append({"name": "If-None-Match", "in": "header", "description": describe, "schema": {"enum": ["*"]}})
     # PUT and POST may share an endpoint, but the operations' names must differ.
     name = f"{endpoint.name}ByPost" if method == "POST" and "PUT" in route.endpoints else endpoint.name
     operation: dict[str, Any] = {

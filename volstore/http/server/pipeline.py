@@ -31,6 +31,7 @@ from volstore.http.server.forward import on_leader
 from volstore.http.server.lanes import Lanes
 from volstore.http.server.limits import WRITTEN_A_SECOND, RequestRate, WaitersOfCallers
 from volstore.http.server.pace import LIGHT
+from volstore.http.server.pieces import Pieces
 from volstore.http.server.rights import prepare_rights
 from volstore.http.server.shares import has_quota, is_repeated, key_of
 
@@ -212,11 +213,20 @@ class Pipeline:
             await self._authorize_here(call, endpoint, command)
         if idempotency is not None and caller.restricted:
             idempotency = key_of(call, idempotency)
+        if call.cuts and endpoint.in_pieces is not None:
+            await registry.barrier(stale=False, deadline=_now() + settings.deadline)
+            await call.audited.attempted()
+            pieces = Pieces(call, idempotency)
+            with call.in_slices():
+                json = await endpoint.in_pieces(call, command, pieces)
+            return Reply(json=json, headers=freshness(pieces.index, _WRITTEN))
         leave = await self._enter(call, command) if caller.restricted and has_quota(call) else None
         try:
             if leave is not None and settings.namespace_bytes:
                 command = await self._within_quota(endpoint, call, command, idempotency)
             if endpoint.foresee is not None and endpoint.foresee(registry.state, command):
+                if (reply := await self._done_already(endpoint, call, command, idempotency)) is not None:
+                    return reply
                 await self._refuse_here(call, endpoint.foresee, command, idempotency)
             deadline = asyncio.get_running_loop().time() + settings.deadline
             if endpoint.unchanged is not None and endpoint.unchanged(registry.state, command):
@@ -242,7 +252,9 @@ class Pipeline:
         finally:
             if leave is not None:
                 leave()
-        if outcome.status != 200:
+        if outcome.status != 200 and endpoint.done_already and endpoint.done_already(call, command, outcome.text):
+            call.remarks.append(outcome.text)
+        elif outcome.status != 200:
             raise _refused(registry.state, command, outcome.status, outcome.text)
         if endpoint.then is not None and (more := endpoint.then(registry.state, command)) is not None:
             with contextlib.suppress(NoLeader):  # a later leader will do it
@@ -253,6 +265,23 @@ class Pipeline:
         if endpoint.index_only:
             headers = {"X-Nomad-Index": headers["X-Nomad-Index"]}
         return Reply(json=endpoint.render(call, command, outcome), headers=headers)
+
+    async def _done_already(
+        self, endpoint: Write, call: Call, command: Command, key: Idempotency | None
+    ) -> Reply | None:
+        """The answer to a write that finds nothing to do. It needs a barrier, and no entry of the log."""
+        if endpoint.foresee is None or endpoint.done_already is None:
+            return None
+        registry = call.service.registry
+        contact = await registry.barrier(stale=False, deadline=_now() + call.service.settings.deadline)
+        refusal = _foreseen(registry.state, endpoint.foresee, command, key)
+        if refusal is None or not endpoint.done_already(call, command, refusal.text):
+            return None
+        if call.caller.restricted:
+            _allow(call, endpoint, command, registry.state)
+        call.remarks.append(refusal.text)
+        index = registry.state.index
+        return Reply(json=endpoint.render(call, command, Outcome(index)), headers=freshness(index, contact))
 
     async def _enter(self, call: Call, command: Command) -> Callable[[], None]:
         """Wait for room in the caller's lane. The checks of a command come afterwards, as they are costly, too."""

@@ -23,7 +23,7 @@ from volstore.http.endpoints.console import CONSOLE
 from volstore.http.endpoints.lists import VolumeLists
 from volstore.http.endpoints.volume_cache import VolumeRenderer
 from volstore.http.json.parameters import Query
-from volstore.http.json.reader import PIECE_BYTES, in_one_turn, read_batch
+from volstore.http.json.reader import PIECE_BYTES, is_small_batch, read_batch
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.json.unknown import LENIENCE
 from volstore.http.registry import Registry
@@ -39,7 +39,7 @@ from volstore.http.server.caller import HttpCaller, secret_of
 from volstore.http.server.connection import Connection
 from volstore.http.server.crowds import HEALTH, has_costly_head, waits_first
 from volstore.http.server.declaration import Read, Write, is_noted
-from volstore.http.server.denials import text_of
+from volstore.http.server.denials import never_as_gone, text_of
 from volstore.http.server.ignored import Ignored
 from volstore.http.server.incoming import (
     Incoming,
@@ -51,6 +51,7 @@ from volstore.http.server.incoming import (
     receive,
     target_of,
     too_large,
+    wants_absence,
 )
 from volstore.http.server.leaderless import watch_for_leader
 from volstore.http.server.limits import RequestRate, WaitersOfCallers
@@ -206,6 +207,8 @@ class HttpServer:
                 text=f"internal error; the log of this node tells more under request id {request_id}",
                 headers={"X-Request-Id": request_id},
             )
+        if reply.text and reply.status != 404 and request.method == "GET" and path.startswith("/v1/volume/csi/"):
+            reply.text = never_as_gone(reply.text)
         if given and given == request_id:
             reply.headers = {**reply.headers, "X-Request-Id": request_id}
         audited.ended(reply, failure)
@@ -299,11 +302,25 @@ class HttpServer:
             if body:
                 LENIENCE.set(ignored)  # Each request has its own task, and so its own context.
             batch = None
-            if endpoint.batch is not None and not in_one_turn(body):
-                batch = await self._bodies.in_turns(read_batch(body, endpoint.batch))
+            cuts: list[int] = []
+            if endpoint.batch is not None and not is_small_batch(body, endpoint.batch):
+                has_all_rights = not restricted or caller.is_management(self._registry.state)
+                in_pieces = has_all_rights and isinstance(endpoint, Write) and endpoint.in_pieces is not None
+                batch = await self._bodies.in_turns(read_batch(body, endpoint.batch, cuts if in_pieces else None))
             elif endpoint.stepwise is not None and len(body) >= MUCH:
                 batch = (await self._bodies.in_turns(endpoint.stepwise(body)),)
-            call = Call(self._service, query, ids, body, origin, caller, batch=batch, audited=audited)
+            call = Call(
+                self._service,
+                query,
+                ids,
+                body,
+                origin,
+                caller,
+                batch=batch,
+                audited=audited,
+                cuts=cuts,
+                only_if_absent=wants_absence(request),
+            )
             idempotency = None
             if isinstance(endpoint, Write) and (keys := idempotency_keys(request, query)):
                 idempotency = await idempotency_of(keys, request, path, raw_query, body)
@@ -313,7 +330,7 @@ class HttpServer:
         finally:
             if share is not None:
                 share.give_back()
-        ignored.warn(reply)
+        ignored.warn(reply, call.remarks)
         if reply.json is not None and query.pretty:
             # The answer to a write is short, and must not be refused: the write is done.
             with call.in_slices() if isinstance(endpoint, Read) or method in ("GET", "HEAD") else nullcontext():

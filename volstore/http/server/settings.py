@@ -43,6 +43,8 @@ class HttpSettings:
     max_connections_per_client: int | None = None
     gzip_from: int = 1024
     ui: bool = True
+    strict_register: bool = False
+    """It is an error to register an existing volume."""
     names: frozenset[str] = frozenset()
     acl_enabled: bool = False
     metrics_require_token: bool = False
