@@ -11,6 +11,7 @@ from volstore.core import named
 from volstore.core.acl.commands import PutClusterKeys
 from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, NoteRecoveryV2, ReportHost, VolumeState
 from volstore.core.commands import (
+    AdoptLevel,
     AdvanceTime,
     BoundHistory,
     ClaimVolume,
@@ -23,7 +24,7 @@ from volstore.core.commands import (
 from volstore.core.frozen import Frozen
 from volstore.core.named import named_in
 
-OF_THE_CLUSTER = {AdvanceTime, BoundHistory, ConfirmHosts, NoteRecovery, NoteRecoveryV2, PutClusterKeys}
+OF_THE_CLUSTER = {AdoptLevel, AdvanceTime, BoundHistory, ConfirmHosts, NoteRecovery, NoteRecoveryV2, PutClusterKeys}
 
 
 @pytest.mark.parametrize("command", [kind for kind in get_args(Command) if kind not in OF_THE_CLUSTER])

@@ -1,6 +1,6 @@
 /**
- * One event stream for all tabs of a browser, in a SharedWorker. Browsers open at most six connections to a server, so
- * six tabs with their own streams would leave none for requests.
+ * One event stream for all tabs of a browser, in a SharedWorker. Browsers open at most six connections to a server: six
+ * streams would leave none for requests.
  *
  * A tab sends `{token, base}` and gets `{changed}` from a blocking query, which costs a busy server less than events
  * do. Once a tab adds `index`, the stream replaces the query, and tabs also get `{events}` (`whole`: all kept ones) and
@@ -12,20 +12,20 @@
  */
 
 const KEPT = 300
-/** The number of past events that a new tab gets at once. */
+/** Past events that a new tab gets. */
 const AGAIN = 1000
 /** Milliseconds between two requests. */
 const REFUSED = 30_000
-/** The same for a stream that was refused: the token may get the right later. */
+/** The same after a refusal: the token may get the right later. */
 const TOPICS = [
   ['*'],
   ['CSIVolume', 'Allocation', 'CSIPlugin', 'Node', 'Namespace'],
   ['CSIVolume', 'Allocation'],
   ['CSIVolume'],
 ]
-/** The topics to request, in this order until the token is allowed one; the first needs a management token. */
+/** Requested in this order until one is allowed; the first needs a management token. */
 
-/** By token, because each sees other events. @type {Map<string, Stream>} */
+/** By token: each sees other events. @type {Map<string, Stream>} */
 const streams = new Map()
 
 /** @param {MessagePort} port */
@@ -131,22 +131,16 @@ async function read(stream, body) {
   }
 }
 
-/**
- * The events of a line, without their payloads: pages request the data that they show.
- * @param {Stream} stream @param {any} line
- */
+/** A line's events without payloads: pages request what they show. @param {Stream} stream @param {any} line */
 function eventsOf(stream, line) {
   if (line.Index !== undefined) stream.index = line.Index
-  if (line.Missed)
-    return [
-      {
-        Topic: 'Missed',
-        Index: line.Index,
-        Summary: line.Missed.UnknownIndex
-          ? `this cluster has never had index ${line.Missed.UnknownIndex}: it is new, or has lost changes`
-          : `changes ${line.Missed.From} to ${line.Missed.To} are no longer kept here`,
-      },
-    ]
+  if (line.Missed) {
+    const { From, To, UnknownIndex } = line.Missed
+    const Summary = UnknownIndex
+      ? `this cluster has never had index ${UnknownIndex}`
+      : `changes ${From} to ${To} are no longer kept here`
+    return [{ Topic: 'Missed', Index: line.Index, Summary }]
+  }
   return (line.Events ?? []).map((/** @type {any} */ { Payload: _, FilterKeys: __, ...event }) => ({
     ...event,
     Time: line.Time,

@@ -1,6 +1,5 @@
 /**
- * The cluster's state on every page, as the page's server sees it: the leader, members that are behind, members that
- * are down.
+ * The cluster's state on every page, as its server sees it: the leader, and members that are behind or down.
  *
  * One visible tab requests it twice a second for all, which is cheaper than reading a volume. Its index shows
  * whether the page must be loaded again.
@@ -24,7 +23,9 @@ const CUT_OFF = 1000
 const SOON = 200
 /** Milliseconds without an answer until another member is asked. */
 const EVERY_WITHOUT_INDEX = 5000
-/** Milliseconds between two loads if the token may not see the index, which would show changes. */
+/** Milliseconds between two loads if the token may not see the index. */
+const LEADERLESS = 5000
+/** Milliseconds without a leader until others are asked. */
 const FAR_BEHIND = 1000
 /** Log entries. */
 
@@ -53,7 +54,7 @@ export async function watchCluster(tell) {
   let words = ''
   /** @type {Member | undefined} */
   let told
-  let [heard, overdue] = [Date.now(), 0]
+  let [heard, overdue, led] = [Date.now(), 0, Date.now()]
   function fallSilent() {
     silent = !document.hidden
     words = ''
@@ -71,6 +72,11 @@ export async function watchCluster(tell) {
         ;[heard, silent] = [contact.last, false]
         index = node.fsm_index
         contact.led = node.leader !== ''
+        if (contact.led) led = heard
+        else if (heard - led > LEADERLESS) {
+          led = heard
+          members.forEach(moveIfLed)
+        }
         for (const { server } of node.peers) if (server.http_address) members.set(server.name, server.http_address)
       } catch (error) {
         if (error instanceof Refused) {
@@ -95,6 +101,12 @@ function askNext() {
   const all = [...new Set([location.host, ...members.values()])]
   asked = all[(all.indexOf(asked) + 1) % all.length] ?? asked
   moveTo(asked)
+}
+
+/** @param {string} host */
+async function moveIfLed(host) {
+  const answer = await fetch(`//${host}/v1/status/leader`).catch(() => null)
+  if (answer?.ok && !contact.led) moveTo((asked = host))
 }
 
 /** @param {Peer} peer @returns {import('../words.js').State} */
@@ -147,10 +159,10 @@ export function clusterStrip() {
   )
 }
 
-/** The member that the page uses now, if it isn't the one that served it. */
+/** The member in use, if it isn't the one that served the page. */
 const elsewhere = () => asked !== location.host && node?.name
 
-/** The problem between page and cluster in words: how old the page is, or which member it uses now. */
+/** The problem in words: how old the page is, or which member it uses now. */
 function amiss() {
   const { lostSince: lost, last } = contact
   if (lost && !cutOff()) return ''
@@ -160,7 +172,7 @@ function amiss() {
   if (node && !node.leader)
     return `${node.name} knows of no leader. Writes wait until there is one, and what is shown may be old.`
   const moved = elsewhere()
-  return moved ? `The server that this page came from stopped answering. It goes on with ${moved}.` : ''
+  return moved ? `The server that this page came from is cut off. It goes on with ${moved}.` : ''
 }
 
 /**
