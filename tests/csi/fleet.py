@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 import signal
 import subprocess
 import sys
@@ -17,7 +16,7 @@ import pytest
 
 from tests import forked
 from tests.csi.driver import SECRET, Fault, Settings, alone_with, write_whole
-from tests.csi.world import DRIVER, PLUGIN, until
+from tests.csi.world import DRIVER, PLUGIN, remove_tree, until
 from tests.forked import Forked, Program
 from tests.process.agents import Agent, agents
 from volstore.cli import node_agent
@@ -247,7 +246,7 @@ class Fleet:
     def close(self) -> None:
         for host in self.hosts:
             host.close()
-        shutil.rmtree(self.root)
+        remove_tree(self.root)
 
 
 @contextlib.contextmanager

@@ -240,7 +240,15 @@ class World:
                 syscalls.unmount(point, detach=True)
         for device in loops_below(self.root, leaving=False):
             subprocess.run(["losetup", "--detach", device], check=True)
-        shutil.rmtree(self.root)
+        remove_tree(self.root)
+
+
+def remove_tree(root: Path) -> None:
+    """Also the sealed mount points of volumes that were still claimed."""
+    shutil.rmtree(root, ignore_errors=True)
+    if root.exists():
+        subprocess.run(["chattr", "-R", "-f", "-i", root], check=True)
+        shutil.rmtree(root)
 
 
 def loops_below(root: Path, *wrapper: str, leaving: bool = True) -> list[str]:

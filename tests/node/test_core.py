@@ -18,6 +18,7 @@ from volstore.node.steps import (
     BIND,
     CLEAN_UP,
     FORGET,
+    HIDE,
     MAKE_READ_ONLY,
     PUBLISH,
     STAGE,
@@ -27,6 +28,7 @@ from volstore.node.steps import (
     UNSTAGE,
     Step,
     next_step,
+    wanted,
 )
 from volstore.node.transitions import NOT_MOUNTED, Outcome, begin, bound, finish, loaded, rebuilt
 from volstore.node.work import Attachment, Claim
@@ -86,7 +88,7 @@ class World:
             del self.targets[step.item][1:]
         elif step.kind == MAKE_READ_ONLY:
             self.targets[step.item][-1] = mount("t", read_only=True)
-        elif step.kind == UNBIND:
+        elif step.kind in (UNBIND, HIDE):
             if outcome != CERTAIN:
                 return Outcome(UNKNOWN)
             self.paths[step.item] = []
@@ -103,6 +105,9 @@ def take(world: World, record: Record, step: Step, desired: Attachment | None, o
         assert shown.read_only or claim.mode != "read", "a user sees a writable mount where reading was claimed"
         world.paths.setdefault(step.item, []).append(shown)
         return begun
+    if step.kind == UNBIND and record.targets[step.item].path:
+        returning = [claim.path for claim in wanted(desired) if claim.allocation_id == step.item]
+        assert record.targets[step.item].path not in returning, "a claimed mount point was left writable"
     return finish(begun, step, world.perform(step, desired, begun, outcome, effect))
 
 
@@ -133,13 +138,13 @@ def run(random: Random, events: int) -> None:
             ["want", "step", "crash", "late", "stack", "reboot", "plugin"], [2, 12, 2, 1, 1, 0.3, 0.5]
         )[0]:
             case "want":
-                wanted = replace(
+                other = replace(
                     desired,
                     state=random.choice(["attaching", "attached", "attached", "attached", "leaving"]),
                     access_mode=random.choice(["single-node-writer", "multi-node-multi-writer"]),
                     claims=_claims(random),
                 )
-                desired = replace(wanted, claims=_all_listed(wanted, record))
+                desired = replace(other, claims=_all_listed(other, record))
             case "step":
                 outcome = CERTAIN if random.random() < 0.6 else random.choice(FAILURES)
                 step = next_step(desired, record, world.seen(), _plugin(stages, up))
@@ -217,13 +222,13 @@ def _settles(world: World, record: Record, desired: Attachment, stages: bool) ->
     return record
 
 
-def _all_listed(wanted: Attachment, record: Record) -> list[Claim]:
+def _all_listed(desired: Attachment, record: Record) -> list[Claim]:
     """A registry without losses lists all volumes of this node; unclaimed ones are released."""
-    claims = {claim.allocation_id: claim for claim in wanted.claims}
+    claims = {claim.allocation_id: claim for claim in desired.claims}
     for item, target in record.targets.items():
-        if item not in claims and target.progress.phase != ABSENT:
+        if item not in claims and (target.progress.phase != ABSENT or target.bound):
             claims[item] = Claim(allocation_id=item, namespace="default", volume_id="v", released=True)
-    if wanted.state == "leaving":
+    if desired.state == "leaving":
         return [replace(claim, released=True) for claim in claims.values()]
     return list(claims.values())
 

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import errno
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -16,7 +17,7 @@ from unittest import mock
 import pytest
 
 from tests.csi.driver import Fault
-from tests.csi.world import World, attachment, claim, needs_root, until
+from tests.csi.world import World, attachment, claim, needs_root, remove_tree, until
 from tests.node.test_leaving import _MAPS, container, mounted, release, running
 from volstore.node import mountinfo, namespaces, syscalls, users
 
@@ -96,9 +97,11 @@ def test_a_writer_in_a_lazily_unmounted_path_holds_the_volume(world: World, scri
     world.volume()
     path = mounted(world)
     with running("sh", "-ec", f"{script.format(path=path)}; echo; exec cat", sys.executable, _MAPS) as pid:
+        os.kill(world.agent_pid, signal.SIGSTOP)  # It would mount the path again at once.
         syscalls.unmount(str(path), detach=True)
-        path.rmdir()  # This ends the mount's copies in the namespaces of other tests.
+        remove_tree(path)  # This ends the mount's copies in the namespaces of other tests.
         path.mkdir()
+        os.kill(world.agent_pid, signal.SIGCONT)
         assert f"[{pid}]" in refusal(world)
     goes(world)
 

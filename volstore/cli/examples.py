@@ -54,6 +54,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     ),
     "node eligibility": ("volstore node eligibility -disable d5000001",),
     "node fence": ("volstore node fence d5000001 -reason 'power supply burnt'", "volstore node fence -off d5000001"),
+    "node wait": ("volstore node wait", "volstore node wait -wait=2m"),
     "node plugins": ("volstore node plugins -plugin=nfs=/run/nfs/csi.sock",),
     "node pool apply": ("volstore node pool apply fast.hcl",),
     "node pool delete": ("volstore node pool delete fast",),

@@ -15,6 +15,7 @@ from volstore.cli.node_plugins import node_plugins
 from volstore.cli.node_pool import pool
 from volstore.cli.node_repairs import COMMANDS as REPAIRS
 from volstore.cli.node_socket import own_node, own_node_id
+from volstore.cli.node_wait import node_wait
 from volstore.cli.output import Form, echo, failing, fields, only_match, table
 from volstore.cli.paging import Paging, list_options
 from volstore.cli.short_ids import matching_nodes
@@ -29,6 +30,7 @@ def node() -> None:
 
 node.add_command(node_plugins)
 node.add_command(pool)
+node.add_command(node_wait)
 for _command in (*COMMANDS, *DRAINS, *REPAIRS):
     node.add_command(_command)
 

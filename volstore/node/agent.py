@@ -25,6 +25,7 @@ from volstore.node.host import Host
 from volstore.node.journal import Journal
 from volstore.node.mountinfo import MountTable
 from volstore.node.mountwatch import MountWatch
+from volstore.node.nesting import Nesting
 from volstore.node.operations import Operations
 from volstore.node.paths import Paths, VolumeKey
 from volstore.node.plugins import Plugins
@@ -38,6 +39,7 @@ from volstore.node.steps import (
     STAGE,
     STAGING,
     TELL,
+    UNBIND,
     UNSTAGE,
     Step,
     is_hurried,
@@ -99,7 +101,8 @@ class Agent:
         self._clean_apart = clean_apart_seconds
         self._late_seconds = late_seconds
         self._worker = functools.partial(Worker, host, journal, call_seconds)
-        self._dead_mounts = DeadMounts(host, self._mount_again)
+        self._dead_mounts = DeadMounts(host, lambda: self.records, self._mount_again, lambda: self._to_report.set())
+        self._nesting = Nesting({}, {}, ())
         self._operations = Operations(
             self.plugins, reports, self._lock_for_controller, call_seconds=call_seconds, clock=clock
         )
@@ -177,6 +180,7 @@ class Agent:
         self._desired = desired
         taken = (VolumeKey(one.plugin_id, one.external_id) for one in work.revoked)
         self._revoked = {key: self._revoked.get(key, False) for key in taken}
+        self._nesting = Nesting(desired, self.records, self._revoked)
         self.work = work
         self._tell()
         self.reconcile()
@@ -266,7 +270,7 @@ class Agent:
         now = self._clock()
         record = self._without_ended_calls(key, volume, record)
         record = self._without_old_doubts(volume, record, seen)
-        resting = volume.resting(now)
+        resting = volume.resting(now) | self._nesting.waits(key, self.records, table)
         view = self.plugins.view(key.plugin_id)
         step = next_step(desired, record, seen, view, revoked=key in self._revoked, resting=resting)
         if isinstance(step, Step):
@@ -375,6 +379,10 @@ class Agent:
         if outcome.kind == CERTAIN:
             log.info("step_done", step=step.kind, plugin=key.plugin_id, volume=key.external_id, allocation=step.item)
             volume.pauses.pop(step.item, None)
+            if step.kind == PUBLISH:
+                self._dead_mounts.forget(key, step.item)
+            if step.kind in (BIND, UNBIND) and key in self._nesting:
+                self.reconcile()
             if step.kind == BIND and all(one is volume or one.task is None for one in self._volumes.values()):
                 self._awaited.set()
             if (progress := record.progress(step.item)) is not None and progress.clean:
@@ -399,7 +407,7 @@ class Agent:
                 continue
             # After this report, a restored registry may let other nodes make calls for the same disks.
             await self._operations.over(self.work.restored_index)
-            waits: dict[VolumeKey, dict[str, str]] = {key: volume.reasons() for key, volume in self._volumes.items()}
+            waits: dict[VolumeKey, dict[str, str]] = {key: self._reasons(key) for key in self._volumes}
             report = reporting.report(
                 self._host.table(),
                 self._host.paths,
@@ -457,8 +465,15 @@ class Agent:
 
     def waits(self, key: VolumeKey) -> Mapping[str, str]:
         """The reasons why a volume isn't in its desired state yet, in words."""
+        return self._reasons(key)
+
+    def _reasons(self, key: VolumeKey) -> dict[str, str]:
         volume = self._volumes.get(key)
-        return volume.reasons() if volume is not None else {}
+        return self._dead_mounts.about(key) | (volume.reasons() if volume is not None else {})
+
+    async def fault(self, allocation_id: str) -> str:
+        """Look now whether a published target can be used. Returns why not, or ""."""
+        return await self._dead_mounts.look_at(allocation_id)
 
     def awaited(self, key: VolumeKey) -> Awaited | None:
         """The call to a driver that a volume waits for."""

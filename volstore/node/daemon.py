@@ -29,13 +29,15 @@ from volstore.node.host_volumes import HostVolumes
 from volstore.node.identity import IdentityError, load_identity
 from volstore.node.journal import Journal, JournalError
 from volstore.node.mounting import Mounting
-from volstore.node.paths import Paths
+from volstore.node.paths import Paths, VolumeKey
 from volstore.node.place import Place, WrongPlace, machine
 from volstore.node.plugins import Plugins
 from volstore.node.registration import Registration
 from volstore.node.registry import Registry
+from volstore.node.reporting import PUBLISHED
 from volstore.node.settings import NodeSettings
 from volstore.node.sockets import make_room
+from volstore.node.steps import STAGING
 from volstore.trust import trusting
 
 _PR_SET_DUMPABLE = 4
@@ -104,6 +106,7 @@ async def run(settings: NodeSettings) -> None:
             "NodeID": identity.id,
             "Registered": registration.registered.is_set() and not registration.problem,
             "Problem": registration.problem,
+            "Missing": [*_missing(agent), *host_volumes.missing()],
             "Servers": list(settings.servers),
             "Plugins": [
                 {"ID": plugin.id, "Healthy": not plugin.why_not, "Description": plugin.why_not}
@@ -133,6 +136,26 @@ async def run(settings: NodeSettings) -> None:
         os.close(lock)
     for task in ended:
         _raise(task.exception())
+
+
+def _missing(agent: Agent) -> list[str]:
+    """Says which of the volumes that are claimed here can't be used yet."""
+    if agent.work is None or agent.seen is None:
+        return ["no server has said yet what is claimed here"]
+    usable = {
+        (VolumeKey(one.plugin_id, one.external_id), target.allocation_id)
+        for one in agent.seen.attachments
+        for target in one.targets
+        if target.state == PUBLISHED and not target.error
+    }
+    found = []
+    for key, attachment in agent.wanted.items():
+        waits = agent.waits(key)
+        for claim in attachment.claims:
+            if not claim.released and (key, claim.allocation_id) not in usable:
+                why = waits.get(claim.allocation_id) or waits.get(STAGING) or attachment.error or "it is being mounted"
+                found.append(f"volume {claim.volume_id}{f' at {claim.path}' if claim.path else ''}: {why}")
+    return found
 
 
 def _check_system() -> None:

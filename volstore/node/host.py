@@ -8,9 +8,10 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from collections.abc import Collection
 from pathlib import Path
 
-from volstore.node import disks, mountinfo, syscalls, users
+from volstore.node import disks, mountinfo, probes, syscalls, users
 from volstore.node.children import in_child
 from volstore.node.mountinfo import MountTable
 from volstore.node.paths import Paths, VolumeKey
@@ -75,7 +76,11 @@ class Host:
             if len(self.table().at(path)) <= left:
                 return
             try:
-                await in_child(lambda: syscalls.unmount(path, detach=detach), timeout_seconds=UNMOUNT_SECONDS)
+                await in_child(
+                    lambda: syscalls.unmount(path, detach=detach),
+                    timeout_seconds=UNMOUNT_SECONDS,
+                    about=f"unmount {path}",
+                )
             except OSError as error:
                 if error.errno == errno.EBUSY:
                     raise Refused(self.busy(path)) from None
@@ -111,6 +116,10 @@ class Host:
 
     async def why_held(self, record: Record, disk: Disk) -> str:
         return await disks.why_held(self.table(), self.paths, record, disk)
+
+    async def faults(self, targets: Collection[str], *, paths: Collection[str]) -> dict[str, probes.Fault]:
+        """What is wrong with these mounts of drivers, and with these users' paths."""
+        return await probes.faults(self.table(), targets, paths)
 
     def may_detach(self, path: str) -> bool:
         """Whether a forced unmount may leave the mount to its readers. Raises Refused if there are writers."""

@@ -227,6 +227,8 @@ class Mounting:
         if (there := self._there(allocation_id)) is not None:
             path, target = there
             _must_agree(wanted, "mounted", read_only=target.read_only)
+            if fault := await self._agent.fault(allocation_id):
+                raise Failed(f"{wanted.volume} is mounted at {path}, but {fault}")
             yield Step("path", path)
             return
         if self._agent.work is None:
@@ -234,7 +236,7 @@ class Mounting:
                 yield Step("waits", f"the registry can't be asked: {problem}")
             await self._heard(max(wanted.wait, _FIRST_WORK_SECONDS))
         if self._find(allocation_id) is None:
-            self._path_must_be_free(wanted.path, allocation_id)
+            await self._path_must_be_free(wanted.path, allocation_id)
         while task := self._undoing.get(allocation_id) or self._completing.get(allocation_id):
             await asyncio.wait((task,), timeout=max(_LOOK_SECONDS, deadline - asyncio.get_running_loop().time()))
             if not task.done():
@@ -305,7 +307,7 @@ class Mounting:
                 return (path, target) if mountinfo.read().at(path) else None
         return None
 
-    def _path_must_be_free(self, path: str, allocation_id: str) -> None:
+    async def _path_must_be_free(self, path: str, allocation_id: str) -> None:
         for _, claim, _ in self.claims():
             if path and claim.path == path:
                 doing = "is still being unmounted" if claim.released else "is claimed"
@@ -313,7 +315,7 @@ class Mounting:
         # If an earlier agent mounted a volume there, it is on record, and this one joins it.
         if path and not any(allocation_id in record.targets for record in self._agent.records.values()):
             try:
-                user_path.check_place(path, self._agent.paths.base)
+                await user_path.check_place(path, self._agent.paths.base)
             except host.Refused as refusal:
                 raise Failed(str(refusal)) from None
 

@@ -41,7 +41,7 @@ class Progress(msgspec.Struct, frozen=True, kw_only=True):
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
     """One allocation's target. `path` is the user's; `bound`: the origin of our mount there. `made`: the agent made
-    that directory or file."""
+    that directory or file. `sealed`: it has made it immutable, or has found that it can't."""
 
     allocation_id: str
     namespace: str
@@ -51,6 +51,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     progress: Progress = Progress()
     bound: tuple[str, str] | None = None
     made: bool = False
+    sealed: bool = False
 
 
 class Disk(msgspec.Struct, frozen=True, kw_only=True):

@@ -19,6 +19,7 @@ from volstore.node.work import ATTACHED, LEAVING, READ, Attachment, Claim
 STAGE, UNSTAGE = "stage", "unstage"
 PUBLISH, UNPUBLISH = "publish", "unpublish"
 BIND, UNBIND = "bind", "unbind"
+HIDE, SEAL = "hide", "seal"
 UNSTACK = "unstack"
 MAKE_READ_ONLY = "make_read_only"
 CLEAN_UP = "clean_up"
@@ -48,7 +49,8 @@ FINAL_REASONS = frozenset({NO_EXTERNAL_ID, _NOT_READ_ONLY, _NOTHING_TO_BIND})
 class Step:
     """The kinds of steps. `CLEAN_UP` is `UNPUBLISH` or `UNSTAGE` without the driver, at the user's request. `TELL`
     makes that call later, so that the driver frees what only it knows of. `CHECK_FREE` asks the kernel again
-    whether a disk without mounts is free."""
+    whether a disk without mounts is free. `HIDE` is `UNBIND` for a volume that will be back: its mount point stays
+    sealed. `SEAL` seals the mount point under a volume, if the record doesn't say that `BIND` did."""
 
     kind: str
     item: str = STAGING
@@ -104,14 +106,15 @@ def _candidates(
     for target in record.targets.values():
         claim = claims.get(target.allocation_id)
         mounted = seen.shows(target.allocation_id)
-        if target.progress.phase == ABSENT and not mounted and not target.bound:
+        returns = claim is not None and claim in claimed and claim.path == target.path
+        if target.progress.phase == ABSENT and not mounted and (returns or not target.bound):
             if target.progress.owed and claim not in claimed and not no_calls and not seen.below:
                 yield target.allocation_id, Step(TELL, target.allocation_id)
             continue
         if _must_go(target, claim, mounted=mounted, all_of_it=revoked or unstaging, claimed=claimed):
             there = True
             force = is_forced(desired, record, target.allocation_id) or record.stage.force
-            yield target.allocation_id, _tear_down(target, seen, plugin, force=force)
+            yield target.allocation_id, _tear_down(target, seen, plugin, force=force, returns=returns)
         elif claim is None:
             there = True
             yield target.allocation_id, "the registry lists no such claim: nothing is unmounted for that"
@@ -155,17 +158,21 @@ def _must_go(target: Target, claim: Claim | None, *, mounted: bool, all_of_it: b
         return phase == ABSENT and doubt if mounted else target.bound is None
     if claim.released:
         return True
-    return claim in claimed and phase != ABSENT and (target.read_only, target.path) != (claim.mode == READ, claim.path)
+    begun = phase != ABSENT or target.bound is not None
+    return claim in claimed and begun and (target.read_only, target.path) != (claim.mode == READ, claim.path)
 
 
-def _tear_down(target: Target, seen: Seen, plugin: PluginView, *, force: bool) -> Step | str:
+def _tear_down(target: Target, seen: Seen, plugin: PluginView, *, force: bool, returns: bool) -> Step | str:
     item = target.allocation_id
     mounts = seen.targets.get(item, ())
     if target.bound is not None:
         shown = seen.paths.get(item, ())
         if shown and shown[-1].origin != target.bound and any(mount.origin == target.bound for mount in shown):
             return f"something else is mounted over {target.path}: unmount that first"
-        return Step(UNBIND, item)
+        if not returns:
+            return Step(UNBIND, item)
+        if shown and shown[-1].origin == target.bound:
+            return Step(HIDE, item)
     if inside := seen.below.get(item):
         return f"mounted inside the volume: {', '.join(inside[:3])}; unmount that first"
     if len(mounts) > 1:
@@ -217,6 +224,8 @@ def _set_up(
         yield item, Step(MAKE_READ_ONLY, item)
     elif claim.path and not (target and shows_at_path(target, seen)):
         yield item, Step(BIND, item) if seen.shows(item) else _NOTHING_TO_BIND
+    elif target and not target.sealed and shows_at_path(target, seen):
+        yield item, Step(SEAL, item)
 
 
 def _other_writer(claim: Claim, desired: Attachment, record: Record) -> str | None:

@@ -19,6 +19,11 @@ _MS_SHARED: Final = 1 << 20
 _MS_STRICTATIME: Final = 1 << 24
 _MNT_DETACH: Final = 2
 _UMOUNT_NOFOLLOW: Final = 8
+_OPEN_TREE: Final = 428
+_OPEN_TREE_CLONE: Final = 1
+_FS_IOC_GETFLAGS: Final = 0x80086601
+_FS_IOC_SETFLAGS: Final = 0x40086602
+_FS_IMMUTABLE_FL: Final = 0x10
 _CLONE_NEWNS: Final = 1 << 17
 _NS_GET_NSTYPE: Final = 0xB703
 _NS_MNT_GET_NEXT: Final = 0x8010B70B
@@ -79,6 +84,26 @@ def unmount(target: str, *, detach: bool = False) -> None:
     """Remove the topmost mount. A busy one stays (EBUSY), unless `detach` removes it now and frees it later."""
     flags = _UMOUNT_NOFOLLOW | (_MNT_DETACH if detach else 0)
     _checked(_libc.umount2(os.fsencode(target), flags), target)
+
+
+def open_without_mounts(directory: str) -> int:
+    """A descriptor of a directory, below which paths lead to what its mounts hide."""
+    flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
+    return _checked(_libc.syscall(_OPEN_TREE, _AT_FDCWD, os.fsencode(directory), flags), directory)
+
+
+def is_immutable(descriptor: int) -> bool:
+    return bool(_inode_flags(descriptor) & _FS_IMMUTABLE_FL)
+
+
+def set_immutable(descriptor: int, *, on: bool) -> None:
+    """As `chattr +i` and `chattr -i`."""
+    others = _inode_flags(descriptor) & ~_FS_IMMUTABLE_FL
+    fcntl.ioctl(descriptor, _FS_IOC_SETFLAGS, struct.pack("L", others | (_FS_IMMUTABLE_FL if on else 0)))
+
+
+def _inode_flags(descriptor: int) -> int:
+    return int(struct.unpack("L", fcntl.ioctl(descriptor, _FS_IOC_GETFLAGS, struct.pack("L", 0)))[0])
 
 
 def enter(namespace: int) -> None:

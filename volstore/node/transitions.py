@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from volstore.node.codes import DONE as CERTAIN
 from volstore.node.codes import FINAL, NOT_SENT, WAITS
 from volstore.node.record import ABSENT, DONE, STARTED, UNDOING, Disk, Progress, Record, Seen, Target
-from volstore.node.steps import CLEAN_UP, PUBLISH, STAGE, STAGING, TELL, UNBIND, UNPUBLISH, UNSTAGE, Step
+from volstore.node.steps import CLEAN_UP, PUBLISH, SEAL, STAGE, STAGING, TELL, UNBIND, UNPUBLISH, UNSTAGE, Step
 from volstore.node.work import BLOCK_DEVICE, LEAVING, READ, Attachment, Claim
 
 MOST_FORMER_TARGETS = 64
@@ -117,8 +117,8 @@ def loaded(record: Record, boot_id: str) -> Record:
             item: replace(
                 target,
                 progress=read(target.progress),
-                # The directory that we made for the user survives a reboot, so we must still remove it.
-                bound=None if rebooted and not target.made else target.bound,
+                # The mount point that we made or sealed survives a reboot, so we must still give it back.
+                bound=None if rebooted and not target.made and not target.sealed else target.bound,
             )
             for item, target in record.targets.items()
         },
@@ -186,6 +186,7 @@ def begin(record: Record, step: Step, desired: Attachment | None, seen: Seen) ->
             progress=progress,
             bound=old.bound if old else None,
             made=old.made if old else False,
+            sealed=old.sealed if old else False,
         )
         return _with(replace(record, stage=replace(record.stage, force=False)), target)
     if step.kind in (UNPUBLISH, CLEAN_UP):
@@ -198,7 +199,8 @@ def begin(record: Record, step: Step, desired: Attachment | None, seen: Seen) ->
 
 def bound(record: Record, item: str, origin: tuple[str, str], *, made: bool) -> Record:
     """The record to write before the user's path is mounted."""
-    return _with(record, replace(record.targets[item], bound=origin, made=made or record.targets[item].made))
+    target = record.targets[item]
+    return _with(record, replace(target, bound=origin, made=made or target.made, sealed=True))
 
 
 def with_disks(record: Record, step: Step, found: Iterable[Disk]) -> Record:
@@ -242,7 +244,9 @@ def finish(record: Record, step: Step, outcome: Outcome) -> Record:
     if step.kind == UNSTAGE:
         return _unstaged(record, outcome)
     if step.kind == UNBIND and outcome.kind == CERTAIN:
-        return _with(record, replace(record.targets[step.item], bound=None, made=False))
+        return _with(record, replace(record.targets[step.item], bound=None, made=False, sealed=False))
+    if step.kind == SEAL and outcome.kind == CERTAIN:
+        return _with(record, replace(record.targets[step.item], sealed=True))
     return record
 
 

@@ -1,23 +1,31 @@
-"""A volume at the user's path: a bind mount of the target, managed by the agent alone."""
+"""A volume at the user's path: a bind mount of the target, managed by the agent alone.
+
+The mount point is sealed: it is immutable, so that not even root writes there while the volume is absent. A path may
+lie on a file system that hangs, so only children touch it.
+"""
 
 from __future__ import annotations
 
 import errno
 import os
 import stat
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 import structlog
 
 from volstore.node import mountinfo, syscalls, users
-from volstore.node.children import in_child
+from volstore.node.children import TookTooLong, ask_child, in_child
 from volstore.node.host import Host, Refused
 
 LONGEST_PATH = 1024
 """Bytes."""
 # Directories that no volume may hide. Below them users may mount.
 _SYSTEM = frozenset({"/", "/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr"})
+_OUR_SEAL = "trusted.volstore.sealed"
+"""An extended attribute. A mount point that is immutable without it was made so by its owner, and stays so."""
+_REFUSED = b"!"
 
 log = structlog.get_logger()
 
@@ -34,83 +42,66 @@ def check_path(path: str, base: str) -> None:
         raise Refused(f"{path} overlaps {base}, where volstore keeps its own mounts")
 
 
-def check_place(path: str, base: str) -> None:
+async def check_place(path: str, base: str) -> None:
     """Raises Refused for a path where nothing can be mounted now. Changes nothing."""
     check_path(path, base)
     if mountinfo.read().at(path):
         raise Refused(f"something else is mounted at {path} already")
-    if not is_missing(path):
-        descriptor = _opened(path)
+    await _at(path, _check_place)
+
+
+async def is_missing(path: str) -> bool:
+    """Raises Refused."""
+    return bool(await _at(path, lambda path: "" if os.path.lexists(path) else "missing"))
+
+
+async def _at(path: str, call: Callable[[str], str | None]) -> str:
+    """Call it with the path, in a child. Returns its text. Raises its Refused, and one for any other failure."""
+
+    def answer() -> bytes:
         try:
-            _check_empty(path, descriptor, block=not stat.S_ISDIR(os.fstat(descriptor).st_mode))
-        finally:
-            os.close(descriptor)
-    elif not Path(path).parent.is_dir():
-        raise _no_parent(path)
+            return b" " + os.fsencode(call(path) or "")
+        except Refused as refusal:
+            return _REFUSED + os.fsencode(str(refusal))
 
-
-def is_missing(path: str) -> bool:
-    return not os.path.lexists(path)
-
-
-def prepare(path: str, *, block: bool) -> None:
-    """Make the mount point, unless it exists: a directory, or a file for a block device. Raises Refused if it isn't
-    empty, or if its path has a symbolic link.
-    """
     try:
-        if block:
-            os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600))
-        else:
-            Path(path).mkdir(mode=0o755)
-    except FileExistsError:
-        pass
-    except FileNotFoundError:
-        raise _no_parent(path) from None
+        said = await ask_child(answer, about=path)
+    except TookTooLong:
+        raise Refused(f"{path} lies on a file system that doesn't answer") from None
     except OSError as error:
-        raise Refused(f"{path} can't be made: {error.strerror}") from None
-    descriptor = _opened(path)
-    try:
-        _check_empty(path, descriptor, block=block)
-    finally:
-        os.close(descriptor)
+        raise Refused(f"{path} can't be used: {error.strerror}") from None
+    if said.startswith(_REFUSED):
+        raise Refused(os.fsdecode(said[1:]))
+    return os.fsdecode(said[1:])
 
 
-def _no_parent(path: str) -> Refused:
-    return Refused(f"there is no directory {Path(path).parent} to make {Path(path).name} in")
-
-
-def _check_empty(path: str, descriptor: int, *, block: bool) -> None:
-    found = os.fstat(descriptor)
-    if block and not (stat.S_ISREG(found.st_mode) and found.st_size == 0):
-        raise Refused(f"{path} is no empty file: a block device is mounted on one")
-    if not block and not stat.S_ISDIR(found.st_mode):
-        raise Refused(f"{path} is no directory")
-    if not block and os.listdir(f"/proc/self/fd/{descriptor}"):  # noqa: PTH208  # by descriptor
-        raise Refused(f"{path} is not empty: a mount would hide what is in it")
-
-
-async def show(host: Host, target: str, path: str, *, read_only: bool) -> None:
-    """Bind the target to the path, and check the result. Raises Refused."""
-    origin = host.origin(target)
-    if host.table().at(path):
+async def show(host: Host, target: str, path: str, *, block: bool, read_only: bool) -> None:
+    """Make and seal the mount point, bind the target to it, and check the result. Raises Refused."""
+    origin, table = host.origin(target), host.table()
+    if table.at(path):
         raise Refused(f"something else is mounted at {path} already")
-    descriptor = _opened(path)
-    try:
-        await in_child(partial(_bind_privately, target, path, descriptor), keep=[descriptor])
-    except OSError as error:
-        raise Refused(f"{path} can't be mounted on: {error.strerror}") from None
-    finally:
-        os.close(descriptor)
+    if table.at(target) and not table.shows(target):
+        raise Refused(f"the plugin's mount at {target} is covered by a later mount above it")
+    _warn_if_unsealed(path, await _at(path, partial(_mount, target=target, block=block)))
     shown = host.table().at(path)
     if not shown or shown[-1].origin != origin or (read_only and not shown[-1].read_only):
+        await host.unmount_to(path, max(0, len(shown) - 1))
         raise Refused(f"{path} doesn't show the volume after it was mounted there")
 
 
-def _bind_privately(target: str, path: str, descriptor: int) -> None:
-    # Mount by descriptor, so that nobody can insert a link between the check and the mount.
-    syscalls.bind(target, f"/proc/self/fd/{descriptor}")
-    # Mounts that a user makes inside must not appear at the driver's target and keep it busy.
-    syscalls.make_private(path)
+async def seal(path: str) -> None:
+    """Seal the mount point under a volume. Raises Refused."""
+    _warn_if_unsealed(path, await _at(path, _seal))
+
+
+def _warn_if_unsealed(path: str, reason: str) -> None:
+    if reason:
+        log.warning("mount_point_stays_writable", path=path, reason=reason)
+
+
+async def give_back(path: str, *, made: bool) -> None:
+    """Unseal the mount point, and remove it if we made it. Raises Refused."""
+    await _at(path, partial(_give_back, made=made))
 
 
 async def hide(host: Host, path: str, origin: tuple[str, str], *, detach: bool) -> None:
@@ -133,6 +124,67 @@ async def hide_copies(host: Host, target: str, path: str, origin: tuple[str, str
             log.warning("copy_not_unmounted", path=point, namespace=namespace.number, reason=error.strerror)
 
 
+# These run in a child, whose descriptors end with it.
+
+
+def _check_place(path: str) -> None:
+    if os.path.lexists(path):
+        descriptor = _opened(path)
+        _check_empty(path, descriptor, block=not stat.S_ISDIR(os.fstat(descriptor).st_mode))
+    elif not Path(path).parent.is_dir():
+        raise _no_parent(path)
+
+
+def _mount(path: str, *, target: str, block: bool) -> str:
+    """Returns why the point couldn't be sealed, or ""."""
+    _make(path, block=block)
+    descriptor = _opened(path)
+    _check_empty(path, descriptor, block=block)
+    unsealed = _seal(path)
+    try:
+        _check_empty(path, descriptor, block=block)  # somebody may have been faster than the seal
+    except Refused:
+        _unseal(path)
+        raise
+    try:
+        # Mount by descriptor, so that nobody can insert a link between the check and the mount.
+        syscalls.bind(target, f"/proc/self/fd/{descriptor}")
+        # Mounts that a user makes inside must not appear at the driver's target and keep it busy.
+        syscalls.make_private(path)
+    except OSError as error:
+        raise Refused(f"{path} can't be mounted on: {error.strerror}") from None
+    return unsealed
+
+
+def _make(path: str, *, block: bool) -> None:
+    """Make the mount point, unless it exists: a directory, or a file for a block device."""
+    try:
+        if block:
+            os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600))
+        else:
+            Path(path).mkdir(mode=0o755)
+    except FileExistsError:
+        pass
+    except FileNotFoundError:
+        raise _no_parent(path) from None
+    except OSError as error:
+        raise Refused(f"{path} can't be made: {error.strerror}") from None
+
+
+def _no_parent(path: str) -> Refused:
+    return Refused(f"there is no directory {Path(path).parent} to make {Path(path).name} in")
+
+
+def _check_empty(path: str, descriptor: int, *, block: bool) -> None:
+    found = os.fstat(descriptor)
+    if block and not (stat.S_ISREG(found.st_mode) and found.st_size == 0):
+        raise Refused(f"{path} is no empty file: a block device is mounted on one")
+    if not block and not stat.S_ISDIR(found.st_mode):
+        raise Refused(f"{path} is no directory")
+    if not block and os.listdir(f"/proc/self/fd/{descriptor}"):  # noqa: PTH208  # by descriptor
+        raise Refused(f"{path} is not empty: a mount would hide what is in it")
+
+
 def _opened(path: str) -> int:
     try:
         descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
@@ -140,19 +192,55 @@ def _opened(path: str) -> int:
         raise Refused(f"{path} can't be opened: {error.strerror}") from None
     real = os.readlink(f"/proc/self/fd/{descriptor}")  # noqa: PTH115  # by descriptor
     if real != path or stat.S_ISLNK(os.fstat(descriptor).st_mode):
-        os.close(descriptor)
         raise Refused(f"{path} is, or lies behind, a symbolic link: give {os.path.realpath(path)}")
     return descriptor
 
 
-def remove_made(path: str) -> None:
-    """Remove the mount point that we made, if it is empty. Otherwise it belongs to the user now."""
+def _point(path: str) -> int:
+    """A descriptor of the mount point itself, whatever is mounted on it. Raises OSError and Refused."""
+    parent = f"/proc/self/fd/{_opened(str(Path(path).parent))}"
     try:
-        mode = os.lstat(path).st_mode
-        if stat.S_ISDIR(mode):
-            os.rmdir(path)  # noqa: PTH106  # beside lstat and unlink
-        elif stat.S_ISREG(mode) and os.lstat(path).st_size == 0:
-            os.unlink(path)  # noqa: PTH108
+        directory = syscalls.open_without_mounts(parent)
+    except OSError:  # it is unbindable, or a filter forbids the call
+        if mountinfo.read().at(path):
+            raise
+        directory = os.open(parent, os.O_PATH)
+    return os.open(Path(path).name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory)
+
+
+def _seal(path: str) -> str:
+    """Returns why it couldn't, or "". Not all file systems have the flag, and the volume is needed all the same."""
+    try:
+        point = _point(path)
+        if not syscalls.is_immutable(point):
+            os.setxattr(point, _OUR_SEAL, b"")
+            syscalls.set_immutable(point, on=True)
+            os.fsync(point)  # it is needed after a power cut
     except OSError as error:
-        if error.errno not in (errno.ENOENT, errno.ENOTEMPTY, errno.EBUSY):
+        return str(error.strerror)
+    return ""
+
+
+def _unseal(path: str) -> None:
+    try:
+        point = _point(path)
+        os.getxattr(point, _OUR_SEAL)
+    except (OSError, Refused):  # it is gone, or something without our seal is there
+        return
+    syscalls.set_immutable(point, on=False)
+    os.removexattr(point, _OUR_SEAL)
+
+
+def _give_back(path: str, *, made: bool) -> None:
+    """A mount point that isn't empty belongs to the user now. One on a broken file system must not hold the volume."""
+    try:
+        _unseal(path)
+        if made:
+            found = os.lstat(path)
+            if stat.S_ISDIR(found.st_mode):
+                os.rmdir(path)  # noqa: PTH106  # beside lstat and unlink
+            elif stat.S_ISREG(found.st_mode) and found.st_size == 0:
+                os.unlink(path)  # noqa: PTH108
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTEMPTY, errno.EBUSY, errno.EROFS, errno.EIO, errno.EPERM):
             raise Refused(f"{path} can't be removed: {error.strerror}") from None

@@ -21,8 +21,10 @@ from volstore.node.steps import (
     BIND,
     CHECK_FREE,
     CLEAN_UP,
+    HIDE,
     MAKE_READ_ONLY,
     PUBLISH,
+    SEAL,
     STAGE,
     STAGING,
     TELL,
@@ -121,7 +123,7 @@ class Worker:
 
     async def _must_be_unused(self, step: Step, record: Record, desired: Attachment | None) -> None:
         """Raises Refused if the step would take a target from its users."""
-        if step.kind not in (UNBIND, UNPUBLISH, CLEAN_UP) or step.item == STAGING:
+        if step.kind not in (UNBIND, HIDE, UNPUBLISH, CLEAN_UP) or step.item == STAGING:
             return
         await self._must_be_last_mount(step.item, record, desired)
         target = self.host.paths.target(record.key, step.item)
@@ -148,8 +150,8 @@ class Worker:
             return await self._unstage(record, plugin)
         if step == Step(CLEAN_UP):
             return await self._clear_staging(record)
-        if step.kind == UNBIND:
-            return await self._unbind(step.item, record, force=is_forced(desired, record, step.item))
+        if step.kind in (UNBIND, HIDE):
+            return await self._unbind(step, record, force=is_forced(desired, record, step.item))
         target = paths.target(key, step.item)
         if step.kind in (UNPUBLISH, TELL):
             assert plugin is not None
@@ -161,6 +163,8 @@ class Worker:
             await self.host.unmount_to(target, 1)
         elif step.kind == MAKE_READ_ONLY:
             await self.host.make_read_only(target)
+        elif step.kind == SEAL:
+            await user_path.seal(record.targets[step.item].path)
         return Outcome()
 
     async def _publish(self, item: str, record: Record, desired: Attachment, plugin: Plugin) -> Outcome:
@@ -262,22 +266,23 @@ class Worker:
             user_path.check_path(target.path, self.host.paths.base)
             if self.host.table().at(target.path):
                 raise Refused(f"something else is mounted at {target.path} already")
-            made = user_path.is_missing(target.path)
+            made = await user_path.is_missing(target.path)
             record = transitions.bound(record, step.item, self.host.origin(source), made=made)
             self._write(record, record)
-            user_path.prepare(target.path, block=record.block)
-            await user_path.show(self.host, source, target.path, read_only=target.read_only)
+            await user_path.show(self.host, source, target.path, block=record.block, read_only=target.read_only)
         except Refused as refusal:
             return record, Outcome(WAITS, str(refusal))
         return record, Outcome()
 
-    async def _unbind(self, item: str, record: Record, *, force: bool) -> Outcome:
-        target = record.targets[item]
+    async def _unbind(self, step: Step, record: Record, *, force: bool) -> Outcome:
+        target = record.targets[step.item]
+        source, path = self.host.paths.target(record.key, step.item), target.path
         assert target.bound is not None
-        await user_path.hide(self.host, target.path, target.bound, detach=force and self.host.may_detach(target.path))
-        await user_path.hide_copies(self.host, self.host.paths.target(record.key, item), target.path, target.bound)
-        if target.made:
-            user_path.remove_made(target.path)
+        if self.host.table().at(path):
+            await user_path.hide(self.host, path, target.bound, detach=force and self.host.may_detach(path))
+        await user_path.hide_copies(self.host, source, path, target.bound)
+        if step.kind == UNBIND:
+            await user_path.give_back(path, made=target.made)
         return Outcome()
 
     async def _call(self, plugin: Plugin, name: str, request: dict[str, object]) -> Outcome:

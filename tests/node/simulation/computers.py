@@ -307,6 +307,10 @@ class HostSide:
     async def why_held(self, record: Record, disk: Disk) -> str:
         return "it is in use" if self.table().below(PATHS.volume(record.key)) else ""
 
+    async def faults(self, targets: object, *, paths: object) -> dict[str, Any]:
+        """No file system dies."""
+        return {}
+
     def may_detach(self, path: str) -> bool:
         return True
 
