@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import Cli, Registries, write
-from tests.core.machine import allocation
+from tests.core.machine import allocation, volume
 from tests.http.registry import InProcessRegistry
-from volstore.core.commands import PutAllocations, UseVolume
-from volstore.core.model import WRITE, Volume
+from volstore.core.commands import PutAllocations, RegisterVolumes, UseVolume
+from volstore.core.model import WRITE, Capability, Volume, shown_modes
 
 
 def block(id: str, *more: str, plugin: str = "plugin-id1") -> str:
@@ -168,3 +168,36 @@ async def test_the_plan_names_what_would_be_refused(registry: InProcessRegistry,
     assert planned.stdout.startswith('~ default/v: name "old" → "new" (refused: deregister it first)\n')
     applied = await cli("volume", "apply", "v.hcl")
     assert (applied.code, applied.stderr.splitlines()[-1]) == (1, "1 volume(s) couldn't be changed")
+
+
+TOP_LEVEL = """type = "csi"
+id = "v"
+plugin_id = "plugin-id1"
+access_mode = "single-node-writer"
+attachment_mode = "file-system"
+"""
+
+
+async def test_top_level_modes_stay_through_apply_and_a_status_that_is_registered(registry, cli: Cli):
+    for more in ("", 'context { a = "b" }'):
+        write("v.hcl", TOP_LEVEL + more)
+        assert (await cli("volume", "apply", "v.hcl")).code == 0
+        assert shown_modes(row(registry, "v")) == ("single-node-writer", "file-system")
+    renamed = (await cli("volume", "status", "-json", "v")).stdout.replace('"Name": ""', '"Name": "new"')
+    assert (await cli("volume", "register", "-", stdin=renamed.encode())).code == 0
+    assert (row(registry, "v").name, shown_modes(row(registry, "v"))[0]) == ("new", "single-node-writer")
+
+
+async def test_an_export_has_the_mode_that_holds_for_a_volume_of_the_first_release(registry, cli: Cli):
+    wider = (Capability("multi-node-multi-writer", "file-system"),)
+    old = volume(plugin_id="plugin-id1", access_mode="single-node-writer", requested_capabilities=wider)
+    assert registry.apply(RegisterVolumes("default", (old,))).status == 200
+    for flags in ((), ("-secrets",)):
+        exported = (await cli("volume", "export", *flags)).stdout
+        assert ("single-node-writer" in exported, "multi-writer" in exported) == (True, False)
+
+
+async def test_a_register_that_must_only_create_fails_the_second_time(registry, cli: Cli):
+    write("v.hcl", TOP_LEVEL)
+    first, second = [await cli("volume", "register", "--create-only", "v.hcl") for _ in range(2)]
+    assert (first.code, second.code, second.stderr.endswith("(412)\n")) == (0, 1, True)

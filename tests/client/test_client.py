@@ -259,3 +259,10 @@ async def test_an_endless_answer_is_closed_when_its_reader_leaves(api: Api) -> N
         return answer.isclosed()
 
     assert await asyncio.to_thread(leave)
+
+
+async def test_a_register_that_must_only_create_refuses_an_existing_volume(api: Api, client: Client) -> None:
+    await client.register(volume("v1"), create_only=True)
+    with pytest.raises(HttpError, match="already exists") as caught:
+        await asyncio.to_thread(SyncClient(Connection(api.url)).register, volume("v1"), create_only=True)
+    assert caught.value.status == 412

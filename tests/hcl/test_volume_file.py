@@ -444,3 +444,11 @@ def test_a_byte_order_mark_is_no_mistake() -> None:
 
 def test_lines_may_end_as_on_windows() -> None:
     assert parse(START.replace("\n", "\r\n"), "v.hcl") == {"ID": "v"}
+
+
+@pytest.mark.parametrize("value", ['{ "1" : "b", c : "d" }', '{\n1 = "b"\n"c": "d"\n}'])
+def test_an_object_that_is_a_value_may_be_written_as_in_hcl_2(value):
+    volume = parse(f"{START}parameters = {value}\n", "v.hcl")
+    assert volume["Parameters"] == {"1": "b", "c": "d"}
+    with pytest.raises(VolumeFileError, match="unexpected ':'"):
+        parse(f'{START}parameters = {value}\ncontext {{ a : "b" }}', "v.hcl")

@@ -17,6 +17,8 @@ from volstore.text import shortened
 
 ADDED, REMOVED, CHANGED, CLAIMED, RELEASED = "added", "removed", "changed", "claimed", "released"
 _MOVING = frozenset(("create_index", "modify_index", "touch_index", "modify_time", "create_time"))
+_FORM = frozenset(("top_level", "own_modes", "empty", "has_controller"))
+"""Fields that say how others were given, and that only some rows have."""
 _CLAIMS = frozenset(("read_claims", "write_claims", "past_claims"))
 _SECRET = frozenset(
     ("secrets", "secret_hash", "sealed", "config", "key", "mount_flags", "volume_context", "publish_context")
@@ -68,7 +70,7 @@ def _changes(kind: str, key: str, old: Any, new: Any) -> Iterator[Difference]:
     fields = [
         f"{name}: changed" if name in _SECRET else f"{name}: {_short(before.get(name))} → {_short(value)}"
         for name, value in after.items()
-        if name not in _MOVING | _CLAIMS and before.get(name) != value
+        if name not in _MOVING | _FORM | _CLAIMS and before.get(name) != value
     ]
     if fields:
         yield Difference(kind, key, CHANGED, "; ".join(fields))

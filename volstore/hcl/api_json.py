@@ -28,6 +28,7 @@ _NAMES = {name.lower(): name for name in (*_SETTABLE, *_COMPUTED)}
 _IN_FILES_TOO = frozenset(("id", "name", "namespace", "secrets", "parameters", "context", "topologies"))
 _OF_THE_ANSWER = frozenset(("warnings", "index", "nexttoken", "lastcontact", "knownleader"))
 _MODES = ("AccessMode", "AttachmentMode")
+_CLAIMS = frozenset(("readallocs", "writeallocs", "readclaims", "writeclaims", "pastclaims", "allocations"))
 _HIDDEN = "[REDACTED]"
 _LONGEST_NUMBER = 400
 """Characters of a number; a float's longest plain spelling has 340."""
@@ -89,7 +90,7 @@ def read_volume(items: Items) -> tuple[dict[str, Any], list[str]]:
         raise FieldError('missing volume id: write "ID": "…"')
     if not computed:
         return volume, []
-    return _of_an_answer(volume, computed)
+    return _of_an_answer(volume, computed, used=any(item.value and item.name.lower() in _CLAIMS for item in items))
 
 
 def hides_secrets(items: Items) -> bool:
@@ -114,7 +115,7 @@ def _check_shown(name: str, value: Any, place: Place) -> None:
         )
 
 
-def _of_an_answer(volume: dict[str, Any], computed: set[str]) -> tuple[dict[str, Any], list[str]]:
+def _of_an_answer(volume: dict[str, Any], computed: set[str], *, used: bool) -> tuple[dict[str, Any], list[str]]:
     """A volume from an answer, without its modes of use, which the user didn't choose. `Namespace` stays."""
     identifier = show(volume["ID"])
     if {"CurrentReaders", "CurrentWriters"} & computed:
@@ -124,8 +125,10 @@ def _of_an_answer(volume: dict[str, Any], computed: set[str]) -> tuple[dict[str,
         )
     if volume.get("RequestedCapabilities"):
         volume["RequestedCapabilities"] = _offered(volume)
-        volume.pop("AccessMode", None)
-        volume.pop("AttachmentMode", None)
+        # An unused volume shows only modes of its own: it stays in that form.
+        has_own_modes = not used and volume["RequestedCapabilities"] == [{name: volume.get(name) for name in _MODES}]
+        for name in ("RequestedCapabilities",) if has_own_modes else _MODES:
+            volume.pop(name, None)
     if volume.get("MountOptions"):
         return volume, []
     return volume, [

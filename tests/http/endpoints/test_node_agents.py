@@ -234,6 +234,8 @@ async def test_an_agents_node_is_drained_by_whoever_may_write_nodes(fleet: Api) 
     assert (await work(fleet))["Attachments"][0]["Claims"][0]["Released"]
     _, _, node = await fleet.get("/v1/node/n1", **with_token(MANAGEMENT))
     assert (node["Drain"], node["SchedulingEligibility"]) == (True, "ineligible")
+    _, _, history = await fleet.get("/v1/volume/csi/of-default/history", **with_token(MANAGEMENT))
+    assert "(its node is drained)" in str(history)
     assert node["DrainStrategy"]["Deadline"] == 3_600_000_000_000
     index = (await work(fleet))["Index"]
     assert (await put(fleet, "/v1/node/n1/attachments", {"BootID": "b", "WorkIndex": index}))[0] == 200

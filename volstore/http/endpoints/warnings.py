@@ -67,6 +67,9 @@ def of(state: State, given: Volume, row: Volume, visible: Visible, schedulable: 
         yield "the requested capacity is noted, but volstore doesn't expand volumes"
     if not given.requested_capabilities and row.create_index != row.modify_index:
         kept = [shown for name, shown in _STAYING.items() if getattr(row, name) and not getattr(given, name)]
+        request = given.requested_topologies
+        if "Topologies" in kept and request is not None and request.required == row.topologies:
+            kept.remove("Topologies")  # they follow the request
         if kept:
             yield f"it exists, and keeps what wasn't given: {', '.join(kept)}"
     if given.snapshot_id and given.clone_id:

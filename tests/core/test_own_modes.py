@@ -1,0 +1,131 @@
+"""Volumes from before level 3 keep the modes that they were registered with, whatever their capabilities say."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.machine import Machine, allocation, machine_with_plugin, volume
+from volstore.core.command_levels import level_of, older_form
+from volstore.core.commands import (
+    BoundHistory,
+    Command,
+    DeregisterVolume,
+    MergeVolumes,
+    PutAllocations,
+    PutVolumes,
+    ReleaseClaim,
+    UpdateVolumes,
+    UseVolume,
+    UseVolumeV2,
+)
+from volstore.core.history.bounds import HistoryBounds
+from volstore.core.history.reading import as_of
+from volstore.core.model import READ, READY_TO_FREE, WRITE, Capability, shown_modes
+from volstore.core.modes_of_use import is_used_as_stored
+
+ONE, MANY = Capability("single-node-writer", "file-system"), Capability("multi-node-multi-writer", "file-system")
+READERS = Capability("multi-node-reader-only", "file-system")
+
+
+def stored(modes, *capabilities):
+    """A volume as the first release registers it, and two allocations of different jobs and nodes."""
+    machine = machine_with_plugin()
+    machine.register(volume(access_mode=modes.access_mode, requested_capabilities=capabilities))
+    machine.done(PutAllocations((allocation("a1"), allocation("a2", node_id="n2", job_id="other"))))
+    return machine
+
+
+def claim(id, mode=WRITE, kind=UseVolumeV2, **modes):
+    return kind("default", "v", id, mode, **modes)
+
+
+def release(machine: Machine, *ids):
+    for id in ids:
+        machine.done(ReleaseClaim("default", "v", id, READY_TO_FREE))
+
+
+def writers(machine: Machine):
+    """How many of the two get in. They leave again."""
+    admitted = [id for id in ("a1", "a2") if machine.do(claim(id)).status == 200]
+    release(machine, *admitted)
+    return len(admitted)
+
+
+@pytest.mark.parametrize(
+    ("modes", "capabilities", "admitted"),
+    [(ONE, [MANY], 1), (ONE, [MANY, ONE], 1), (READERS, [MANY], 0), (MANY, [ONE], 2), (MANY, [ONE, MANY], 2)],
+)
+def test_the_stored_mode_holds_after_each_use_and_in_a_snapshot(modes, capabilities, admitted):
+    machine = stored(modes, *capabilities)
+    for _ in range(2):
+        assert writers(machine) == admitted
+        assert shown_modes(machine.volume("v")) == (modes.access_mode, modes.attachment_mode)
+        assert machine.restored().fsm.digest() == machine.fsm.digest()
+        machine = machine.restored()
+
+
+@pytest.mark.parametrize("capabilities", [[MANY], [MANY, ONE]])
+def test_a_claim_cannot_ask_for_a_wider_mode(capabilities):
+    refused = stored(ONE, *capabilities).do(claim("a1", access_mode=MANY.access_mode))
+    assert (refused.status, "only as one of: single-node-writer" in refused.text) == (409, True)
+
+
+def test_a_volume_without_a_mode_of_its_own_offers_all_capabilities_after_each_use():
+    machine = stored(ONE, ONE, MANY, READERS)
+    for wanted in (MANY, READERS):
+        machine.done(claim("a1", READ, access_mode=wanted.access_mode))
+        release(machine, "a1")
+        assert writers(machine) == 1
+
+
+def test_a_claim_of_level_3_keeps_its_effect():
+    machine = stored(ONE, MANY)
+    assert [machine.do(claim(id, kind=UseVolume)).status for id in ("a1", "a2")] == [200, 200]
+
+
+@pytest.mark.parametrize("capabilities", [[MANY], [ONE, MANY]])
+def test_a_mode_that_a_claim_of_level_3_replaced_comes_back_from_the_history(capabilities):
+    machine = stored(ONE, *capabilities)
+    machine.done(claim("a1", kind=UseVolume, access_mode=MANY.access_mode))
+    release(machine, "a1")
+    assert writers(machine) == 1
+
+
+def test_the_mode_of_a_forgotten_claim_lets_no_more_writers_in():
+    machine = stored(ONE, ONE, MANY)
+    machine.done(BoundHistory(HistoryBounds(changes=1)))
+    machine.done(claim("a1", kind=UseVolume, access_mode=MANY.access_mode))
+    release(machine, "a1")
+    assert writers(machine) == 1
+
+
+def test_the_stored_mode_holds_beside_a_member_at_level_8():
+    machine, statuses = stored(ONE, MANY), []
+    for id in ("a1", "a2"):
+        older = older_form(replace(claim(id), as_stored=is_used_as_stored(machine.state, machine.volume("v"))))
+        statuses.append(machine.do(older).status)
+    assert (statuses, machine.state.level < 9) == ([200, 409], True)
+
+
+def test_the_same_definition_keeps_the_stored_mode_and_another_one_ends_it():
+    machine = stored(ONE, MANY)
+    machine.done(PutVolumes((volume(access_mode=ONE.access_mode, requested_capabilities=(MANY,)),)))
+    assert writers(machine) == 1
+    machine.done(PutVolumes((volume(access_mode="", attachment_mode="", requested_capabilities=(MANY,)),)))
+    assert (writers(machine), shown_modes(machine.volume("v"))) == (2, ("", ""))
+
+
+def test_a_removed_volume_has_its_modes_in_the_history():
+    machine = machine_with_plugin()
+    index = machine.done(PutVolumes((volume(),))).index
+    machine.done(DeregisterVolume("default", "v"))
+    assert shown_modes(as_of(machine.restored().state, "default", "v", index)) == (volume().access_mode, "file-system")
+
+
+def test_a_register_falls_back_to_level_8_unless_it_must_only_create():
+    volumes = (volume(),)
+    older: list[Command | None] = [older_form(PutVolumes(volumes, keep)) for keep in (False, True)]
+    assert older == [MergeVolumes(volumes), UpdateVolumes(volumes)]
+    assert all(level_of(command) <= 8 for command in older)
+    assert [older_form(PutVolumes(volumes, if_exists=status)) for status in (409, 412)] == [None, None]
