@@ -77,14 +77,15 @@ def _of_session(lines: Sequence[str], first: int, not_run: str) -> Iterator[Step
         yield Step(first + start, "\n".join(command), "\n".join(lines[shown:at]), not_run)
 
 
-def outputs(session: Sequence[Step], address: str, folder: Path) -> list[str]:
-    """The commands' output, standard error included, in one shell in `folder`, with a node at HOST:PORT."""
+def outputs(session: Sequence[Step], address: str, folder: Path, under: Sequence[str] = ()) -> list[str]:
+    """The commands' output, standard error included, in one shell in `folder`, with a node at HOST:PORT. `under`: the
+    program that starts the shell."""
     port = address.rpartition(":")[2]
     script = "\n".join(f"{step.command.replace(PORT, port)}\nprintf '\\0'" for step in session)
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_"))}
     environment |= {"VOLSTORE_ADDR": f"http://{address}", "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     ran = subprocess.run(
-        ["bash", "-c", script],
+        [*under, "bash", "-c", script],
         cwd=folder,
         env=environment,
         stdin=subprocess.DEVNULL,

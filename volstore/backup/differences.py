@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
 
-from volstore.core.commands import RESTORE_PIECE_BYTES, BeginRestore, RestorePiece, RestoreState
+from volstore.core.commands import RESTORE_PIECE_BYTES, BeginRestore, Command, RestorePiece, RestoreState
 from volstore.core.fsm import apply
 from volstore.core.log_format import Stamped
 from volstore.core.model import Volume
@@ -54,11 +54,12 @@ def of_restore(present: Iterable[bytes], backup: bytes, command: RestoreState, d
     """What a restore would change: it is done on a copy of the `present` state. Raises ValueError."""
     copy = State.restored(present)
     starts = range(0, len(backup), RESTORE_PIECE_BYTES)
-    for step in (
+    steps: tuple[Command, ...] = (
         BeginRestore(command.id, len(backup), sha256(backup).digest()),
         *(RestorePiece(command.id, n, backup[at : at + RESTORE_PIECE_BYTES]) for n, at in enumerate(starts, 1)),
         command,
-    ):
+    )
+    for step in steps:
         outcome = apply(copy, Stamped(date, step))
     if copy.successor is None:
         raise ValueError(outcome.text)

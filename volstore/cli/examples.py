@@ -5,6 +5,7 @@ from __future__ import annotations
 EXAMPLES: dict[str, tuple[str, ...]] = {
     "agent": ("volstore agent --dev", "volstore agent --config /etc/volstore/volstore.toml"),
     "apply": ("volstore apply -dry-run volumes/",),
+    "volume restore": ("volstore volume restore db1",),
     "volume apply": ("volstore volume apply db1.hcl", "volstore volume apply -dry-run -prune volumes/"),
     "agent-info": ("volstore agent-info",),
     "volume claim": ("volstore volume claim -mode=write db1 a8198d79",),

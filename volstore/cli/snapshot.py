@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from http import HTTPStatus
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlencode
 
 import click
@@ -21,6 +21,8 @@ from volstore.cli.paging import Paging, choice_options
 from volstore.cli.progress import progress
 from volstore.client import ClientError, Headers, HttpError, SyncClient, members_of
 from volstore.places.places import PlaceError, located, new_name
+
+T = TypeVar("T")
 
 BUILDING = 660.0
 """Seconds to wait for a server to build a state from its log."""
@@ -123,15 +125,20 @@ def _uncounted(client: SyncClient, path: str) -> tuple[bytes, Headers]:
 
 
 def _of_past(client: SyncClient, path: str) -> tuple[bytes, Headers]:
-    """Fetch it from the first server whose log reaches back that far."""
+    return ask_far_back(client, lambda patient: patient.transfer("GET", path, headers=_NEWEST))
+
+
+def ask_far_back(client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
+    """Ask the first server whose log reaches back far enough. Raises ClientError."""
     try:
-        return SyncClient(client.connection, timeout=BUILDING).transfer("GET", path, headers=_NEWEST)
+        return ask(SyncClient(client.connection, timeout=BUILDING))
     except HttpError as error:
         if error.status != HTTPStatus.GONE:
             raise
-        for member in members_of(client).values():
-            with suppress(ClientError):
-                return SyncClient(member.connection, timeout=BUILDING).transfer("GET", path, headers=_NEWEST)
+        with suppress(ClientError):  # The caller may have no right to list the members.
+            for member in members_of(client).values():
+                with suppress(ClientError):
+                    return ask(SyncClient(member.connection, timeout=BUILDING))
         raise
 
 

@@ -239,6 +239,24 @@ def deregister(client: SyncClient, volume_id: str, force: bool, yes: bool) -> No
     echo(f'Successfully deregistered volume "{volume_id}"!')
 
 
+@volume.command(short_help="Bring back a volume that was deregistered.")
+@click.argument("volume_id", metavar="ID")
+@connected
+def restore(client: SyncClient, volume_id: str) -> None:
+    """Register the volume with exactly this ID again, as it was before it was removed: with its secrets and mount
+    flags, without claims. Nothing else changes. It is refused if the ID is registered again.
+
+    A server's log must reach back to the removal; `volstore operator snapshot list` shows how far each one does.
+    """
+    from volstore.cli.snapshot import ask_far_back  # imported here, as the other commands read no backups
+
+    if not volume_id:
+        raise click.UsageError("ID is empty")
+    with failing("restoring volume"):
+        answer = ask_far_back(client, lambda patient: patient.put(f"/v1/volume/csi/{segment(volume_id)}/restore", None))
+    echo(f'Restored volume "{volume_id}" as it was at index {answer["FromIndex"]}')
+
+
 @volume.command(short_help="Write an example volume file.")
 @click.argument("file", metavar="[FILE]", required=False, type=click.Path(allow_dash=True))
 @click.option("--json", "as_json", is_flag=True, help="Write JSON.")

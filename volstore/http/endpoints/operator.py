@@ -16,6 +16,7 @@ from volstore.http.endpoints import history_bounds
 from volstore.http.endpoints.backups import backup_endpoints
 from volstore.http.endpoints.problems import problem_view
 from volstore.http.endpoints.views import ZERO_TIME, encode
+from volstore.http.endpoints.volume_restore import restore_volume
 from volstore.http.health import Report, judge, waiting
 from volstore.http.json.names import REQUESTS
 from volstore.http.json.reader import InvalidBody, read_json
@@ -96,6 +97,7 @@ def operator_routes(
         Route("/v1/operator/snapshot", {"GET": save, "PUT": restore, "POST": restore}),
         Route("/v1/operator/snapshot/preview", {"PUT": preview, "POST": preview}),
         Route("/v1/operator/snapshot/reach", {"GET": reach}),
+        Route("/v1/volume/csi/{id}/restore", dict.fromkeys(("PUT", "POST"), restore_volume(admin))),
         history_bounds.ROUTE,
         Route("/v1/agent/health/live", {"GET": on.live}),
         Route("/v1/agent/health/ready", {"GET": on.ready}),

@@ -28,6 +28,10 @@ _OF = {
     "metrics": 'agent { policy = "read" }',
     "registerVolumes": 'csi-write-volume in the namespace of each volume, and plugin { policy = "read" }',
     "putVolumes": 'csi-write-volume in the namespace of each volume, and plugin { policy = "read" }',
+    "restoreVolume": (
+        'csi-write-volume in {namespace} with plugin { policy = "read" }, and csi-mount-volume if it had secrets or '
+        "mount flags"
+    ),
     "deregisterVolume": "csi-write-volume in {namespace}",
     "claimVolume": 'csi-mount-volume in {namespace} with plugin { policy = "read" }, or the secret of the node',
     "detachVolume": 'csi-mount-volume in {namespace} with plugin { policy = "read" }, or the secret of the node',
