@@ -58,6 +58,7 @@ def test_every_endpoint_declares_its_rights() -> None:
         "addRaftPeer",
         "removeRaftPeer",
         "transferLeadership",
+        "previewRestore",
         "restoreSnapshot",
         "setAutopilotConfiguration",
         "listAclTokens",
