@@ -240,6 +240,8 @@ def test_a_dead_file_system_fails_a_repeated_mount_and_stays_claimed(fleet: Flee
     assert "its file system is dead" in last["Failed"]
     until(lambda: "is dead" in done(host, Do="mounts")[0]["Error"], "mounts shows it")
     until(lambda: "is dead" in str(fleet.ask("GET", f"/v1/node/{host.id}/volumes")), "the servers know it")
+    (broken,) = [one for one in fleet.ask("GET", "/v1/operator/health")["Details"] if one["Kind"] != "server"]
+    assert (broken["Kind"], broken["VolumeID"], "is dead" in broken["Text"]) == ("mount-broken", "db1", True)
     host.unmount()
     host.mount()
     assert done(host, Do="mounts")[0]["Error"] == ""

@@ -246,7 +246,7 @@ class _Changes:
 
     def _ask(self, connection: Connection, read: _Read, known: _Answer) -> None:
         (path, parameters), (value, index) = read, known
-        client = SyncClient(connection, _SILENCE)
+        client, began = SyncClient(connection, _SILENCE), time.monotonic()
         try:
             found, headers = client.ask("GET", path, {**dict(parameters), "index": index, "wait": _WAIT})
         except ClientError as error:
@@ -255,7 +255,9 @@ class _Changes:
             self._answered.put((read, error))
             return
         if found == value:
-            time.sleep(_PACE)  # other changes may have woken it, and may do so all the time
+            # Other changes may have woken it, and may do so all the time. Without any, the read doesn't block.
+            rest = _POLL - (time.monotonic() - began) if headers.get("X-Nomad-Index", "") == index else 0.0
+            time.sleep(max(_PACE, rest))
         self._answered.put((read, (found, headers.get("X-Nomad-Index", index))))
 
 

@@ -23,6 +23,7 @@ from volstore.node.registry import Registry
 from volstore.node.reporting import COMING, PUBLISHED
 from volstore.node.steps import STAGING
 from volstore.node.work import ATTACHED, READ, Attachment, Claim, TargetReport
+from volstore.text import command_line
 
 T = TypeVar("T")
 
@@ -370,7 +371,7 @@ class Mounting:
             elif key in self._agent.wanted:
                 continue
             elif not last.allocation_id:
-                yield Step("waits", f"an unknown volume is staged: volstore unmount -force {key.external_id}")
+                yield Step("waits", f"an unknown volume is staged: {command_line('unmount -force', key.external_id)}")
             else:
                 yield (step := await self._claim_again(last))
                 if step.kind == "step":
