@@ -69,7 +69,8 @@ def test_the_command_line_of_a_release_works_with_our_server(commit, tmp_path):
         }.items():
             assert shown in cli(line), line
 
-        cli(f"volume release disk {ALLOCATION}")
+        for _ in range(2):
+            cli(f"volume release disk {ALLOCATION}")
         assert writers() == []
         cli("operator snapshot save backup.snap")
         cli("volume deregister disk")

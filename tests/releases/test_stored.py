@@ -89,7 +89,7 @@ def test_a_data_directory_gives_the_same_digests_and_answers(archive, kind, tmp_
 
     assert store["applied"]
     assert applied[: len(store["applied"])] == store["applied"]
-    assert not found or archive.startswith("a31797f"), "\n".join(found)  # Its modes are not shown yet.
+    assert not found, "\n".join(found)
     assert audit.read_bytes().startswith(audited)
     if audited and kind == "plain":
         unchained = [] if b'"hash"' in audited else ["--allow-unchained"]
@@ -106,7 +106,7 @@ def test_a_backup_gives_the_same_answers_in_a_new_cluster(archive, kind, tmp_pat
         status, answer = server.ask("PUT", "/v1/operator/snapshot?hosts_checked=true", backup, token)
         assert status == 200, answer
         found = list(differences(server, store, restored=True))
-    assert not found or archive.startswith("a31797f"), "\n".join(found)  # Its modes are not shown yet.
+    assert not found, "\n".join(found)
 
 
 @pytest.mark.parametrize("release", trees.RELEASES)

@@ -59,7 +59,7 @@ class AgentConfig:
     region: str
     datacenter: str
     ui: bool
-    strict_register: bool
+    strict_register: bool = False
     tls_ca_file: Path | None
     tls_cert_file: Path | None
     tls_key_file: Path | None
