@@ -6,7 +6,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 
-.PHONY: setup run cluster drill test check simulate nightly bench lint lint-ui lock pin-base image clean dist deb zipapp try-deb try-guide audit
+.PHONY: setup run cluster drill test check lowest simulate nightly bench lint lint-ui lock pin-base image clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
 
@@ -47,6 +47,14 @@ check: $(READY)
 		--ignore tests/core/test_laws.py --ignore tests/core/test_claim_laws.py \
 		--ignore tests/core/acl/test_access_laws.py --ignore tests/http/endpoints/test_acl_fuzz.py $(ARGS)
 
+# The main job on the lowest versions that pyproject.toml declares, in an environment of its own.
+lowest: export PYTHONDONTWRITEBYTECODE =
+lowest:
+	$(PYTHON) -m venv --clear .venv-lowest
+	.venv-lowest/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r .ci/lowest.lock
+	.venv-lowest/bin/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
+	.venv-lowest/bin/python -m pytest tests/releases/test_main_job.py tests/node/test_dev_node.py $(ARGS)
+
 # Random seeds, whole clusters under faults: make simulate MINUTES=60 JOBS=2
 simulate: $(READY)
 	$(BIN)/python -m tests.simulation --minutes $(or $(MINUTES),10) --jobs $(or $(JOBS),1) $(ARGS)
@@ -56,6 +64,8 @@ simulate: $(READY)
 nightly: $(READY)
 	$(BIN)/volstore drill gauntlet --minutes 20
 	$(BIN)/python -m tests.simulation --seeds 5000 --jobs $(or $(JOBS),1)
+	$(BIN)/python -m tests.simulation --minutes 5 --jobs $(or $(JOBS),1)
+	$(BIN)/python -m pytest --hypothesis-profile nightly -m hypothesis
 	$(BIN)/python -m tests.bench.soak
 	$(BIN)/python -m tests.http.mutations
 	$(BIN)/python -m tests.bench.costs --search 20
@@ -89,6 +99,8 @@ lock:
 		--generate-hashes --no-header --no-annotate --output-file requirements.lock
 	uv pip compile pyproject.toml --extra s3 --constraint requirements.lock --universal --python-version 3.11 \
 		--generate-hashes --no-header --no-annotate --output-file deploy/packages/runtime.lock
+	uv pip compile pyproject.toml .ci/lowest.in --extra s3 --resolution lowest-direct --universal \
+		--python-version 3.11 --upgrade --generate-hashes --no-header --no-annotate --output-file .ci/lowest.lock
 	echo pip-audit | uv pip compile - --universal --python-version 3.11 --upgrade \
 		--generate-hashes --no-header --no-annotate --output-file .ci/audit.lock
 	@$(MAKE) --no-print-directory pin-base
