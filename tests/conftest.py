@@ -2,58 +2,42 @@
 
 from __future__ import annotations
 
-import gc
 import os
 import signal
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from _pytest import runner
 from hypothesis import HealthCheck, settings
 
 from tests.lanes import place
 
 pytest_plugins = ["tests.workers"]
 
-# The duration of an example depends on how busy the machine is, so it has no deadline.
-settings.register_profile("volstore", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("volstore")
+IN_CI = os.environ.get("CI") == "true"
 
-# aiohttp reads all certificates that the machine trusts whenever it is imported: an eighth of an agent's start. Tests
-# trust authorities of their own.
-os.environ.setdefault("SSL_CERT_FILE", os.devnull)
+# The duration of an example depends on how busy the machine is, so it has no deadline. Only `make nightly` draws seeds.
+settings.register_profile("nightly", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False)
+settings.register_profile("volstore", settings.get_profile("nightly"), derandomize=True, database=None)
+settings.load_profile("volstore")
 
 # A shell without job control makes background jobs ignore interrupts. The processes that tests start would inherit
 # that, and never stop when interrupted.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_collection() -> Iterator[None]:
-    """Collected tests live until the end. Each garbage collection would spend a third of a second on them."""
-    gc.disable()
-    try:
-        return (yield)
-    finally:
-        gc.freeze()
-        gc.set_threshold(20_000)  # With the default of 700, collections take a twentieth of the tests' time.
-        gc.enable()
-
-
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: place(item.nodeid))
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool:
-    """Python keeps its frames in chunks of 16 KiB. It maps a chunk whenever a call crosses the end of the last one, and
-    unmaps it at the return: Hypothesis does that all the time. This function's frame is so large that it gets a chunk
-    of 2 MiB, and the test's frames fit into the rest."""
-    return runner.pytest_runtest_protocol(item, nextitem)
-
-
-pytest_runtest_protocol.__code__ = pytest_runtest_protocol.__code__.replace(co_stacksize=1 << 17)
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item):
+    """A test that lacks a program skips with a reason that begins "there is no". In CI it fails instead."""
+    report = yield
+    if report.skipped and IN_CI and isinstance(report.longrepr, tuple):
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        if reason.startswith("there is no "):
+            report.outcome, report.longrepr = "failed", f"{reason}; .ci/run has to install it"
+    return report
 
 
 @pytest.fixture

@@ -10,7 +10,6 @@ import asyncio
 import json
 import re
 import time
-import uuid
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -19,6 +18,7 @@ from typing import Any
 import aiohttp
 from yarl import URL
 
+from tests import chance
 from tests.comparison import Answer, Comparison
 
 REFERENCE = Path(__file__).parent / "reference"
@@ -174,7 +174,7 @@ def report(spec: Step) -> dict[str, Any]:
     body: dict[str, Any] = {"ID": spec["NodeID"], "Name": spec["Name"], "Status": spec["Status"]}
     seen = {
         "PluginID": spec["Plugin"],
-        "AllocID": str(uuid.uuid4()),
+        "AllocID": str(chance.some_uuid()),
         "Provider": spec["Provider"],
         "ProviderVersion": spec["Version"],
         "RequiresControllerPlugin": spec.get("Required", False),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import replace
 from unittest.mock import Mock
 
@@ -11,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.storage.sealing import Keyring
+from tests import chance
 from tests.core.machine import Machine
 from tests.http.registry import SERVER, InProcessRegistry
 from volstore.agent.cluster_keys import KeySharing, next_change, opened
@@ -21,7 +21,7 @@ from volstore.core.errors import ApiError
 
 
 def ring() -> Keyring:
-    return Keyring([os.urandom(32)])
+    return Keyring([chance.some_bytes(32)])
 
 
 def settle(machine: Machine, members: dict[str, Keyring]) -> None:
@@ -42,7 +42,7 @@ def test_members_open_every_key_and_former_ones_no_new_one(steps: list[tuple[str
     settle(machine, members)
     for what, name in steps:
         before = opened(machine.state.access.cluster_keys, next(iter(members.values())))
-        former, key = members.pop(name, None), os.urandom(32)
+        former, key = members.pop(name, None), chance.some_bytes(32)
         if former is not None and (what == "rotate" or not members):
             members[name] = Keyring([key, *former._keys.values()])
         elif what != "leave":
@@ -60,12 +60,12 @@ def test_members_open_every_key_and_former_ones_no_new_one(steps: list[tuple[str
 
 
 def test_another_cluster_keeps_the_copies_until_it_gets_a_key_of_the_first() -> None:
-    machine, old = Machine(), os.urandom(32)
+    machine, old = Machine(), chance.some_bytes(32)
     settle(machine, {"a": Keyring([old])})
     first, members = machine.state.access.cluster_keys.current, {"a": ring(), "x": ring()}
     settle(machine, members)
     assert first not in opened(machine.state.access.cluster_keys, members["a"])
-    members["x"].use([os.urandom(32), old])
+    members["x"].use([chance.some_bytes(32), old])
     settle(machine, members)
     assert first in opened(machine.state.access.cluster_keys, members["a"])
 
@@ -87,7 +87,7 @@ async def test_nothing_is_sealed_until_a_majority_has_the_key() -> None:
         secrets.seal("t", "secret")
     assert await member(registry, "b").step()
     copy = secrets.seal("t", "secret")
-    backup_keys.use([os.urandom(32)])
+    backup_keys.use([chance.some_bytes(32)])
     assert secrets.open("t", copy) == TokenSecrets(backup_keys).open("t", secrets.seal("t", "secret")) == "secret"
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import json
-import os
 import tarfile
 from dataclasses import replace
 from hashlib import sha256
@@ -15,6 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.storage.sealing import Keyring, key_id_of, key_name
+from tests import chance
 from tests.backup.test_archive import META, PACKED, STATE, archive
 from volstore.backup import sealed as sealed_backup
 from volstore.backup.archive import BARE_LAYOUT, BackupMeta, BadBackup, pack, unpack
@@ -24,7 +24,7 @@ KEY, OTHER = bytes(32), bytes([1]) * 32
 KEYS = BackupKeys(Keyring([KEY]))
 NAME, OTHER_NAME = key_name(key_id_of(KEY)), key_name(key_id_of(OTHER))
 NAMED, SEALED = KEYS.seal(META, [STATE[:1000], STATE[1000:]])
-LARGE = os.urandom(2 * BLOCK_BYTES + 17)
+LARGE = chance.some_bytes(2 * BLOCK_BYTES + 17)
 
 
 def entries(packed: bytes) -> dict[str, bytes]:

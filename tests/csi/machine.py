@@ -6,11 +6,11 @@ import signal
 import subprocess
 import sys
 import threading
-import uuid
 from pathlib import Path
 
 import msgspec
 
+from tests import chance
 from tests.csi.fleet import Fleet, Host
 from tests.csi.world import PLUGIN, loops_below
 from tests.forked import Program
@@ -40,7 +40,7 @@ class Machine(Host):
 
     def boot(self) -> None:
         boot_id = self.root / "boot_id"
-        boot_id.write_text(f"{uuid.uuid4()}\n")
+        boot_id.write_text(f"{chance.some_uuid()}\n")
         command = ["unshare", "--mount", "--propagation", "private", "sh", "-c", _BOOT, "boot"]
         places = [self.fleet.driver_settings.root, str(self._storage), str(boot_id)]
         with self._switch:

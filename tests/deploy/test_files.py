@@ -52,7 +52,7 @@ def test_every_yaml_file_is_read(path: Path) -> None:
 def test_systemd_takes_every_unit(path: Path, tmp_path: Path) -> None:
     analyze = shutil.which("systemd-analyze")
     if analyze is None:
-        pytest.skip("systemd-analyze is not here")
+        pytest.skip("there is no systemd-analyze")
     # All units together, as timers name services; with a program that exists here.
     for unit in UNITS:
         text = unit.read_text().replace("/opt/volstore/bin/volstore", "/bin/true")
@@ -155,7 +155,7 @@ def checked(*command: str | Path) -> None:
     """A program finds nothing wrong with our file. Skips where it isn't installed."""
     program = shutil.which(command[0])
     if program is None:
-        pytest.skip(f"{command[0]} is not here")
+        pytest.skip(f"there is no {command[0]}")
     found = subprocess.run([program, *command[1:]], capture_output=True, text=True, check=False)
     assert found.returncode == 0, found.stdout + found.stderr
 

@@ -69,7 +69,7 @@ _PALE = """(() => {
 def program() -> str:
     found = chromium()
     if found is None:
-        pytest.skip("no Chromium here; on Debian: apt-get install chromium (.ci/run does so as root)")
+        pytest.skip("there is no Chromium; on Debian: apt-get install chromium (.ci/run does so as root)")
     return found
 
 

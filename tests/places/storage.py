@@ -6,6 +6,7 @@ weed server -s3 -dir=/tmp/weed & S3_ENDPOINT=http://127.0.0.1:8333 python -m pyt
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -30,7 +31,7 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         server.start()
         endpoint = "http://{}:{}".format(*server.get_host_and_port())
     monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)
-    name = f"backups-{os.urandom(4).hex()}"
+    name = f"backups-{os.getpid()}-{time.time_ns()}"
     Session().create_client("s3", region_name="us-east-1").create_bucket(Bucket=name)
     try:
         yield name

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import os
-import random
 import re
 import signal
 import socket
@@ -26,7 +26,8 @@ from tests.forked import Forked
 START_LIMIT = 120.0
 """Seconds: a process that starts in one may take forty on a machine that has much else to do."""
 PLUGIN = "plugin-id1"
-_ports = random.SystemRandom()
+_turn = itertools.count(os.getpid() * 997)
+"""Each process begins its search for ports somewhere else."""
 _claims: deque[int] = deque()
 """Descriptors of abstract sockets, named after the last `_CLAIMED` ports that this process gave out."""
 _CLAIMED = 64
@@ -42,7 +43,7 @@ def free_ports(count: int) -> list[int]:
     one of these could take a port before it is used. No other test gets them, not even while their node is down."""
     ports: list[int] = []
     while len(ports) < count:
-        port = _ports.randrange(10_000, 32_000)
+        port = 10_000 + next(_turn) % 22_000
         with suppress(OSError), socket.socket(socket.AF_UNIX) as claim, socket.create_server(("127.0.0.1", port)):
             claim.bind(f"\0volstore-test-port-{port}")
             _claims.append(claim.detach())

@@ -62,7 +62,7 @@ def release(commit: str) -> Path:
     try:
         return check_out(commit, _folder(), "cluster", "volstore")
     except (FileNotFoundError, subprocess.CalledProcessError):
-        pytest.skip(f"git, or the commit {commit} in its history, is not here")
+        pytest.skip(f"there is no git, or no commit {commit} in its history")
 
 
 @cache

@@ -16,6 +16,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from tests import chance
 from tests.bench.failover import Load
 from tests.process.agents import (
     Agent,
@@ -82,7 +83,7 @@ async def test_a_leader_that_was_paused_answers_no_default_read_from_the_past(tm
             other = next(node for node in nodes if node is not paused)
             paused.send(signal.SIGSTOP)
             try:
-                name = f"written-{os.urandom(4).hex()}"
+                name = f"written-{chance.some_bytes(4).hex()}"
                 await until(partial(_written, session, other, name), what="a write with another leader")
                 # Asked while it sleeps: it reads the requests when it wakes, and still believes that it leads.
                 asked = [await _ask(paused, how) for how in ("", "&consistent", "&max_stale=1ms", "") * 2]
@@ -106,7 +107,7 @@ async def test_a_node_that_was_paused_takes_no_old_message_for_a_new_one(tmp_pat
             paused, writes = (first, other) if leads else (other, first)
             paused.send(signal.SIGSTOP)
             try:
-                name = f"written-{os.urandom(4).hex()}"
+                name = f"written-{chance.some_bytes(4).hex()}"
                 await until(partial(_written, session, writes, name), what="a write with the others")
                 written = time.monotonic()
                 await until(partial(_is_past, written + 2), what="the time")
@@ -226,7 +227,7 @@ def _fill(descriptor: int) -> None:
 
 async def _put_large(session: aiohttp.ClientSession, node: Agent) -> bool:
     """A write of some size; its outcome doesn't matter."""
-    name = os.urandom(4).hex()
+    name = chance.some_bytes(4).hex()
     body = {"Volumes": [volume(name, Context={"filling": "x" * 60_000})]}
     async with session.put(f"{node.url}/v1/volume/csi/{name}", json=body) as response:
         return response.status == 200

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import datetime
-import random
 import shutil
 import signal
 import socket
@@ -22,6 +21,7 @@ from cluster.net.tcp import TcpNetwork
 from cluster.net.transport import Identity, Transport
 from cluster.storage.disk import RealDisk
 from cluster.storage.identity import held
+from tests import chance
 from tests.process.agents import Agent, add_plugin, agents, formed, free_ports, get, leader, until, volume
 from volstore.agent.tls import TlsFiles
 from volstore.agent.tls_files import load_tls
@@ -326,7 +326,7 @@ class Stranger:
         self.refused: list[str] = []
         self.transport = Transport(
             network=TcpNetwork(structlog.get_logger("tests"), tls.raft),
-            random=random.SystemRandom(),
+            random=chance.generator(),
             me=Identity(name, b"a stranger's own", cluster, {"configuration": "999999", "raft": address}),
             bind=address,
             log=structlog.get_logger("tests"),

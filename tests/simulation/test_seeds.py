@@ -8,7 +8,6 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from random import SystemRandom
 
 import pytest
 
@@ -116,11 +115,6 @@ def test_a_fixed_set_of_seeds_keeps_every_promise_and_gets_work_done() -> None:
     assert sum(result.answered for result in results) > 1000
     for event in ("LEADS", "crash", "kill", "snapshot_written", "snapshot_installed", "disk_failed", "link_lost"):
         assert any(event in result.counts for result in results), event
-
-
-def test_seeds_drawn_by_chance_keep_every_promise() -> None:
-    for _ in range(3):
-        _check(SystemRandom().randrange(1 << 40))
 
 
 def _trace_in_a_process(seed: int, hash_seed: str) -> bytes:

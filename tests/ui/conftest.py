@@ -63,7 +63,7 @@ def put(page: Page, path: str, body: Any) -> None:
 def browser() -> Iterator[Browser]:
     program = chromium()
     if program is None:
-        pytest.skip("no Chromium here; on Debian: apt-get install chromium (.ci/run does so as root)")
+        pytest.skip("there is no Chromium; on Debian: apt-get install chromium (.ci/run does so as root)")
     with sync_playwright() as playwright:
         started = playwright.chromium.launch(
             executable_path=program,

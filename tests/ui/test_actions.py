@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from uuid import uuid4
 
 from playwright.sync_api import Page, expect
 
+from tests import chance
 from tests.ui.conftest import put
 from tests.ui.fleet import HOSTILE, allocation, node_id, volumes
 from tests.ui.test_looks import PICTURES, for_everybody
@@ -114,7 +114,7 @@ def test_an_export_keeps_the_secrets_and_a_change_the_mount_options(page: Page) 
 
 
 def test_a_change_keeps_all_that_the_form_does_not_show(page: Page) -> None:
-    id, modes = f"z{uuid4()}", ("single-node-reader-only", "multi-node-multi-writer")
+    id, modes = f"z{chance.some_uuid()}", ("single-node-reader-only", "multi-node-multi-writer")
     made = volumes(1)[0] | {
         "ID": id,
         "ExternalID": id,
@@ -137,7 +137,7 @@ def test_a_change_keeps_all_that_the_form_does_not_show(page: Page) -> None:
 
 
 def test_a_host_is_taken_out_of_service_and_its_stuck_detach_is_ended(page: Page) -> None:
-    id = str(uuid4())
+    id = str(chance.some_uuid())
     plugin = {"Healthy": True, "RequiresControllerPlugin": True}
     controller = plugin | {"ControllerInfo": {"SupportsAttachDetach": True}}
     host = {

@@ -80,7 +80,7 @@ def looks(page: Page) -> Iterator[tuple[str, str]]:
 
 def test_every_page_is_for_everybody(page: Page) -> None:
     if not AXE.exists():
-        pytest.skip("no axe-core here; `make lint-ui` fetches it with npm")
+        pytest.skip("there is no axe-core; `make lint-ui` fetches it with npm")
     page.set_viewport_size({"width": 1280, "height": 720})
     assert [(*look, *one) for look in looks(page) for one in violations(page)] == []
 

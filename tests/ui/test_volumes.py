@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from uuid import uuid4
 
 from playwright.sync_api import APIResponse, Page, Route, expect
 
+from tests import chance
 from tests.ui.conftest import put
 from tests.ui.fleet import BROKEN, HOSTILE, HOSTILE_ID, volumes
 
@@ -153,7 +153,7 @@ def test_the_palette_finds_external_ids_and_says_when_nobody_answers(page: Page)
 
 
 def test_a_change_shows_without_the_pages_asking(page: Page) -> None:
-    id, frozen = f"z{uuid4()}", page.request.get("/v1/operator/node").text()
+    id, frozen = f"z{chance.some_uuid()}", page.request.get("/v1/operator/node").text()
     page.route(LOOK, lambda route: route.fulfill(body=frozen))
     page.goto(f"#/volumes?search={id}")
     expect(page.get_by_text("No volume is like that")).to_be_visible()
@@ -162,7 +162,7 @@ def test_a_change_shows_without_the_pages_asking(page: Page) -> None:
 
 
 def test_held_events_stay_as_they_are(page: Page) -> None:
-    id, other = f"z{uuid4()}", page.context.new_page()
+    id, other = f"z{chance.some_uuid()}", page.context.new_page()
     for tab in other, page:
         tab.goto(f"#/events?search={id}")
     page.get_by_role("button", name="Hold").click()

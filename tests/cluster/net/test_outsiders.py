@@ -4,7 +4,6 @@ one."""
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 from functools import partial
@@ -19,6 +18,7 @@ from cluster.net.tcp import TcpNetwork
 from cluster.net.transport import Frame, Identity, Transport
 from cluster.node import sessions
 from cluster.raft.membership import Configuration, Configurations
+from tests import chance
 from tests.cluster.node.group import LOG, STEADY, Members, later
 from tests.cluster.node.members import QUICK
 from tests.process.agents import free_ports, until
@@ -144,7 +144,7 @@ class Stranger:
         self.address = f"127.0.0.1:{free_ports(1)[0]}"
         self.transport = Transport(
             network=TcpNetwork(LOG),
-            random=random.SystemRandom(),
+            random=chance.generator(),
             me=Identity(name, incarnation, "test", {"configuration": "999999", "raft": self.address, **meta}),
             bind=self.address,
             log=LOG,

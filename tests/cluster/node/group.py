@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from random import Random, SystemRandom
+from random import Random
 from typing import Any
 
 import structlog
@@ -14,6 +14,7 @@ from cluster.log import ReplicatedLog
 from cluster.net.tcp import TcpNetwork
 from cluster.options import Options
 from cluster.raft.engine import Timing
+from tests import chance
 from tests.cluster.node.machines import Appends
 from tests.cluster.storage.memory_disk import MemoryDisk
 from tests.process.agents import free_ports, until
@@ -51,7 +52,7 @@ class Members:
             disk=disk,
             snapshot_disk=disk,
             network=TcpNetwork(LOG),
-            random=SystemRandom(),
+            random=chance.generator(),
             log=LOG,
         )
         return self.logs[name]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import random
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
@@ -13,6 +12,7 @@ import trustme
 from cluster.net.tcp import TcpNetwork, TlsContexts
 from cluster.net.transport import Frame, Identity, Transport, TransportLimits
 from cluster.ports import Network
+from tests import chance
 
 QUICK = TransportLimits(keep_alive=0.05, dead_after=0.2, handshake_timeout=1.0, reconnect_min=0.01, reconnect_max=0.1)
 
@@ -77,7 +77,7 @@ class Member:
         self.address = ""
         self.transport = Transport(
             network=network or TcpNetwork(self.log, tls, handshake_timeout=1.0, handshakes=4),
-            random=random.SystemRandom(),
+            random=chance.generator(),
             me=Identity(name, b"disk-of-" + name.encode(), cluster_id, {"version": "1"}),
             bind=bind,
             log=self.log,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import os
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -17,6 +16,7 @@ from hypothesis import strategies as st
 from cluster.storage.disk import RealDisk
 from cluster.storage.snapshot_format import FORMAT_VERSION, Encoder
 from cluster.storage.snapshots import Incoming, SnapshotDamaged, SnapshotMeta, SnapshotStore
+from tests import chance
 from tests.cluster.storage.memory_disk import MemoryDisk, PowerCut
 
 META = SnapshotMeta(10, 2, b"digest", b"members", b"extra")
@@ -372,7 +372,7 @@ async def test_it_works_on_a_real_disk(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)
     store = SnapshotStore(disk)
     assert store.load().intact == ()
-    chunks = [os.urandom(100_000) for _ in range(20)]
+    chunks = [chance.some_bytes(100_000) for _ in range(20)]
     meta = await store.write(META, chunks)
     assert (tmp_path / "snapshots" / "10-2.snap").stat().st_size == meta.size
     assert list(store.read_chunks(meta)) == chunks
