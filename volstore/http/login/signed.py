@@ -32,13 +32,11 @@ class Unverified(Exception):
     """The token is invalid; the text says why."""
 
 
-class _Headers(jws.JWSRegistry):
+def _registry(algorithms: Iterable[str]) -> Any:
     """Unknown fields of a header are ignored unless `crit` names them (RFC 7515 §4). A header may hold certificates."""
-
-    max_header_length = max_payload_length = max_signature_length = LONGEST
-
-    def __init__(self, algorithms: Iterable[str]) -> None:
-        super().__init__(algorithms=list(algorithms), strict_check_header=False)
+    registry = jws.JWSRegistry(algorithms=list(algorithms), strict_check_header=False)
+    registry.max_header_length = registry.max_payload_length = registry.max_signature_length = LONGEST
+    return registry
 
 
 def public_key(pem: str) -> Any:
@@ -99,7 +97,7 @@ def _signed(token: str, keys: Iterable[Any], config: MethodConfig) -> Claims:
     if len(token) > LONGEST:
         raise Unverified(f"it is longer than {LONGEST} characters")
     algorithms = config.algorithms or DEFAULT_ALGORITHMS
-    registry = _Headers(algorithms)
+    registry = _registry(algorithms)
     try:
         header = jws.extract_compact(token.encode(), registry=registry).headers()
     except (JoseError, ValueError, TypeError, RecursionError):
