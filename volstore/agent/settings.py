@@ -30,7 +30,7 @@ SETTINGS: tuple[Setting, ...] = (
         name,
         "A name by which clients call this node, beside its addresses and http_advertise; repeat for others. "
         "Where no token is needed, browsers can use no others, so that no web page reaches it by a name of its own. "
-        "Without acl_enabled, programs can use no others with a dot.",
+        "Programs may use any name.",
         "none",
         True,
         many=True,

@@ -36,13 +36,17 @@ _COUNT = re.compile(r"(\d+) warning\(s\):\n\n")
 class Ignored:
     """What is ignored of one request. `route` is the path of its route, `ids` are its variable segments."""
 
-    __slots__ = ("_changes", "_endpoint", "_fields", "_ids", "_query", "_route", "_texts")
+    __slots__ = ("_endpoint", "_fields", "_ids", "_method", "_query", "_route", "_texts")
 
     def __init__(self, endpoint: Endpoint, method: str, route: str, ids: tuple[str, ...], query: Query) -> None:
         self._endpoint, self._route, self._ids, self._query = endpoint, route, ids, query
-        self._changes = method not in ("GET", "HEAD") and not isinstance(endpoint, Read)
+        self._method = method
         self._fields: dict[tuple[str, NearMisses], None] = {}
         self._texts: list[str] = []
+
+    @property
+    def _changes(self) -> bool:
+        return self._method not in ("GET", "HEAD") and not isinstance(self._endpoint, Read)
 
     @property
     def _grants(self) -> bool:
