@@ -32,6 +32,7 @@ from tests.process.agents import (
 from volstore.agent import offline
 from volstore.backup.archive import unpack
 from volstore.core.attach.rows import Loss
+from volstore.core.logtime import ORIGIN, Timer
 from volstore.core.snapshot import Reader
 from volstore.core.state import State
 
@@ -234,6 +235,7 @@ async def test_a_backup_under_load_is_restored_elsewhere_byte_for_byte(tmp_path:
         before = set(load.acknowledged)
         saved = await backup(session, nodes[1])
     async with cluster(tmp_path / "b") as (others, session):
+        origin = await until(partial(_origin, session, others[0]), what="the cluster's beginning")
         # Waiters on all nodes wake, and see indexes that only increase.
         index = await _index(session, others[0])
         async with asyncio.TaskGroup() as group:
@@ -249,9 +251,14 @@ async def test_a_backup_under_load_is_restored_elsewhere_byte_for_byte(tmp_path:
         for node in others:
             *restored, note = rows(await backup(session, node))
             restored.remove(msgspec.msgpack.encode(Loss(restored_at, recovered=False)))  # hosts are yet to be checked
+            restored.remove(msgspec.msgpack.encode(Timer(kind=ORIGIN, at=0, wall=origin)))  # it stays the same cluster
             assert restored == rows(saved)
             assert b"restores" in note  # the history's own word of it
         await digests_agree(session, others)  # The leader may note just now that it leads.
+
+
+async def _origin(session: aiohttp.ClientSession, node: Agent) -> int:
+    return unpack(await backup(session, node))[0].origin
 
 
 async def _index(session: aiohttp.ClientSession, node: Agent) -> int:
