@@ -8,7 +8,7 @@ from tests.core.attach.test_attachments import call, fleet, managed, release, re
 from tests.core.machine import Machine, volume
 from volstore.core.attach.commands import CancelOperation, CloseAttempt, FenceHost, FenceHostV2, FinishAttempt
 from volstore.core.attach.rows import ASSIGNED, ATTACHED, QUEUED
-from volstore.core.attach.troubles import stuck
+from volstore.core.attach.troubles import UNMOUNT_STUCK, of_registry
 from volstore.core.commands import UseVolume
 from volstore.core.model import WRITE
 from volstore.http.endpoints.node_agent_reads import _attachment
@@ -32,7 +32,7 @@ def test_a_detach_that_finds_nothing_is_repeated_until_an_operator_ends_it() -> 
     machine = detaching()
     answer(machine, "NOT_FOUND")
     assert take(machine, "a2")[0] == 409
-    assert list(stuck(machine.state)) == [the(machine)]
+    assert [(one.kind, one.node_id) for one in of_registry(machine.state, 0)] == [(UNMOUNT_STUCK, "n1")]
     machine.pass_(10)
     assert (call(machine).state, call(machine).attempt) == (ASSIGNED, 2)
     answer(machine, "NOT_FOUND")
