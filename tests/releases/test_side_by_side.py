@@ -2,11 +2,13 @@
 
 import asyncio
 import json
+import subprocess
+import sys
 
 import pytest
 
 from tests.process.agents import PLUGIN, digests_agree, get, until, volume
-from tests.process.builds import LAST_RELEASE, release, this_build
+from tests.process.builds import FIRST_RELEASE, LAST_RELEASE, release, this_build
 from tests.process.test_operations import calm, loaded, more, quiet, registered
 from tests.process.test_upgrade import cluster, started
 from tests.releases import trees
@@ -77,6 +79,17 @@ def test_the_command_line_of_a_release_works_with_our_server(commit, tmp_path):
         assert server.ask("GET", "/v1/volume/csi/disk", token=token)[0] == 404
         cli("operator snapshot restore backup.snap")
         assert server.ask("GET", "/v1/volume/csi/disk", token=token)[1]["Name"] == "a disk"
+
+
+def test_restart_plan_names_the_steps_of_an_upgrade_from_the_first_release(tmp_path):
+    with trees.server(release(FIRST_RELEASE), tmp_path, "--name", "s1") as server:
+        command = [sys.executable, "-m", "volstore", "operator", "restart-plan", "--run", "touch restarted"]
+        variables = trees.environment(trees.HERE) | {"VOLSTORE_ADDR": f"http://127.0.0.1:{server.port}"}
+        refused = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=120)
+    assert refused.returncode == 1
+    assert "the first release runs on s1" in refused.stderr
+    assert "volstore operator encrypt" in refused.stderr
+    assert not (tmp_path / "restarted").exists()
 
 
 async def serves_claims(session, server, id):

@@ -36,6 +36,7 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
     with failing("querying the cluster"):
         members = members_of(client)
         found = client.get("/v1/operator/health")
+    _refuse_the_first_release(found)
     order = in_restart_order([one["Name"] for one in found["Nodes"]], _leader(found))
     # The HTTP address of a member that is away may be unknown.
     hosts = {server["name"]: host_and_port(server["raft_address"])[0] for server in _servers(found)}
@@ -62,6 +63,16 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
             )
     _wait(list(members.values()), "", restarted, timeout)
     echo("All nodes were restarted, and have caught up")
+
+
+def _refuse_the_first_release(health: dict[str, Any]) -> None:
+    """Its servers don't say whether they have caught up. Raises Failed."""
+    if old := [one["Name"] for one in health["Nodes"] if one["Node"] and "caught_up" not in one["Node"]]:
+        raise Failed(
+            f"the first release runs on {', '.join(old)}, and can't run beside this version. Save a backup, stop all "
+            "servers, upgrade them, and start them again. Before its start, a server with an encryption key needs: "
+            "volstore operator encrypt --encryption-key-file FILE DATA_DIR"
+        )
 
 
 def risk_of_restarting(health: dict[str, Any], name: str, restarted: Collection[str] = ()) -> str:
