@@ -41,6 +41,7 @@ from volstore.core.commands import (
     Command,
     DeleteAllocation,
     FreeClaims,
+    MergeVolumes,
     PutAllocations,
     PutVolumes,
     ReleaseClaim,
@@ -178,7 +179,7 @@ class World:
             command = older
         outcome = self._machine.do(command)
         self.state.take_events()  # nobody else does, and they grow
-        if not isinstance(command, PutVolumes | RestorePiece):
+        if not isinstance(command, PutVolumes | MergeVolumes | RestorePiece):
             self.rules.no_secret(msgspec.json.encode(command), "a command")
         if self._show is not None and not isinstance(command, AdvanceTime):
             self.note("log", f"{outcome.index} {command!r:.300} {outcome.status} {outcome.text[:200]}")
