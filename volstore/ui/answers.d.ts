@@ -159,7 +159,7 @@ export interface ClusterHealth {
   Problems: string[]
 }
 
-export interface PluginItem extends Omit<Health, 'Schedulable' | 'PluginID'> {
+export interface PluginItem extends Omit<Health, 'PluginID'> {
   ID: string
   Provider: string
 }

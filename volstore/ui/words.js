@@ -15,11 +15,7 @@ export const counted = (count, one, many = `${one}s`) => `${grouped(count)} ${co
  * The health of a plugin from a list, in the form that its volumes have.
  * @param {import('./answers.js').PluginItem} plugin @returns {Health}
  */
-export const pluginHealth = (plugin) => ({
-  ...plugin,
-  PluginID: plugin.ID,
-  Schedulable: plugin.NodesHealthy > 0 && (!plugin.ControllerRequired || plugin.ControllersHealthy > 0),
-})
+export const pluginHealth = (plugin) => ({ ...plugin, PluginID: plugin.ID })
 
 /** Why a plugin's volumes can't be mounted, to be shown beside its name; empty if they can. @param {Health} health */
 export function whyNot(health) {

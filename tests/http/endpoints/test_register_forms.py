@@ -248,5 +248,4 @@ async def test_a_controller_that_attaches_nothing_shows_and_no_mount_needs_it(ap
     api.registry.restore()
     (plugin,), (listed,) = (await api.get("/v1/plugins?type=csi"))[2], (await api.get("/v1/volumes?type=csi"))[2]
     for shown in (plugin, (await api.get("/v1/plugin/csi/plugin-id1"))[2], listed, await read(api)):
-        assert shown["ControllerRequired"] is True
-    assert listed["Schedulable"] is True
+        assert (shown["ControllerRequired"], shown["Schedulable"]) == (True, True)

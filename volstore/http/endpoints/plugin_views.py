@@ -21,7 +21,7 @@ _id = attrgetter("id")
 
 
 class PluginItem(View):
-    """A plugin in a list."""
+    """A plugin in a list. `Schedulable`: its volumes can be claimed. That needs a controller only if it attaches."""
 
     controller_required: bool
     controllers_expected: int
@@ -32,6 +32,7 @@ class PluginItem(View):
     nodes_expected: int
     nodes_healthy: int
     provider: str
+    schedulable: bool
 
 
 class JobDescriptionView(View):
@@ -61,6 +62,7 @@ class PluginView(View):
     nodes_expected: int
     nodes_healthy: int
     provider: str
+    schedulable: bool
     version: str
 
 
@@ -75,6 +77,7 @@ def plugin_item(plugin: Plugin) -> PluginItem:
         nodes_expected=plugin.nodes_expected,
         nodes_healthy=plugin.nodes_healthy,
         provider=plugin.provider,
+        schedulable=plugin.schedulable,
     )
 
 
@@ -121,6 +124,7 @@ def _without_instances(
         nodes_expected=plugin.nodes_expected,
         nodes_healthy=plugin.nodes_healthy,
         provider=plugin.provider,
+        schedulable=plugin.schedulable,
         version=plugin.version,
     )
 

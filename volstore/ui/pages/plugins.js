@@ -100,7 +100,7 @@ function draw({ found, nodes }, at) {
       facts([
         ['Provider', found.Provider],
         ['Version', found.Version],
-        ['Controller', found.ControllerRequired ? 'needed to attach volumes' : 'not needed'],
+        ['Controller', found.ControllerRequired ? 'has one' : 'not needed'],
       ]),
     ),
     table({

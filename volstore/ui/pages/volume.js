@@ -205,7 +205,7 @@ function described(volume) {
         ),
       ),
     ],
-    ['In use to', volume.AccessMode && modeInWords(volume.AccessMode)],
+    ['Present mode', volume.AccessMode && modeInWords(volume.AccessMode)],
     ['File system', options?.FSType],
     ['Reachable from', volume.Topologies.map((one) => h('span', { class: 'line' }, pairs(one.Segments ?? one)))],
     ['Created', volume.CreateTime && ago(volume.CreateTime)],
