@@ -332,7 +332,7 @@ async def test_a_refusal_before_a_large_body_says_that_the_connection_ends(
 ) -> None:
     """The rest of the body may get no turn in time. Then the client's next request would meet a closed connection."""
     reader, writer = await connect(api)
-    writer.write(b"PUT /v1/volume/csi/v?unknown=1 HTTP/1.1\r\nHost: localhost\r\n%b\r\n\r\n" % framing)
+    writer.write(b"PUT /v1/volume/csi/v?dry_run=1 HTTP/1.1\r\nHost: localhost\r\n%b\r\n\r\n" % framing)
     head = await reader.readuntil(b"\r\n\r\n")
     writer.close()
     await writer.wait_closed()
