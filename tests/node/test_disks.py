@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, loops_below, needs_root, until
 from tests.node.test_leaving import running
 from volstore.node import disks
@@ -91,6 +92,19 @@ def test_force_without_the_plugin_leaves_a_held_disk_here(world: World) -> None:
         held(world, "the kernel still has /dev/loop")
     world.want(attachment(external_id=name, state="leaving"))
     until(lambda: (found := world.report()) and not found.attachments, world.error)
+
+
+def test_force_past_a_failing_plugin_leaves_a_held_disk_here(world: World) -> None:
+    name = disk(world)
+    with keep_unseen(mount(world, name) / "data"):
+        world.kill_driver()
+        world.start_driver(Fault(call="NodeUnstageVolume", kind="fails", times=1000))
+        until(lambda: len(world.calls("GetPluginInfo")) > 1, "the plugin is back")
+        release(world, name, force=True)
+        until(lambda: world.calls("NodeUnstageVolume") and not world.mounts(world.staging(name)), world.error)
+        held(world, "the kernel still has /dev/loop")
+    world.want(attachment(external_id=name, state="leaving"))
+    until(lambda: (found := world.report()) and not any(one.staged for one in found.attachments), world.error)
 
 
 @pytest.mark.parametrize("where", ["staging", "target"])

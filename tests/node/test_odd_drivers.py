@@ -78,10 +78,9 @@ def test_a_secret_of_an_earlier_call_is_blanked_out(world: World, call: str) -> 
 @needs_root
 def test_a_failed_mount_says_that_its_call_may_still_come(fleet: Fleet) -> None:
     host = one_host(fleet)
-    fleet.faults(Fault(call="NodeStageVolume", kind="fails", code="DEADLINE_EXCEEDED", times=99))
-    host.popen("mount", "db1", str(host.user / "db1"))
-    until(lambda: fleet.calls("NodeStageVolume"), host.text)
-    last = host.run("mount", "--wait", "0s", "db1", str(host.user / "db1"))[2].splitlines()[-1]
+    # The second try's error is final, and ends the wait.
+    fleet.faults(*(Fault(call="NodeStageVolume", kind="fails", code=code) for code in ("CANCELLED", "NOT_FOUND")))
+    last = host.run("mount", "db1", str(host.user / "db1"))[2].splitlines()[-1]
     assert last.endswith((reporting.COMING, "volstore mounts shows how far that is")), last
 
 

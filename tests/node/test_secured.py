@@ -39,12 +39,13 @@ def test_with_tls_and_access_control_a_node_needs_a_token_once_and_a_policy_to_m
             fleet.volume()
             code, _, err = host.run("mount", "--wait", "0s", "db1", str(host.user / "db1"))
             assert code == 1
-            assert "Permission denied" in err
+            assert (err.count("Permission denied"), f"a policy named {name} " in err) == (1, True), err
             rules = f'namespace "default" {{ capabilities = ["csi-mount-volume"] }}\n{controls}'
             fleet.ask("PUT", f"/v1/acl/policy/{name}", {"Name": name, "Rules": rules})
             assert (host.mount() / "data").read_text() == "precious"
             host.unmount()
             assert not host.holds()
+            assert "allocations_not_listed" not in host.text()
             written = [path for path in host.root.rglob("*") if path.is_file()]
             assert not [path for path in written if token["SecretID"].encode() in path.read_bytes()]
         finally:

@@ -30,7 +30,9 @@ _wait = click.option(
 @click.command("mount", cls=SingleDash, short_help="Mount a volume on this host.")
 @click.argument("volume")
 @click.argument("path")
-@click.option("--ro", "read_only", is_flag=True, help="To read only.")
+@click.option(
+    "--ro", "read_only", is_flag=True, help="To read only, in the mode multi-node-reader-only if it has that."
+)
 @click.option("--mode", default="", metavar="MODE", help="One of the volume's access modes, as single-node-writer.")
 @click.option("--attachment", type=click.Choice(["file-system", "block-device"]), help="If the volume can be both.")
 @click.option(
@@ -52,9 +54,10 @@ def mount(
 ) -> None:
     """Mount VOLUME at PATH on this host, or where the node agent has it, for PATH -.
 
-    It waits until the volume is mounted. If that fails, or at Ctrl-C, it undoes its steps. PATH must be empty, and is
-    made if it doesn't exist. The last line of standard output is the path. An existing mount counts as success. The
-    mount outlasts this command and the node agent: see `volstore unmount`. Exit code 0 mounted, 1 refused.
+    It waits until the volume is mounted, or an error is final. If it fails, or at Ctrl-C, it undoes its own steps: an
+    earlier claim stays. PATH must be empty, and is made if it doesn't exist. The last line of standard output is the
+    path. An existing mount counts as success, and an unmount that waits there is taken back. The mount outlasts this
+    command and the node agent: see `volstore unmount`. Exit code 0 mounted, 1 refused.
     """
     request = {
         "Do": "mount",
@@ -72,7 +75,11 @@ def mount(
 
 @click.command("unmount", cls=SingleDash, short_help="Unmount a volume, and release it.")
 @click.argument("what", metavar="VOLUME|PATH")
-@click.option("--force", is_flag=True, help="Even without the plugin, or if it is unlisted. Never under a writer.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Even if the plugin is away, fails or hangs, or the mount is unlisted. Never under a writer.",
+)
 @_wait
 @_namespace
 @socket_option

@@ -132,11 +132,12 @@ class Host:
             )
         return not any(one.is_of_a_disk for one in mounts)
 
-    async def unmount_tree(self, path: str) -> None:
+    async def unmount_tree(self, path: str, *, force: bool = False) -> None:
         """Unmount at a path and below it, and remove the empty directories in it: a driver may have mounted on one,
-        and private copies of that mount end only with the directory. Raises Refused."""
+        and private copies of that mount end only with the directory. `force`: also under readers, such as a driver that
+        hangs there, where `may_detach` allows it. Raises Refused."""
         for point in (*reversed(self.table().below(path)), path):
-            await self.unmount_all(point)
+            await self.unmount_all(point, detach=force and bool(self.table().at(point)) and self.may_detach(point))
         _remove_empty_directories(Path(path))
 
     async def make_read_only(self, path: str) -> None:

@@ -20,7 +20,7 @@ from volstore.node.claiming import Claiming, Failed, NothingMade, Step
 from volstore.node.paths import VolumeKey
 from volstore.node.record import DONE, STARTED, Target
 from volstore.node.registry import Registry
-from volstore.node.reporting import COMING, PUBLISHED
+from volstore.node.reporting import COMING, PUBLISHED, UNPUBLISHING
 from volstore.node.steps import STAGING
 from volstore.node.work import ATTACHED, READ, Attachment, Claim, TargetReport
 from volstore.text import command_line
@@ -179,6 +179,10 @@ class Mounting:
         """Whether the agent's work includes the registry's changes up to an index."""
         return self._agent.work is not None and self._agent.work.index >= index
 
+    def _has_seen(self, index: int) -> bool:
+        """Whether the agent's last report is from such work."""
+        return self._agent.seen is not None and self._agent.seen.work_index >= index
+
     def unclaimed(self) -> list[tuple[remains.Remnant, str]]:
         """The volumes that are here without a claim, with the reasons."""
         return [(one, self._with_call(one.key, remains.why(self._agent, one))) for one in remains.remains(self._agent)]
@@ -336,7 +340,10 @@ class Mounting:
                     continue
                 if refusal := self._agent.final_error(found.key, allocation_id):
                     raise Failed(refusal)
-                if step := reasons.new(found.key, self._why(found)):
+                taken_back = (
+                    found.target is not None and found.target.state == UNPUBLISHING and not self._has_seen(index)
+                )
+                if not taken_back and (step := reasons.new(found.key, self._why(found))):
                     yield step
                     continue
             elif listed or self._knows(index):

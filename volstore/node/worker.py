@@ -103,6 +103,8 @@ class Worker:
                 finished = transitions.freed(finished)
             elif step.kind == CHECK_FREE:
                 outcome = Outcome(UNKNOWN, held)
+            elif step == Step(TELL) and outcome.kind != DONE:  # it takes the place of the check, and its pace
+                outcome = Outcome(UNKNOWN, f"{held}; {outcome.text}")
         self._write(finished, finished)
         return finished, outcome
 
@@ -218,7 +220,7 @@ class Worker:
         """Drivers keep files of their own there. Those stay, and don't hold the volume on this host."""
         staging = self.host.paths.staging(record.key)
         mounting = self.host.named_by(staging) if record.stage.doubt else ""
-        await self.host.unmount_tree(staging)
+        await self.host.unmount_tree(staging, force=record.stage.force)
         try:
             self.host.remove_mount_point(staging, f"{self.host.paths.base}/s")
         except NotEmpty:
@@ -239,7 +241,8 @@ class Worker:
         if not last and [id for id in there if not record.targets[id].read_only] != [item]:
             return
         if other := await self.host.other_mount(record.key, item, record.targets[item].path, idle=idle, last=last):
-            raise Refused(f"{other}: stop that container, or unmount it there")
+            remedy = "unmount or close that first" if record.block else "stop that container, or unmount it there"
+            raise Refused(f"{other}: {remedy}")
 
     def _is_with_another_agent(self, record: Record) -> bool:
         """Whether a second agent on this kernel has a target of the volume."""

@@ -296,7 +296,7 @@ class HostSide:
         if len(there) > left:
             self._computer.mounted([mount for mount in self._computer.mounts if mount not in there[left:]])
 
-    async def unmount_tree(self, path: str) -> None:
+    async def unmount_tree(self, path: str, *, force: bool = False) -> None:
         """This unstages a volume without its driver."""
         self._computer.staged -= {key for key in self._computer.staged if PATHS.staging(key) == path}
 

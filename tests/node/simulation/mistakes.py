@@ -16,7 +16,7 @@ from volstore.node import operations, reporting, transitions
 
 class Mistake(NamedTuple):
     """`where` has `right` in its source once; `found`: the beginning of what the rules say then, within so many virtual
-    `seconds` with faults."""
+    `seconds` with faults, at the feature `level`."""
 
     where: Callable[..., Any]
     right: str
@@ -24,6 +24,7 @@ class Mistake(NamedTuple):
     found: str
     seed: int
     seconds: float = 600.0
+    level: int = 6
 
 
 MISTAKES = {
@@ -48,6 +49,9 @@ MISTAKES = {
     ),
     "an attach without an answer may still be made": Mistake(
         calls._succeed, "max(again, row.attach_until)", "again", "one disk, one host", 13, 1200.0
+    ),
+    "a detach that finds nothing has detached nothing": Mistake(
+        calls._succeeded, "not isinstance(command, FinishAttempt)", "True", "one disk, one host", 53, level=9
     ),
     "other nodes' attachments are in the way": Mistake(
         claiming._in_the_way,

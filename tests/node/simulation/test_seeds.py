@@ -46,7 +46,7 @@ def test_an_agent_that_lost_its_records_gives_no_disk_away() -> None:
 def test_a_missing_rule_is_noticed(rule: str) -> None:
     mistake = MISTAKES[rule]
     with made(mistake):
-        broken = World(mistake.seed, level=FOUND_AT).run(mistake.seconds)
+        broken = World(mistake.seed, level=mistake.level).run(mistake.seconds)
     assert broken
     assert broken.startswith(mistake.found)
 

@@ -26,8 +26,10 @@ from volstore.core.attach.commands import (
     ConfirmHosts,
     DrainNode,
     EndAttempt,
+    FenceHost,
     FenceHostV2,
     FenceNode,
+    FinishAttempt,
     NoteRecoveryV2,
     PutManagedNode,
     ReportAttachments,
@@ -104,7 +106,9 @@ class Fate(NamedTuple):
 def _as_released(command: Command) -> Command | None:
     """The command that a server of an earlier level proposed. Named seeds tell their stories only with those."""
     match command:
-        case FenceHostV2():
+        case FenceHostV2() | FinishAttempt():
+            return older_form(command)
+        case FenceHost():
             return FenceNode(*astuple(command))
         case ReportHost():
             return ReportAttachments(*astuple(command))

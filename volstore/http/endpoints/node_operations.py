@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from volstore.core.acl.callers import READ_JOB, Rights
+from volstore.core.acl.callers import Rights, sees_allocation
 from volstore.core.commands import Command, DeleteNode
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
@@ -40,8 +40,8 @@ ELIGIBILITIES = {"eligible": True, "ineligible": False}
 
 
 class NodeAllocations(Struct, frozen=True):
-    """Lists a node's allocations in namespaces where the caller may read jobs. Empty for an unknown node, as in
-    Nomad."""
+    """Lists a node's allocations in namespaces where the caller may read jobs; all of them for the node itself.
+    Empty for an unknown node, as in Nomad."""
 
     node_id: str
     want: Asked
@@ -54,10 +54,10 @@ class NodeAllocations(Struct, frozen=True):
         return state.allocations_moved_since("", None, index)
 
     async def answer(self, state: State, contact: Contact) -> Reply:
-        acl = self.caller.rights(state).acl
+        rights = self.caller.rights(state)
 
         def is_listed(allocation: Allocation) -> bool:
-            return allocation.node_id == self.node_id and acl.allows_one(READ_JOB, allocation.namespace)
+            return allocation.node_id == self.node_id and sees_allocation(state, rights, allocation)
 
         return await answer(
             state.allocations_in_any_order(), self.want, _AS_MADE, allocation_view, ALLOCATION, only=is_listed
@@ -180,7 +180,7 @@ def _writes_nodes(call: Call, state: State, rights: Rights) -> bool:
 
 ALLOCATIONS = Read(
     name="listNodeAllocations",
-    need=Need(area=("node", "read")),
+    need=Need(area=("node", "read"), own_node=True),
     summary="List the allocations of a node, whole",
     answer=list[dict[str, Any]],
     parameters=(*LISTING, *BLOCKING),

@@ -27,15 +27,19 @@ Rule = Callable[[Call, State, Rights], bool]
 
 class Need(Struct, frozen=True):
     """Requires a right: one of `one_of` in the request's namespace, or the level of an area (any of them, if both are
-    given). `node_secret`: any node's secret is enough, too.
+    given). `node_secret`: any node's secret is enough, too. `own_node`: that of the node in the path is.
     """
 
     one_of: tuple[str, ...] = ()
     area: tuple[str, str] | None = None
     node_secret: bool = False
+    own_node: bool = False
 
     def __call__(self, call: Call, state: State, rights: Rights) -> bool:
         if self.node_secret and rights.node_secret_hash:
+            return True
+        node = state.node(call.ids[0]) if self.own_node and rights.node_secret_hash else None
+        if node is not None and node.secret_hash == rights.node_secret_hash:
             return True
         if self.area is not None and rights.acl.allows_area(*self.area):
             return True
