@@ -15,7 +15,7 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, loops_below, needs_root, until
 from tests.node.test_leaving import running
-from volstore.node import disks
+from volstore.node import disks, syscalls
 
 pytestmark = needs_root
 
@@ -136,6 +136,19 @@ def test_a_container_with_a_bind_of_an_earlier_path_is_named(world: World) -> No
         held(world, f"also mounted at {inside}, for cat[{pid}]")
     release(world, name, force=True)
     world.gone()
+
+
+def test_a_view_of_the_staging_path_that_outlasts_it_holds_the_disk(world: World) -> None:
+    """As under /host in a recursive bind of the root. It stays if the directory does, which the driver has used."""
+    name = disk(world)
+    world.staging(name).mkdir(parents=True)
+    (world.staging(name) / "note").touch()
+    mount(world, name)
+    (view := world.root / f"host{world.staging(name)}").mkdir(parents=True)
+    syscalls.bind(str(world.staging(name)), str(view))
+    syscalls.make_private(str(view))
+    release(world, name)
+    held(world, f"a mount at {view} of this host")
 
 
 def test_a_held_disk_can_be_mounted_here_again(world: World) -> None:

@@ -7,6 +7,7 @@ import errno
 import os
 import socket
 import subprocess
+import tempfile
 from pathlib import Path
 from unittest import mock
 
@@ -16,7 +17,7 @@ from tests.csi.world import World, attachment, claim, needs_root, until
 from tests.node.test_leaving import share
 from volstore.node import daemon, mountinfo, syscalls
 from volstore.node.children import ask_child, in_child
-from volstore.node.host import Host
+from volstore.node.host import Host, Refused
 from volstore.node.paths import BASE, Paths
 
 
@@ -39,6 +40,14 @@ def test_a_mount_under_a_later_one_above_it_does_not_show() -> None:
     table = mountinfo.parse(b"\n".join(lines))
     assert [table.shows(path) for path in ("/b", "/b/covered", "/b/m", "/b/m/x")] == [True, False, True, False]
     assert [table.holding(path).id for path in ("/b/covered", "/b/m/x", "/c")] == [2, 5, 1]
+
+
+def test_a_base_behind_a_link_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "real").mkdir()
+    with tempfile.TemporaryDirectory() as short:
+        Path(short, "link").symlink_to(tmp_path / "real")
+        with pytest.raises(Refused, match=f"symbolic link: give {tmp_path}/real/csi as base_dir"):
+            asyncio.run(Host(Paths(f"{short}/link/csi")).prepare_base())
 
 
 def plugin_first(world: World) -> None:

@@ -67,7 +67,7 @@ def life(device: str) -> str:
 
 async def why_held(table: MountTable, paths: Paths, record: Record, disk: Disk) -> str:
     """Why the disk of a volume without mounts isn't free; "" if it is."""
-    if life(disk.device) != disk.life or _is_kept(table, record, disk):
+    if life(disk.device) != disk.life or _is_kept(table, paths, record, disk):
         return ""
     name = _name(disk.device)
     try:
@@ -82,12 +82,13 @@ async def why_held(table: MountTable, paths: Paths, record: Record, disk: Disk) 
     return ""
 
 
-def _is_kept(table: MountTable, record: Record, disk: Disk) -> bool:
+def _is_kept(table: MountTable, paths: Paths, record: Record, disk: Disk) -> bool:
     """Whether the file system is mounted here regardless of this volume: the driver only binds it, and keeps it after
-    it has had all its calls, or a second agent on this kernel has it."""
+    it has had all its calls, or a second agent on this kernel has a target of it."""
     told = not record.stage.owed and not any(target.progress.owed for target in record.targets.values())
     points = [mount.point for mount in table if mount.device == disk.file_system]
-    return any((told and point in disk.sources) or f"/{record.key.hash}" in point for point in points)
+    foreign = [point for point in points if f"/p/{record.key.hash}/" in point and paths.base + "/p/" not in point]
+    return bool(foreign) or (told and any(point in disk.sources for point in points))
 
 
 def _name(device: str) -> str:

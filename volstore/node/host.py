@@ -47,11 +47,13 @@ class Host:
     async def prepare_base(self) -> None:
         """Make the base and let mounts below it propagate, so that drivers in containers can share them.
 
-        Raises Refused if block devices couldn't be opened there.
+        Raises Refused if block devices couldn't be opened there, or if its mounts would be listed by another path.
         """
         base = self.paths.base
         for directory in (base, f"{base}/s", f"{base}/p"):
             self.make_directory(directory)
+        if (real := os.path.realpath(base)) != base:  # noqa: ASYNC240  # the agent's own directory
+            raise Refused(f"{base} is, or lies behind, a symbolic link: give {real} as base_dir")
         table = self.table()
         found = table.holding(base)
         if found is not None and found.point == base:
