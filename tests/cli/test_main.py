@@ -262,6 +262,7 @@ async def test_commands_and_ids_are_completed(server: RecordedServer) -> None:
         "init",
         "register",
         "release",
+        "restore",
         "status",
     ]
     assert await completed("volstore volume status v") == ["v1", "v2"]
