@@ -11,11 +11,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.csi.driver import Fault
-from tests.csi.world import World, attachment, claim, loops_below, needs_root, until
+from tests.csi.world import PLUGIN, World, attachment, claim, loops_below, needs_root, until
 from tests.node.test_leaving import running
 from volstore.node import disks, syscalls
+from volstore.node.journal import Journal
+from volstore.node.mountinfo import MountTable
+from volstore.node.paths import VolumeKey
 
 pytestmark = needs_root
 
@@ -186,6 +190,15 @@ def test_a_block_volume_stays_while_a_file_system_on_it_lives(world: World) -> N
     inside.rmdir()  # This ends the mount's copies in the namespaces of other tests.
     world.want(attachment(state="leaving", **block))
     world.gone()
+
+
+async def test_another_disk_with_the_same_number_holds_nothing(world: World) -> None:
+    name = disk(world)
+    mount(world, name)
+    record = Journal(world.agent_settings.state).load()[VolumeKey(PLUGIN, name)]
+    (present,) = record.disks
+    assert "still has" in await disks.why_held(MountTable([]), world.paths, record, present)
+    assert await disks.why_held(MountTable([]), world.paths, record, replace(present, life="0")) == ""
 
 
 def test_a_device_that_was_given_to_another_disk_has_another_life(world: World) -> None:

@@ -25,6 +25,7 @@ from volstore.node.work import Attachment
 
 pytestmark = needs_root
 _SHUT_DOWN, _WITHOUT_FLUSH = 0x8004587D, 2
+_REMOUNT_READ_ONLY = 33
 
 
 def power_cut(root: Path) -> None:
@@ -166,6 +167,8 @@ def test_an_outer_volume_comes_first_and_leaves_last(world: World, force: bool) 
 @contextlib.contextmanager
 def hung(path: Path) -> Iterator[None]:
     """A file system whose server never answers."""
+    if not Path("/dev/fuse").exists():
+        pytest.skip("this kernel has no FUSE")
     path.mkdir()
     server = os.open("/dev/fuse", os.O_RDWR)
     options = f"fd={server},rootmode=40000,user_id=0,group_id=0"
@@ -178,8 +181,6 @@ def hung(path: Path) -> Iterator[None]:
 
 
 def test_a_path_that_hangs_holds_up_only_its_own_volume(fleet: Fleet) -> None:
-    if not Path("/dev/fuse").exists():
-        pytest.skip("this kernel has no FUSE")
     host = fleet.host("h1")
     host.start()
     host.ready()
@@ -190,6 +191,32 @@ def test_a_path_that_hangs_holds_up_only_its_own_volume(fleet: Fleet) -> None:
         assert (host.mount() / "data").read_text() == "precious"
         assert "lies on a file system that doesn't answer" in stuck.communicate(timeout=60)[1]
         assert [row["Volume"] for row in done(host, Do="mounts")] == ["db1"]
+
+
+def test_a_claim_of_a_path_that_hangs_holds_up_only_its_own_volume(world: World) -> None:
+    world.volume()
+    world.volume("other")
+    with hung(world.user / "nas"):
+        world.start_driver()
+        world.start_agent()
+        world.want(at(world.user / "nas/x", "other"), at(world.user / "db"))
+        world.published()
+        until(lambda: "lies on a file system that doesn't answer" in world.error(), world.error)
+        world.want(at(world.user / "nas/x", "other", released=True))
+        until(lambda: world.state("other") == "gone", world.error)
+
+
+def test_a_mount_point_stays_sealed_while_a_dead_fuse_mount_is_replaced(world: World) -> None:
+    if not Path("/dev/fuse").exists():
+        pytest.skip("this kernel has no FUSE")
+    world.volume()
+    world.faults(Fault(call="NodePublishVolume", kind="mounts_fuse"))
+    started(world, at(path := world.user / "db"))
+    world.kill_driver()
+    world.start_driver(Fault(call="NodePublishVolume", kind="hang"))
+    until(lambda: len(world.calls("NodePublishVolume")) == 2, world.error)
+    assert not world.mounts(path)
+    assert is_sealed(path)
 
 
 def shut_down(path: Path) -> None:
@@ -214,6 +241,15 @@ def test_a_dead_file_system_is_reported_and_can_leave(world: World, kind: str) -
     assert reported.targets[0].error == reported.error
     release(world, name)
     world.gone()
+
+
+async def test_a_file_system_that_has_become_read_only_is_a_fault(world: World) -> None:
+    name = disk(world)
+    mount(world, name)
+    staging, target = world.staging(name), str(world.target(volume=name))
+    assert mountinfo.read().at(str(staging))[-1].source.startswith("/dev/loop")
+    assert ctypes.CDLL(None).mount(None, bytes(staging), None, _REMOUNT_READ_ONLY, None) == 0
+    assert "has become read-only" in (await Host(world.paths).faults([target], paths=[]))[target].text
 
 
 async def test_a_path_under_a_later_mount_is_a_fault(world: World) -> None:
