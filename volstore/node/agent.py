@@ -349,7 +349,7 @@ class Agent:
                     desired, plugin = self._desired.get(key), self.plugins.get(key.plugin_id)
                     begun = functools.partial(self._begun, key, record)
                     worker = self._worker(volume.secrets + volume.options, volume.calling)
-                    volume.step, volume.hurried = step.kind, is_hurried(desired, record)
+                    volume.step, volume.hurried = step.kind, is_hurried(step, desired, record)
                     try:
                         record, outcome = await worker.do(step, record, seen, desired, plugin, on_begin=begun)
                     except NotWritten as failed:

@@ -141,8 +141,10 @@ def is_forced(desired: Attachment | None, record: Record, item: str) -> bool:
     return record.targets[item].progress.force or any(one.force and one.allocation_id == item for one in claims)
 
 
-def is_hurried(desired: Attachment | None, record: Record) -> bool:
-    """Whether a forced unmount waits for the volume's next call."""
+def is_hurried(step: Step, desired: Attachment | None, record: Record) -> bool:
+    """Whether a forced unmount waits for a step's call. A set-up gets its time: cut short, it may take effect late."""
+    if step.kind in (STAGE, PUBLISH):
+        return False
     parts = [record.stage, *(target.progress for target in record.targets.values())]
     claims = desired.claims if desired else ()
     return any(part.force for part in parts) or any(claim.force for claim in claims) or record.lingers

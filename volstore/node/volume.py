@@ -67,6 +67,7 @@ class Volume:
     hurried: bool = False
     controller: tuple[str, float] = ("", 0.0)
     _call: _Call | None = None
+    _forced: frozenset[str] = frozenset()
 
     def is_wanted_as(self, desired: Attachment) -> None:
         """Its work has changed, for example by new secrets or another claim: try again at once."""
@@ -75,7 +76,8 @@ class Volume:
         self.options = (*desired.mount_flags, *desired.publish_context.values())
         if desired.awaits != self.controller[0]:
             self.controller = desired.awaits, asyncio.get_running_loop().time()
-        if any(claim.force for claim in desired.claims):
+        before, self._forced = self._forced, frozenset(claim.allocation_id for claim in desired.claims if claim.force)
+        if self._forced - before:
             self.hurry()
 
     @contextlib.asynccontextmanager

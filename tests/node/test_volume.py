@@ -1,0 +1,34 @@
+"""When a volume's calls are cut short, and when they rest for good."""
+
+from __future__ import annotations
+
+from tests.csi.world import attachment, claim
+from volstore.node.codes import FINAL
+from volstore.node.record import Progress, Record
+from volstore.node.steps import PUBLISH, STAGE, STAGING, TELL, UNSTAGE, Step, is_hurried
+from volstore.node.transitions import Outcome
+from volstore.node.volume import Volume
+
+
+def test_force_hurries_only_calls_that_undo() -> None:
+    record = Record(plugin_id="p", external_id="v", block=False, boot_id="b", stage=Progress(force=True))
+    hurried = [kind for kind in (STAGE, PUBLISH, UNSTAGE, TELL) if is_hurried(Step(kind), None, record)]
+    assert hurried == [UNSTAGE, TELL]
+
+
+def test_a_forced_release_cuts_one_call_short() -> None:
+    volume, forced = Volume(), claim("a1", released=True, force=True)
+    volume.is_wanted_as(attachment(forced))
+    assert volume.hurried
+    volume.hurried = False
+    volume.is_wanted_as(attachment(forced, claim("a2")))
+    assert not volume.hurried
+
+
+def test_an_unimplemented_call_rests_until_the_work_changes() -> None:
+    volume = Volume()
+    volume.pause(STAGING, Outcome(FINAL, "no such call", code="UNIMPLEMENTED"), 0)
+    volume.pause("a1", Outcome(FINAL, "no such disk", code="NOT_FOUND"), 0)
+    assert volume.resting(10**9) == {STAGING: "no such call"}
+    volume.is_wanted_as(attachment(claim()))
+    assert volume.resting(0) == {}
