@@ -188,8 +188,9 @@ async def test_top_level_modes_stay_through_apply_and_a_status_that_is_registere
     assert (row(registry, "v").name, shown_modes(row(registry, "v"))[0]) == ("new", "single-node-writer")
 
 
-async def test_an_export_has_the_mode_that_holds_for_a_volume_of_the_first_release(registry, cli: Cli):
-    wider = (Capability("multi-node-multi-writer", "file-system"),)
+@pytest.mark.parametrize("second", [(), (Capability("single-node-writer", "file-system"),)])
+async def test_an_export_has_the_mode_that_holds_for_a_volume_of_the_first_release(registry, cli: Cli, second):
+    wider = (Capability("multi-node-multi-writer", "file-system"), *second)
     old = volume(plugin_id="plugin-id1", access_mode="single-node-writer", requested_capabilities=wider)
     assert registry.apply(RegisterVolumes("default", (old,))).status == 200
     for flags in ((), ("-secrets",)):

@@ -23,6 +23,7 @@ from volstore.core.history.bounds import HistoryBounds
 from volstore.core.history.reading import as_of
 from volstore.core.model import READ, READY_TO_FREE, WRITE, Capability, shown_modes
 from volstore.core.modes_of_use import is_used_as_stored
+from volstore.http.endpoints.volume_restore import _registering
 
 ONE, MANY = Capability("single-node-writer", "file-system"), Capability("multi-node-multi-writer", "file-system")
 READERS = Capability("multi-node-reader-only", "file-system")
@@ -114,6 +115,15 @@ def test_the_same_definition_keeps_the_stored_mode_and_another_one_ends_it():
     assert writers(machine) == 1
     machine.done(PutVolumes((volume(access_mode="", attachment_mode="", requested_capabilities=(MANY,)),)))
     assert (writers(machine), shown_modes(machine.volume("v"))) == (2, ("", ""))
+
+
+@pytest.mark.parametrize("capabilities", [[MANY], [MANY, ONE]])
+def test_a_volume_that_is_brought_back_keeps_the_stored_mode(capabilities):
+    machine = stored(ONE, *capabilities)
+    again = _registering(machine.volume("v"))
+    machine.done(DeregisterVolume("default", "v"))
+    machine.done(again)
+    assert writers(machine) == 1
 
 
 def test_a_removed_volume_has_its_modes_in_the_history():

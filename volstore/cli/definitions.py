@@ -75,9 +75,11 @@ def rows_of_backup(client: SyncClient, key_file: Path | None) -> dict[Key, Volum
 
 def of_row(row: Volume) -> dict[str, Any]:
     """The definition of a volume from a backup, with its secrets and mount flags."""
+    from volstore.core.model import registered_modes
     from volstore.hcl.api_json import definition
 
     options, request = row.mount_options, row.requested_topologies
+    access_mode, attachment_mode = registered_modes(row)
     return definition(
         {
             "ID": row.id,
@@ -90,8 +92,8 @@ def of_row(row: Volume) -> dict[str, Any]:
                 {"AccessMode": one.access_mode, "AttachmentMode": one.attachment_mode}
                 for one in row.requested_capabilities
             ],
-            "AccessMode": row.access_mode,
-            "AttachmentMode": row.attachment_mode,
+            "AccessMode": access_mode,
+            "AttachmentMode": attachment_mode,
             "MountOptions": options and {"FSType": options.fs_type, "MountFlags": list(options.mount_flags)},
             "Secrets": row.secrets,
             "Parameters": row.parameters,

@@ -181,7 +181,14 @@ def is_top_level(volume: Volume) -> bool:
 def shown_modes(volume: Volume) -> tuple[str, str]:
     """The access and attachment mode in reads: those of use, else the volume's own. Without any they are empty, as in
     today's Nomad."""
-    if volume.read_claims or volume.write_claims or volume.past_claims or type(volume) is Volume:
+    if volume.read_claims or volume.write_claims or volume.past_claims:
+        return volume.access_mode, volume.attachment_mode
+    return registered_modes(volume)
+
+
+def registered_modes(volume: Volume) -> tuple[str, str]:
+    """The volume's own access and attachment mode; empty if it has capabilities alone."""
+    if type(volume) is Volume:
         return volume.access_mode, volume.attachment_mode
     if isinstance(volume, StatedVolume) and volume.top_level:
         own = volume.own_modes or volume.requested_capabilities[0]

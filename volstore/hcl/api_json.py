@@ -124,7 +124,7 @@ def _of_an_answer(volume: dict[str, Any], computed: set[str], *, used: bool) -> 
             f"take what `volume status -json ID` prints"
         )
     if volume.get("RequestedCapabilities"):
-        volume["RequestedCapabilities"] = _offered(volume)
+        volume["RequestedCapabilities"] = _offered(volume, used=used)
         # An unused volume shows only modes of its own: it stays in that form.
         has_own_modes = not used and volume["RequestedCapabilities"] == [{name: volume.get(name) for name in _MODES}]
         for name in ("RequestedCapabilities",) if has_own_modes else _MODES:
@@ -137,15 +137,13 @@ def _of_an_answer(volume: dict[str, Any], computed: set[str], *, used: bool) -> 
     ]
 
 
-def _offered(answer: Mapping[str, Any]) -> Any:
-    """The capabilities of a volume from an answer. Modes that aren't among them are the volume's own, and the only
-    ones in which it is used: they replace them, or a copy would let more writers in."""
+def _offered(answer: Mapping[str, Any], *, used: bool) -> Any:
+    """The capabilities of a volume from an answer. Modes that no claim chose and that aren't its first capability are
+    the only ones in which it is used: they replace the capabilities, or a copy would let more writers in."""
     modes, capabilities = {name: answer.get(name) for name in _MODES}, answer["RequestedCapabilities"]
-    return (
-        [modes]
-        if all(modes.values()) and isinstance(capabilities, list) and modes not in capabilities
-        else capabilities
-    )
+    if not all(modes.values()) or not isinstance(capabilities, list):
+        return capabilities
+    return capabilities if modes in (capabilities if used else capabilities[:1]) else [modes]
 
 
 def definition(answer: Mapping[str, Any]) -> dict[str, Any]:
@@ -155,7 +153,8 @@ def definition(answer: Mapping[str, Any]) -> dict[str, Any]:
     volume = {name: answer[name] for name in _SETTABLE if answer.get(name)}
     modes = {name: volume[name] for name in _MODES if name in volume}
     if "RequestedCapabilities" in volume and "CreateIndex" in answer:
-        volume["RequestedCapabilities"] = _offered(volume)
+        used = any(value and name.lower() in _CLAIMS for name, value in answer.items())
+        volume["RequestedCapabilities"] = _offered(volume, used=used)
     if "RequestedCapabilities" in volume or len(modes) == 2:  # Nomad before 1.1 has only the modes
         volume.setdefault("RequestedCapabilities", [modes])
         volume = {name: value for name, value in volume.items() if name not in modes}

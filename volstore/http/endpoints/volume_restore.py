@@ -14,7 +14,7 @@ from volstore.core.commands import PutVolumes
 from volstore.core.errors import ApiError
 from volstore.core.history.reading import own_changes
 from volstore.core.history.table import RESTORES
-from volstore.core.model import NOTHING, Volume, dates, given_empty, is_top_level, shown_modes
+from volstore.core.model import NOTHING, Volume, dates, given_empty, is_top_level, registered_modes
 from volstore.core.room import room_refusal
 from volstore.core.state import State
 from volstore.http.cluster_admin import ClusterAdmin
@@ -108,8 +108,11 @@ def _registering(row: Volume) -> PutVolumes:
         write_claims=NOTHING,
         past_claims=NOTHING,
     )
-    if is_top_level(row) and len(row.requested_capabilities) <= 1:
-        access_mode, attachment_mode = shown_modes(row)
+    modes = registered_modes(row)
+    # Modes that aren't the first capability are the only ones in which the volume is used.
+    first, *others = row.requested_capabilities
+    if is_top_level(row) and not (others and modes == (first.access_mode, first.attachment_mode)):
+        access_mode, attachment_mode = modes
         given = replace(given, access_mode=access_mode, attachment_mode=attachment_mode, requested_capabilities=())
     return PutVolumes((given,), if_exists=_EXISTS, empty={(row.namespace, row.id): given_empty(row)})
 
