@@ -36,14 +36,14 @@ drill: $(READY)
 # In several processes. Each starts many more, which would compile the whole program again without files of bytecode.
 test: export PYTHONDONTWRITEBYTECODE =
 test: $(READY)
-	$(BIN)/python -m pytest --processes auto $(ARGS)
+	$(BIN)/python -m pytest -n auto $(ARGS)
 
 # For between two edits: formatting, and the rules of registry, policies and API in one process each; under a minute.
 check: export PYTHONDONTWRITEBYTECODE =
 check: $(READY)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(BIN)/python -m pytest -q --processes auto tests/core tests/hcl tests/bexpr tests/http/endpoints \
+	$(BIN)/python -m pytest -q -n auto tests/core tests/hcl tests/bexpr tests/http/endpoints \
 		--ignore tests/core/test_laws.py --ignore tests/core/test_claim_laws.py \
 		--ignore tests/core/acl/test_access_laws.py --ignore tests/http/endpoints/test_acl_fuzz.py $(ARGS)
 

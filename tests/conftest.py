@@ -9,10 +9,6 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.lanes import place
-
-pytest_plugins = ["tests.workers"]
-
 IN_CI = os.environ.get("CI") == "true"
 
 # The duration of an example depends on how busy the machine is, so it has no deadline. Only `make nightly` draws seeds.
@@ -25,8 +21,10 @@ settings.load_profile("volstore")
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    items.sort(key=lambda item: place(item.nodeid))
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers() -> int:
+    """Beside one process for each core, two for the tests that wait for a disk, a process or an election."""
+    return (os.cpu_count() or 1) + 2
 
 
 @pytest.hookimpl(wrapper=True)

@@ -115,7 +115,7 @@ def _ask(program: Program, wanted: object, *files: int) -> int:
 
 @cache
 def parents() -> socket.socket:
-    """The connection to all parents. Later forks of this process share it, and so the parents."""
+    """The connection to all parents."""
     mine, other = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with other:
         command = [sys.executable, "-m", "tests.fork_parents", str(other.fileno())]
@@ -123,7 +123,7 @@ def parents() -> socket.socket:
 
     def end() -> None:
         mine.close()
-        keeper.wait()  # It returns at once in a fork, whose child that is not.
+        keeper.wait()
 
     atexit.register(end)
     return mine

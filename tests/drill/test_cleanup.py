@@ -13,7 +13,7 @@ import pytest
 
 from volstore.drill.cleanup import PREFIX, Place, in_memory, remove_leftovers, remove_namespace
 
-pytestmark = pytest.mark.one_process("drills")  # every drill removes what dead ones left on the machine
+pytestmark = pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="mounts and namespaces need root")
 
 

@@ -18,7 +18,7 @@ from volstore.cli import main
 from volstore.drill import namespaces
 from volstore.drill.cleanup import PREFIX, remove_leftovers
 
-pytestmark = pytest.mark.one_process("drills")  # every drill removes what dead ones left on the machine
+pytestmark = pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 LIMIT = 110.0
 """Seconds in which a short drill ends on the slowest machine; its own limits are shorter."""
 DRILL = """about = "a short one, for a test"

@@ -31,7 +31,7 @@ from volstore.drill.target import Access, Fault, FaultKind, TargetError, TargetN
 NO_NETWORK = namespaces.missing()
 NETWORK = pytest.mark.skipif(NO_NETWORK is not None, reason=NO_NETWORK or "")
 ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="making a file system needs root")
-pytestmark = pytest.mark.one_process("drills")  # every drill removes what dead ones left on the machine
+pytestmark = pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 
 ECHO = """
 import socket, sys

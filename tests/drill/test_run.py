@@ -15,7 +15,7 @@ from volstore.drill.run import possible, rehearse
 from volstore.drill.scenario import Gauntlet, LoadSettings, Objective, Scenario, Step
 from volstore.drill.target import Fault, FaultKind, TargetError
 
-pytestmark = pytest.mark.one_process("drills")  # every drill removes what dead ones left on the machine
+pytestmark = pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 LENIENT = Objective(None, None, None, "machines of tests are slow")
 
 

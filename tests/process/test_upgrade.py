@@ -18,7 +18,7 @@ from volstore.backup.archive import unpack
 from volstore.core.levels import LEVEL
 from volstore.core.snapshot import level_of
 
-pytestmark = pytest.mark.one_process("builds")  # each process makes builds of its own
+pytestmark = pytest.mark.xdist_group("builds")  # each process makes builds of its own
 
 OFTEN = ("--snapshot-threshold", "64", "--snapshot-trailing-entries", "16")
 """Snapshots pass between builds as well as entries."""

@@ -24,7 +24,7 @@ PAYLOAD = {
 """The sample of the Volumes API page."""
 PATH = "/v1/volume/csi/volume-id1"
 
-pytestmark = pytest.mark.one_process("main job")
+pytestmark = pytest.mark.xdist_group("main job")
 
 
 @pytest.fixture(scope="module")

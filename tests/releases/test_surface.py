@@ -26,7 +26,7 @@ EXCUSED = {
 }
 """The beginnings of differences that are known, by release."""
 
-pytestmark = pytest.mark.one_process("surface")
+pytestmark = pytest.mark.xdist_group("surface")
 
 
 @pytest.fixture(scope="module")

@@ -32,7 +32,7 @@ WITHOUT_SNAPSHOTS = (Fault(1.5, "crash", "follower", "", 2.5, 0.0), Fault(3.5, "
 A_LITTLE_BEHIND = (Fault(0.5, "slow-disk", "follower", "", 14.0, 0.1),)
 """A follower applies writes some milliseconds after their acknowledgement."""
 SEEDS = (*range(5000, 5030), 7000)
-pytestmark = pytest.mark.one_process("watchers")  # most mistakes are found by one seed, which must pass once only
+pytestmark = pytest.mark.xdist_group("watchers")  # most mistakes are found by one seed, which must pass once only
 
 
 def plan(seed: int, faults: Faults) -> Plan:

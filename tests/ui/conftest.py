@@ -6,10 +6,8 @@ All tests here are synchronous: Playwright has a loop of its own, beside which n
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any, TypeVar
 
 import aiohttp
@@ -34,12 +32,9 @@ PATIENCE = 30_000
 expect.set_options(timeout=PATIENCE)
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_itemcollected(item: pytest.Item) -> None:
     """All in one process, so that browser and nodes start once."""
-    folder = f"{Path(__file__).parent}{os.sep}"
-    for item in items:
-        if str(item.path).startswith(folder):
-            item.add_marker(pytest.mark.one_process("console"))
+    item.add_marker(pytest.mark.xdist_group("console"))
 
 
 def run(work: Callable[[aiohttp.ClientSession], Coroutine[Any, Any, T]]) -> T:
