@@ -1,4 +1,10 @@
-"""The arithmetic of majorities."""
+"""The arithmetic of majorities, and the order of restarts that keeps one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+# The arithmetic of majorities.
 
 
 def majority(voters: int) -> int:
@@ -9,3 +15,11 @@ def majority(voters: int) -> int:
 def may_fail(voters: int) -> int:
     """How many of `voters` may fail while a majority is left."""
     return (voters - 1) // 2
+
+
+# The order in which all nodes of a cluster are restarted.
+
+
+def in_restart_order(nodes: Iterable[str], leader: str) -> list[str]:
+    """The followers as given, then the leader: so leadership moves once, to a node that was restarted already."""
+    return sorted(nodes, key=lambda name: name == leader)

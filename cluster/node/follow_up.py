@@ -8,12 +8,11 @@ from typing import Any
 
 from cluster.node.applier import Applier
 from cluster.node.conditions import Conditions
-from cluster.node.freshness import Freshness
 from cluster.node.host import Host
 from cluster.node.intake import Intake
 from cluster.node.peers import Peers
 from cluster.node.persistence import Persistence
-from cluster.node.reads import LeaderQuestions, LinearizableReads
+from cluster.node.reads import Freshness, LeaderQuestions, LinearizableReads
 from cluster.node.snapshotting import Snapshotting
 from cluster.storage.journal import Journal
 

@@ -6,11 +6,10 @@ from collections.abc import Callable
 
 from cluster.api import LogError
 from cluster.node.applier import Applier
-from cluster.node.freshness import Echoes, Freshness
 from cluster.node.host import Host
 from cluster.node.intake import Intake
 from cluster.node.peers import ECHOES, Peers
-from cluster.node.reads import LeaderQuestions, LinearizableReads
+from cluster.node.reads import Echoes, Freshness, LeaderQuestions, LinearizableReads
 from cluster.node.snapshotting import Snapshotting
 from cluster.node.transfer import Receiving
 from cluster.raft import messages

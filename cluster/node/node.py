@@ -20,16 +20,14 @@ from cluster.node.boot import Booted, boot
 from cluster.node.changes import Changes
 from cluster.node.conditions import Conditions
 from cluster.node.follow_up import FollowUp
-from cluster.node.freshness import Freshness
 from cluster.node.inbox import Inbox
 from cluster.node.intake import Intake
-from cluster.node.log_start import LogStart
 from cluster.node.lost_logs import Extent, HandshakeMeta
 from cluster.node.peers import Peers
 from cluster.node.persistence import Persistence
-from cluster.node.reads import Answer, LeaderQuestions, LinearizableReads
+from cluster.node.reads import Answer, Freshness, LeaderQuestions, LinearizableReads
 from cluster.node.sessions import ReplicatedState
-from cluster.node.snapshotting import Snapshotting
+from cluster.node.snapshotting import LogStart, Snapshotting
 from cluster.node.transfer import Receiving
 from cluster.options import Options
 from cluster.ports import Disk, Network, Random

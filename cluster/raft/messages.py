@@ -86,7 +86,7 @@ KINDS: dict[Any, Kind] = RAFT | {
     "prop": _kind(_items, items=list),
     # Proposals that the leader didn't take: [[session, number]].
     "no": _kind(_pairs, pairs=list, reason=str),
-    # The leader has this member's answer to `round`; its commit index (`cluster.node.freshness`).
+    # The leader has this member's answer to `round`; its commit index (`cluster.node.reads`).
     "seen": _kind(term=int, round=int, commit_index=int),
     # A read index is asked for, and answered; None for "not known, ask again".
     "read?": _kind(number=int),

@@ -8,8 +8,8 @@ from base64 import b64decode
 
 import pytest
 
-from volstore.agent import log_tails
-from volstore.agent.log_tails import MOST_LINES, MOST_TAILS, LogTails
+from volstore.agent import logs
+from volstore.agent.logs import MOST_LINES, MOST_TAILS, LogTails
 from volstore.core.errors import Overloaded
 
 
@@ -28,7 +28,7 @@ async def test_a_follower_reads_lines_of_its_level_without_colours() -> None:
 
 
 async def test_frames_are_those_of_nomads_client_and_come_also_without_a_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_tails, "ALIVE_EVERY", 0.01)
+    monkeypatch.setattr(logs, "ALIVE_EVERY", 0.01)
     tails = LogTails()
     tail = tails.open("debug", framed=True)
     assert json.loads(await tail.read()) == {}

@@ -14,8 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from volstore.agent.tls import Tls, TlsError, TlsFiles
-from volstore.agent.tls_files import load_tls
+from volstore.agent.tls import Tls, TlsError, TlsFiles, load_tls
 from volstore.certificates import CertificateError, Role, create_authority, create_certificate
 from volstore.revocation import revoke
 from volstore.revoked_peers import Revocations

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterable
 
 from tests.core.machine import Machine, allocation, fingerprint, node, volume
-from volstore.agent import sweep
+from volstore.agent import leading
 from volstore.core.commands import (
     Command,
     DeleteAllocation,
@@ -128,7 +128,7 @@ def swept(count: int) -> tuple[Machine, list[Command]]:
         machine.state.remove_node(f"n{number}")
     _report(machine, count, count, "lost")
     started = time.process_time()
-    found = sweep.abandoned(machine.state, 1e9, 1000)
+    found = leading.abandoned(machine.state, 1e9, 1000)
     print(f"# to find what hangs took {1000 * (time.process_time() - started):.1f} ms", file=sys.stderr)
     return machine, found
 

@@ -46,8 +46,7 @@ from volstore.core.attach.commands import PutManagedNode
 from volstore.core.log_format import Outcome
 from volstore.core.model import Fingerprint, Node
 from volstore.http.endpoints.operator import operator_routes
-from volstore.http.json.reader import PIECE_BYTES
-from volstore.http.json.scan import weight_at_most
+from volstore.http.json.reader import PIECE_BYTES, weight_at_most
 from volstore.http.server.caller import hash_secret
 from volstore.http.server.declaration import Endpoint
 from volstore.http.server.router import API, Route

@@ -16,10 +16,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from volstore.bexpr import EvaluationError, FilterError, SyntaxFault, compile_filter, compiler, parse
-from volstore.bexpr.compiler import MOST_STEPS_OF_ROW
+from volstore.bexpr.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW
 from volstore.bexpr.literals import Unconvertible, parse_float, parse_int, parse_uint, quote, unquote
 from volstore.bexpr.parser import DEEPEST, LONGEST
-from volstore.bexpr.patterns import MOST_PATTERNS
 from volstore.bexpr.shapes import BOOL, DYNAMIC, INT, INT64, STRING, UINT64, Nullable, Record, Sequence, Shape, Table
 from volstore.bexpr.tree import And, Match, Or
 

@@ -6,7 +6,7 @@ import io
 
 import pytest
 
-from volstore.cli.progress import progress
+from volstore.cli.screen import progress
 
 
 class Terminal(io.StringIO):

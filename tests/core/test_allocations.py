@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from tests.core.claimable import claimable, take
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
 from volstore.core import departures
-from volstore.core.allocation_rules import MOST_REFUSED
+from volstore.core.claim_rules import MOST_REFUSED
 from volstore.core.commands import ClaimVolume, DeleteAllocation, PutAllocations, StoreAllocations, TakeClaim
 from volstore.core.model import WRITE, Allocation
 from volstore.core.rules import refused_parts

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, fingerprint, volume
-from volstore.core import allocation_rules, claim_rules, claims
+from volstore.core import claim_rules, claims
 from volstore.core.claim_counts import ClaimCounts
 from volstore.core.commands import ClaimKey, ClaimVolume, Command, DeleteNode, DetachVolume, PutAllocations, SweepClaims
 from volstore.core.holders import is_alive
@@ -40,7 +40,7 @@ def _release(state: State, found: Volume | None, held: Held) -> None:
 
 
 def _put_allocations(state: State, command: PutAllocations) -> Refusal | None:
-    refusal = allocation_rules.check_put_allocations(state, command)
+    refusal = claim_rules.check_put_allocations(state, command)
     if refusal is not None:
         return refusal
     for one in command.allocations:

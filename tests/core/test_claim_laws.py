@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from tests.core.machine import Machine, allocation, fingerprint, volume
 from tests.core.steps import Step, new_fsm, perform, sequences
-from volstore.agent import sweep
+from volstore.agent import leading
 from volstore.core.acl.commands import PutNamespace
 from volstore.core.claim_rules import READER_ONLY_MODES
 from volstore.core.commands import (
@@ -201,7 +201,7 @@ def test_no_claim_gets_stuck_once_its_node_is_gone_and_nothing_runs(mode: str, c
         machine.do(_reported(id, "lost"))
     machine.measured().pass_(3_660)
     for _ in range(2):  # one sweep takes the nodes, the next one the rest
-        for found in sweep.abandoned(machine.state, 3_600, 100):
+        for found in leading.abandoned(machine.state, 3_600, 100):
             machine.done(found)
     assert not any(found.in_use for found in machine.state.volumes(VolumeQuery()))
     assert list(machine.state.claimed_node_ids()) == []

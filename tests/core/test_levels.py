@@ -48,7 +48,7 @@ from volstore.core.commands import (
     TakeClaim,
     UseVolume,
 )
-from volstore.core.history.bounds import HistoryBounds
+from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import PutHostVolume
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.levels import LEVEL, Known, lacking, too_old

@@ -19,8 +19,8 @@ from volstore.core.commands import (
     UseVolume,
     UseVolumeV2,
 )
-from volstore.core.history.bounds import HistoryBounds
 from volstore.core.history.reading import as_of
+from volstore.core.history.table import HistoryBounds
 from volstore.core.model import READ, READY_TO_FREE, WRITE, Capability, shown_modes
 from volstore.core.modes_of_use import is_used_as_stored
 from volstore.http.endpoints.volume_restore import _registering

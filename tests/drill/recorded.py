@@ -18,8 +18,7 @@ from volstore.drill.local import LocalTarget
 from volstore.drill.progress import Progress
 from volstore.drill.record import Kind, Request, Result
 from volstore.drill.run import rehearse
-from volstore.drill.scenario import LoadSettings
-from volstore.drill.scenarios import find
+from volstore.drill.scenario import LoadSettings, find
 
 FILE = Path(__file__).with_name("recorded.json")
 _DEFAULTS = {field.name: field.default for field in fields(Request)}

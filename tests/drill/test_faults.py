@@ -19,13 +19,12 @@ import pytest
 from volstore.drill import faults_clock, namespaces
 from volstore.drill.cleanup import Place
 from volstore.drill.faults_disk import LogDiskFull, SlowDisk, SmallDisk, no_strace
-from volstore.drill.faults_network import Flap, OneWay, Partition
+from volstore.drill.faults_network import Flap, OneWay, Partition, SlowLink
 from volstore.drill.faults_operator import AddressChange, DiskWentBack, Operator
 from volstore.drill.local import LocalTarget
 from volstore.drill.local_node import LocalNode
 from volstore.drill.namespaces import Network
 from volstore.drill.packages import provide
-from volstore.drill.slow_links import SlowLink
 from volstore.drill.target import Access, Fault, FaultKind, TargetError, TargetNode
 
 NO_NETWORK = namespaces.missing()

@@ -12,7 +12,7 @@ from volstore.certificates import create_authority
 from volstore.core.state import State
 from volstore.drill import cluster_file
 from volstore.drill.report import summary
-from volstore.drill.scenarios import find, read, shipped
+from volstore.drill.scenario import find, read, shipped
 from volstore.drill.target import FaultKind
 from volstore.http.server.metrics import Figures, families
 from volstore.http.server.request_metrics import RequestFigures

@@ -25,8 +25,7 @@ from volstore.drill.final_state import read_finals
 from volstore.drill.health import wait_until_healthy
 from volstore.drill.load import FIRST_WRITES, WRITES_PER_SECOND, Load, LoadFailed
 from volstore.drill.outage import outages
-from volstore.drill.record import Event, Kind, Outcome
-from volstore.drill.recording import Recording
+from volstore.drill.record import Event, Kind, Outcome, Recording
 from volstore.drill.scenario import LoadSettings
 from volstore.drill.target import Access, TargetNode
 from volstore.drill.volumes import NAMESPACE, prepare, remove_volumes, volume_body

@@ -15,10 +15,8 @@ from tests.drill.recorded import recorded
 from tests.drill.results import failed, nothing
 from volstore.drill.record import Event, Kind, Outage, Outcome, Request
 from volstore.drill.report import summary
-from volstore.drill.report.drawing import Scale, area, clock_ticks, columns, line, ticks
-from volstore.drill.report.figures import by_fault, felt, percentile
-from volstore.drill.report.series import series, span
-from volstore.drill.report.spans import Span, faults, leaderships
+from volstore.drill.report.figures import Span, by_fault, faults, felt, leaderships, percentile, series, span
+from volstore.drill.report.markup import Scale, area, clock_ticks, columns, line, ticks
 from volstore.drill.report.wording import duration, flat
 
 

@@ -11,8 +11,7 @@ from pathlib import Path
 import pytest
 
 from volstore.drill.record import Kind
-from volstore.drill.scenario import Scenario
-from volstore.drill.scenarios import ScenarioError, find, read, shipped
+from volstore.drill.scenario import Scenario, ScenarioError, find, read, shipped
 from volstore.drill.target import FaultKind
 
 TREE = Path(__file__).parents[2]
@@ -175,7 +174,7 @@ def test_the_scenarios_come_with_an_installed_volstore(tmp_path: Path) -> None:
     (wheel,) = tmp_path.glob("*.whl")
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(tmp_path / "installed")
-    code = "import volstore, sys; from volstore.drill.scenarios import shipped; print(volstore.__file__, *shipped())"
+    code = "import volstore, sys; from volstore.drill.scenario import shipped; print(volstore.__file__, *shipped())"
     listed = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, check=True, cwd=tmp_path / "installed"
     ).stdout.split()

@@ -22,7 +22,7 @@ from aiohttp.http import HttpRequestParser
 from aiohttp.http_exceptions import HttpProcessingError
 
 from tests.bench.bodies import as_go_sends_it
-from volstore.http.server.plain_reader import PlainReader, PlainRequest
+from volstore.http.server.plain_requests import PlainReader, PlainRequest
 
 _BODY = as_go_sends_it("db")
 SENT = (

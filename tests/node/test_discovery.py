@@ -13,8 +13,7 @@ import pytest
 from tests.csi.fleet import Fleet
 from tests.csi.world import needs_root, until
 from volstore.node.calls import CallFailed, Driver
-from volstore.node.discovery import Discovery
-from volstore.node.plugins import Plugins, PluginSettings
+from volstore.node.plugins import Discovery, Plugins, PluginSettings
 from volstore.node.settings import load
 
 

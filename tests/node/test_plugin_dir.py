@@ -9,7 +9,7 @@ import pytest
 
 from tests.csi.world import needs_root
 from volstore.node import mountinfo, syscalls
-from volstore.plugin_dir import loops
+from volstore.plugin_dir import volumes
 from volstore.plugin_dir.plugin import TOPOLOGY_KEY, DirPlugin
 from volstore.plugin_dir.serving import Refusal
 
@@ -201,14 +201,14 @@ async def test_a_staged_block_device_is_not_deleted_and_its_reader_cannot_write(
     disk = {"volume_id": "v.img", "volume_capability": BLOCK}
     assert await csi.refused("NodePublishVolume", **disk) == "FAILED_PRECONDITION"
     await asyncio.gather(csi("NodeStageVolume", **disk), csi("NodeStageVolume", **disk))
-    assert len(loops.devices_of(csi.root / "v.img")) == 1
+    assert len(volumes.devices_of(csi.root / "v.img")) == 1
     assert await csi.refused("DeleteVolume", **disk) == "FAILED_PRECONDITION"
     await csi("NodePublishVolume", readonly=True, **disk)
     with pytest.raises(OSError, match=r"not permitted|Read-only"):
         overwrite(csi.target)
     await csi("NodeUnpublishVolume", **disk)
     await csi("NodeUnstageVolume", **disk)
-    assert loops.devices_of(csi.root / "v.img") == []
+    assert volumes.devices_of(csi.root / "v.img") == []
 
 
 def overwrite(device: Path):

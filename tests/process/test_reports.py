@@ -8,8 +8,8 @@ import asyncio
 import structlog
 
 from volstore.agent.process import _report
-from volstore.http.server.deadlines import Deadlines
 from volstore.http.server.listener import HttpListener
+from volstore.http.server.watch import Deadlines
 
 
 async def test_a_task_that_nobody_waited_for_is_an_error_in_the_log_without_what_it_held() -> None:

@@ -23,8 +23,7 @@ from cluster.storage.disk import RealDisk
 from cluster.storage.identity import held
 from tests import chance
 from tests.process.agents import Agent, add_plugin, agents, formed, free_ports, get, leader, until, volume
-from volstore.agent.tls import TlsFiles
-from volstore.agent.tls_files import load_tls
+from volstore.agent.tls import TlsFiles, load_tls
 from volstore.certificates import Role, create_authority, create_certificate
 from volstore.revocation import revoke
 from volstore.revoked_peers import Revocations

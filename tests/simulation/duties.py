@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, cast
 from cluster.api import Applied, ReadMode
 from cluster.api import NoLeader as LogHasNoLeader
 from cluster.log import ReplicatedLog
-from volstore.agent import sweep
+from volstore.agent import leading as sweep
 from volstore.agent.cluster_admin import _server_view
 from volstore.agent.state_machine import WatchedFsm
 from volstore.agent.timekeeping import LogClock, Timekeeper

@@ -20,7 +20,7 @@ from volstore.agent.state_machine import WatchedFsm
 from volstore.core.errors import NoLeader
 from volstore.core.state import State
 from volstore.http.endpoints.lists import VolumeLists
-from volstore.http.endpoints.volume_cache import VolumeRenderer
+from volstore.http.endpoints.volume_views import VolumeRenderer
 from volstore.http.json.parameters import Query
 from volstore.http.json.replies import Reply
 from volstore.http.registry import Contact, Registry

@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 
 from cluster.net import outsiders
-from cluster.node.outside_peers import OutsidePeers
-from cluster.node.peers import OTHER_DISK, Peers
+from cluster.node.peers import OTHER_DISK, OutsidePeers, Peers
 from tests.simulation.run import Plan, draw_plan, run
 
 STRANGERS = {"stranger": 10.0, "kill": 2.0, "partition": 3.0}

@@ -11,13 +11,12 @@ from typing import Any
 
 import pytest
 
-from cluster.node.freshness import Freshness
+from cluster.node.reads import Freshness
 from tests.simulation.faults import Fault
 from tests.simulation.run import Plan, Result, draw_plan, run
 from volstore.core.events import Event, VolumeChanged
-from volstore.http.server.deadlines import Deadlines
 from volstore.http.server.pipeline import Pipeline
-from volstore.http.server.watch import Watch
+from volstore.http.server.watch import Deadlines, Watch
 
 Faults = tuple[Fault, ...]
 

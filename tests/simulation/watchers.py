@@ -15,8 +15,8 @@ from volstore.core.errors import ApiError
 from volstore.http.endpoints import allocations, nodes, plugins, volumes
 from volstore.http.json.parameters import WAIT_JITTER, Query
 from volstore.http.json.replies import Reply
-from volstore.http.server.deadlines import BUCKETS_PER_SECOND
 from volstore.http.server.declaration import Read
+from volstore.http.server.watch import BUCKETS_PER_SECOND
 
 if TYPE_CHECKING:
     from tests.simulation.workload import Workload

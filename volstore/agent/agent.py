@@ -49,11 +49,9 @@ from volstore.core.log_format import Idempotency, Outcome, Stamped
 from volstore.core.state import State
 from volstore.http import host_health
 from volstore.http.endpoints.backups import make_backup
-from volstore.http.endpoints.compaction import compact_route
-from volstore.http.endpoints.garbage import gc_route
 from volstore.http.endpoints.metrics import metrics_route
 from volstore.http.endpoints.monitor import monitor_route
-from volstore.http.endpoints.operator import operator_routes
+from volstore.http.endpoints.operator import compact_route, gc_route, operator_routes
 from volstore.http.registry import ClusterView, Contact, Heard
 from volstore.http.server.audit import AuditLog
 from volstore.http.server.metrics import Figures, Metric, families

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 
 from cluster.api import MemberStatus
-from volstore.agent.values import is_loopback, reachable
+from volstore.agent.settings import is_loopback, reachable
 from volstore.core.errors import ApiError
 from volstore.http.cluster_admin import LeadershipMoved
 from volstore.text import host_and_port

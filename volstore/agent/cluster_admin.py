@@ -24,7 +24,7 @@ from volstore.agent.tls import Tls
 from volstore.core.errors import ApiError
 from volstore.core.levels import LEVEL
 from volstore.http.cluster_admin import LeadershipMoved, NewPeer, NodeView, Past, PeerView, Reach
-from volstore.http.endpoints.compaction import Compacted
+from volstore.http.endpoints.operator import Compacted
 from volstore.http.registry import ClusterView, ServerView
 from volstore.http.server.members import MembersClient
 from volstore.quorum import majority

@@ -8,9 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from volstore.agent.settings import KEYS_VARIABLE
+from volstore.agent.settings import KEYS_VARIABLE, is_loopback, is_wildcard
 from volstore.agent.sources import ConfigError, Given, collect, defaults, unknown_variables
-from volstore.agent.values import is_loopback, is_wildcard
 from volstore.text import host_and_port, join_address
 from volstore.units import format_duration
 

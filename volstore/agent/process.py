@@ -40,7 +40,7 @@ EXIT_WITHIN = 5.0
 
 _OF_CONNECTIONS = ("volstore.http.", "cluster.net.tcp")
 """Modules in which an uncaught exception concerns one connection only, mostly a stranger's."""
-_OF_THE_NODE = ("volstore.http.server.watch", "volstore.http.server.deadlines")
+_OF_THE_NODE = ("volstore.http.server.watch", "volstore.http.server.watch")
 """Modules among those that serve all connections: nothing would wake a waiter any more."""
 
 _log = structlog.get_logger("volstore.agent")

@@ -136,7 +136,7 @@ class Retention:
             raise ApiError(503, why, retry_after=5)
         moment = ("--index", str(index)) if index is not None else ("--time", str(time))
         keys = ("--key-file", str(self._key_file)) if self._key_file is not None else ()
-        program = (sys.executable, "-P", "-m", "volstore.agent.past_process")
+        program = (sys.executable, "-P", "-m", "volstore.agent.past")
         command = (*program, str(self._data_dir), str(last), *moment, *keys)
         async with self._building:
             process = await asyncio.create_subprocess_exec(

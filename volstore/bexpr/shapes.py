@@ -10,8 +10,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from volstore.bexpr.errors import EvaluationError
 from volstore.bexpr.literals import Unconvertible, parse_int, quote
+from volstore.bexpr.tree import EvaluationError
 
 Getter = Callable[[Any], Any]
 

@@ -1,10 +1,12 @@
-"""The syntax tree of a filter expression."""
+"""The syntax tree of a filter expression, and the errors of filters."""
 
 from __future__ import annotations
 
 from enum import Enum
 
 from msgspec import Struct
+
+# The syntax tree of a filter expression.
 
 
 class Operator(Enum):
@@ -76,3 +78,18 @@ class Collection(Struct, frozen=True):
 
 
 Expression = Match | Not | And | Or | Collection
+
+
+# The errors of filters: in the text, or in its evaluation for a row.
+
+
+class FilterError(Exception):
+    """Base of both; its text is go-bexpr's."""
+
+
+class SyntaxFault(FilterError):
+    """The text is no valid expression. `line:column (byte): …`, one line for each fault."""
+
+
+class EvaluationError(FilterError):
+    """The expression can't be evaluated for a row: an unknown field, or an operator that its type doesn't have."""

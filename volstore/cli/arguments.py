@@ -221,7 +221,7 @@ def reading(function: Callable[..., Any]) -> Callable[..., Any]:
 
             return watching.watch(lambda client: function(*args, client=client, **kwargs), client.connection)
         if sys.stdout.isatty():
-            from volstore.cli.pager import paged
+            from volstore.cli.output import paged
 
             with paged():
                 return function(*args, client=client, **kwargs)

@@ -8,12 +8,12 @@ from http import HTTPStatus
 from itertools import groupby
 from typing import NamedTuple, TypeVar
 
+from volstore.cli.apply import CHANGED, CREATED, Change, change
 from volstore.cli.definitions import Key
 from volstore.cli.output import show_warnings
-from volstore.cli.volume_changes import CHANGED, CREATED, Change, change
 from volstore.client import HttpError, SyncClient, segment
 from volstore.hcl.api_json import definition
-from volstore.http.json.scan import weight_at_most
+from volstore.http.json.reader import weight_at_most
 
 T = TypeVar("T")
 

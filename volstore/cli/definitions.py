@@ -65,7 +65,7 @@ def read_volume(client: SyncClient, key: Key) -> dict[str, Any] | None:
 def rows_of_backup(client: SyncClient, key_file: Path | None) -> dict[Key, Volume]:
     """All volumes with the fields that reads hide, from a backup. `key_file` decrypts it if necessary. Raises
     Failed."""
-    from volstore.cli.diff import NOW, read_state
+    from volstore.cli.snapshot import NOW, read_state
 
     try:
         return {(row.namespace, row.id): row for row in read_state(client, NOW, key_file).newest_volumes()}

@@ -33,7 +33,7 @@ _INTERRUPTED = {signal.SIGINT: 130, signal.SIGTERM: 143}
 
 
 def _complete_scenario(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    from volstore.drill.scenarios import shipped
+    from volstore.drill.scenario import shipped
 
     return [CompletionItem(name) for name in shipped() if name.startswith(incomplete)]
 
@@ -88,7 +88,7 @@ def drill(
     2 wrong arguments, 130 interrupted (healed and stopped).
     """
     from volstore.drill.packages import provide
-    from volstore.drill.scenarios import ScenarioError, find
+    from volstore.drill.scenario import ScenarioError, find
     from volstore.drill.selection import why_impossible
     from volstore.drill.target import TargetError
 
@@ -128,7 +128,7 @@ def drill(
 
 
 def _list() -> None:
-    from volstore.drill.scenarios import find, shipped
+    from volstore.drill.scenario import find, shipped
 
     rows = []
     for scenario in map(find, shipped()):
@@ -202,7 +202,7 @@ def _run(scenario: Scenario, target: Target, seed: int, minutes: float | None, f
 
     from volstore.drill.load import LoadFailed
     from volstore.drill.progress import Progress
-    from volstore.drill.recording import Recording
+    from volstore.drill.record import Recording
     from volstore.drill.report import html, markdown, summary
     from volstore.drill.run import rehearse
     from volstore.drill.target import TargetError

@@ -12,7 +12,7 @@ import click
 from volstore.cli.arguments import Group, connection_option
 from volstore.cli.contexts import in_use
 from volstore.cli.output import Failed, complain, echo
-from volstore.cli.progress import progress
+from volstore.cli.screen import progress
 from volstore.client import ClientError, SyncClient, from_environment
 from volstore.client.connection import servers_of
 
@@ -79,8 +79,7 @@ def nomad(
     Nomad tells no secrets and mount flags; Nomad 1.1 no mount options either, and of a volume that isn't in use not how
     it may be used. Volume files contain all of these: name them with --secrets.
     """
-    from volstore.cli.nomad_copy import Copy
-    from volstore.cli.nomad_follow import Follower
+    from volstore.cli.nomad_copy import Copy, Follower
     from volstore.cli.nomad_source import Nomad
 
     source = from_environment(_named("NOMAD_"), connection)

@@ -9,13 +9,12 @@ from typing import Any
 import click
 
 from volstore.cli.arguments import Group, complete_ids, output_options, reading
-from volstore.cli.node_agent import COMMANDS
+from volstore.cli.node_agent import COMMANDS, node_wait
 from volstore.cli.node_drain import COMMANDS as DRAINS
 from volstore.cli.node_plugins import node_plugins
 from volstore.cli.node_pool import pool
 from volstore.cli.node_repairs import COMMANDS as REPAIRS
 from volstore.cli.node_socket import own_node, own_node_id
-from volstore.cli.node_wait import node_wait
 from volstore.cli.output import Form, echo, failing, fields, only_match, table
 from volstore.cli.paging import Paging, list_options
 from volstore.cli.short_ids import matching_nodes

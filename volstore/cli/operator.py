@@ -10,17 +10,60 @@ import click
 
 from volstore.cli.api import api
 from volstore.cli.arguments import Group, connected, key_file_option, output_options, reading
-from volstore.cli.backup import backup
 from volstore.cli.debug import debug
-from volstore.cli.diff import diff
 from volstore.cli.health import health
-from volstore.cli.history_bounds import history
-from volstore.cli.output import Failed, Form, complain, echo, failing, table
+from volstore.cli.output import Failed, Form, complain, echo, failing, fields, table
 from volstore.cli.paging import Paging, choice_options
-from volstore.cli.progress import progress
 from volstore.cli.restart_plan import restart_plan
-from volstore.cli.snapshot import snapshot
+from volstore.cli.screen import progress
+from volstore.cli.snapshot import backup, diff, snapshot
 from volstore.client import HttpError, SyncClient
+
+# `volstore operator history`: the bounds of volumes' histories.
+
+
+_PATH = "/v1/operator/history"
+
+
+@click.group(cls=Group)
+def history() -> None:
+    """Show and change how much of volumes' histories is kept."""
+
+
+@history.command()
+@output_options
+@reading
+def show(client: SyncClient, form: Form) -> None:
+    """Show how much is kept."""
+    with failing("querying the bounds of histories"):
+        found = client.get(_PATH)
+    if not form.prints(found):
+        fields(
+            [
+                ("Changes of a volume", found["Changes"]),
+                ("Days since the last one", found["Days"]),
+                ("Changes in all", found["Total"]),
+            ]
+        )
+
+
+@history.command("set")
+@click.option("--changes", type=int, metavar="N", help="Changes of each volume.")
+@click.option("--days", type=int, metavar="N", help="Days since a volume's last change.")
+@click.option("--total", type=int, metavar="N", help="Changes of all volumes together.")
+@connected
+def set_bounds(client: SyncClient, **given: int | None) -> None:
+    """Change how much is kept. The next changes remove what exceeds it."""
+    wanted = {name.capitalize(): value for name, value in given.items() if value is not None}
+    if not wanted:
+        raise click.UsageError("say what to change: --changes, --days or --total")
+    with failing("changing the bounds of histories"):
+        client.put(_PATH, wanted)
+    echo("Changed how much of volumes' histories is kept")
+
+
+# `volstore operator`: the cluster's members, its health, and repairs.
+
 
 _LOOK_EVERY = 1.0
 
@@ -248,10 +291,10 @@ def recover(directory: Path, key_file: Path | None, raft_advertise: str | None, 
     Writes that never reached this node are lost. Do this on one node only, the one with the longest log (`volstore
     journal verify` shows it). The others must never run again with their old data.
     """
-    from volstore.agent import offline, values
+    from volstore.agent import offline, settings
 
     try:
-        address = "" if raft_advertise is None else values.reachable(raft_advertise)
+        address = "" if raft_advertise is None else settings.reachable(raft_advertise)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--raft-advertise") from None
     try:

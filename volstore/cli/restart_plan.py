@@ -14,8 +14,7 @@ import click
 from volstore.cli.arguments import SingleDash, connected
 from volstore.cli.output import Failed, complain, echo, failing, table
 from volstore.client import ClientError, SyncClient, members_of
-from volstore.quorum import majority
-from volstore.restarts import in_restart_order
+from volstore.quorum import in_restart_order, majority
 from volstore.text import host_and_port
 
 _LOOK_EVERY = 0.5

@@ -1,26 +1,37 @@
-"""`volstore operator snapshot`: saves, inspects and restores backups."""
+"""`volstore operator snapshot`, `backup` and `diff`: save, list, compare and restore backups."""
 
 from __future__ import annotations
 
 import json
 import sys
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from http import HTTPStatus
-from typing import Any, TypeVar
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlencode
 
 import click
 
 from volstore.backup.archive import LAYOUT, LAYOUT_HEADER, BackupMeta, BadBackup, digest_header, unpack
-from volstore.cli.arguments import Group, connected, output_options, reading
+from volstore.cli.arguments import Duration, Group, SingleDash, connected, output_options, polled, reading
 from volstore.cli.moment import MOMENT, read_moment
 from volstore.cli.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
 from volstore.cli.paging import Paging, choice_options
-from volstore.cli.progress import progress
+from volstore.cli.screen import progress
 from volstore.client import ClientError, Headers, HttpError, SyncClient, members_of
-from volstore.places.places import PlaceError, located, new_name
+from volstore.places.places import Kept, PlaceError, located, new_name, place
+from volstore.places.pruning import prune, survey
+from volstore.units import format_duration
+
+if TYPE_CHECKING:
+    from volstore.core.state import State
+
+
+# `volstore operator snapshot`: saves, inspects and restores backups.
+
 
 T = TypeVar("T")
 
@@ -294,3 +305,133 @@ def _checked(content: bytes, what: str) -> BackupMeta:
         return unpack(content)[0]
     except BadBackup as error:
         raise Failed(f"{what}: {error}") from None
+
+
+# `volstore operator backup`: the backups in a place, and those that the leader makes by itself.
+
+
+@click.group(cls=Group)
+def backup() -> None:
+    """Look after saved backups. `volstore operator snapshot` saves, inspects and restores them.
+
+    A PLACE is a folder, or s3://BUCKET/FOLDER in S3-compatible storage. The keys for it are looked for as Amazon's
+    tools do, in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or in ~/.aws. For other storage than Amazon's,
+    AWS_ENDPOINT_URL is its address, and AWS_CA_BUNDLE the file of its authority.
+    """
+
+
+@backup.command("list")
+@click.argument("place_address", metavar="PLACE", type=click.Path())
+@choice_options
+@output_options
+@polled
+def list_backups(place_address: str, paging: Paging, form: Form) -> None:
+    """List the backups in PLACE, the newest first."""
+    with placing():
+        found = paging.choose([_shown(one) for one in place(place_address).kept()])
+    if form.prints(found):
+        return
+    table(["Saved", "Size", "Backup"], [[one["Saved"], bytes_text(one["Size"]), one["Address"]] for one in found])
+
+
+@backup.command("prune")
+@click.argument("place_address", metavar="PLACE", type=click.Path())
+@click.option("--keep", required=True, type=Duration(), help="How much older than the newest one a backup may be.")
+def prune_backups(place_address: str, keep: float) -> None:
+    """Remove the backups in PLACE that are much older than the newest one.
+
+    Only backups of the newest one's cluster go, and its newest three always stay. So do backups that are dated in the
+    future, and those that you named yourself: only names as `operator snapshot save` gives them count.
+    """
+    with placing():
+        where = place(place_address)
+        found = survey(where, time.time())
+        for problem in found.problems():
+            complain(f"Warning: {problem}")
+        for one in prune(where, found, keep):
+            echo(f"Removed {one.address}")
+
+
+@backup.command()
+@output_options
+@reading
+def schedule(client: SyncClient, form: Form) -> None:
+    """Show the backups that the leader makes by itself.
+
+    The servers' settings backup_to, backup_every and backup_keep say where to, how often, and for how long they stay.
+    """
+    with failing("querying the servers"):
+        nodes = [one["Node"] for one in client.get("/v1/operator/health")["Nodes"] if one["Node"]]
+    found = [{"node": node["name"], "role": node["role"], **(node.get("schedule") or {})} for node in nodes]
+    if form.prints(found):
+        return
+    table(["Node", "Role", "To", "Every", "Keep", "Last", "Problem"], [_row(one) for one in found])
+    if not any("to" in one for one in found):
+        complain('No backups are scheduled: set backup_to = "s3://BUCKET/FOLDER" on all servers, and restart them')
+
+
+def _row(one: dict[str, Any]) -> list[object]:
+    if "to" not in one:
+        return [one["node"], one["role"], *[None] * 5]
+    keep = format_duration(one["keep"]) if one["keep"] else "for ever"
+    last = _date(one["last"]) if one["last"] else None
+    problems = "; ".join(filter(None, (one["fault"], *one.get("problems", ()))))
+    return [one["node"], one["role"], one["to"], format_duration(one["every"]), keep, last, problems]
+
+
+def _shown(one: Kept) -> dict[str, object]:
+    return {"Address": one.address, "Name": one.name, "Saved": _date(one.date), "Size": one.size}
+
+
+def _date(seconds: float) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+# `volstore operator diff`: what changed between two backups, or two moments.
+
+
+NOW = "now"
+
+
+@click.command(cls=SingleDash, short_help="Show what changed between two backups, or two moments.")
+@click.argument("before", metavar="A")
+@click.argument("after", metavar="B", default=NOW)
+@click.option("--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted backups.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@connected
+def diff(client: SyncClient, before: str, after: str, backup_key_file: Path | None, as_json: bool) -> None:
+    """Show what was added, removed, changed, claimed and released from A to B.
+
+    Each is the file of a backup, an age (2h), a time (14:05), an index, or "now" (without B). Secrets are never shown.
+    """
+    from volstore.backup.differences import differences
+
+    found = list(differences(*(read_state(client, which, backup_key_file) for which in (before, after))))
+    if as_json:
+        print_json([{name.capitalize(): value for name, value in one._asdict().items()} for one in found])
+    elif found:
+        table(["Kind", "Name", "Change", "Detail"], found)
+    else:
+        echo("Nothing differs")
+
+
+def read_state(client: SyncClient, which: str, key_file: Path | None) -> State:
+    """The state from a backup file, or at a moment. Raises Failed."""
+    from volstore.agent.keys import KeysError, backup_keyring
+    from volstore.backup.archive import BadBackup, unpack
+    from volstore.backup.sealed import BackupKeys
+    from volstore.core.state import State
+
+    file = Path(which)
+    try:
+        if file.is_file():
+            content = file.read_bytes()
+        else:
+            with failing(f"reading the state as of {which}"):
+                content, _, lacks = fetch(client, None if which == NOW else which, transient=True)
+            if lacks:
+                complain(f"Warning: {lacks}")
+        meta, state = unpack(content)
+        return State.restored([BackupKeys(backup_keyring(key_file)).opened(meta, state)])
+    except (BadBackup, KeysError, OSError, ValueError) as error:
+        raise Failed(f"Error reading {which}: {error}") from None

@@ -28,8 +28,7 @@ from volstore.cli.output import (
     write_example,
 )
 from volstore.cli.paging import Paging, list_options
-from volstore.cli.sample_host_volume import HOST_HCL, HOST_JSON
-from volstore.cli.sample_volume import SAMPLE_HCL, SAMPLE_JSON
+from volstore.cli.sample_volume import HOST_HCL, HOST_JSON, SAMPLE_HCL, SAMPLE_JSON
 from volstore.cli.short_ids import id_if_named
 from volstore.cli.volume_views import (
     find_volume,

@@ -19,8 +19,7 @@ from typing import Any, NoReturn, Protocol
 
 import click
 
-from volstore.cli.output import complain, echo
-from volstore.cli.pager import Captured
+from volstore.cli.output import Captured, complain, echo
 from volstore.client import ClientError, Connection, Headers, HttpError, SyncClient, Unreachable, members_of
 from volstore.client.members import pause_after
 

@@ -10,8 +10,7 @@ from itertools import islice
 from volstore.core import departures, recent
 from volstore.core.departures import Departure, Departures
 from volstore.core.model import Allocation
-from volstore.core.ordered import Ordered, with_prefix
-from volstore.core.tables import Sizes, Table
+from volstore.core.tables import Ordered, Sizes, Table, with_prefix
 
 
 class Allocations:

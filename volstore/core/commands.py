@@ -12,7 +12,7 @@ from msgspec import field
 from volstore.core.acl.commands import AclCommand
 from volstore.core.attach.commands import AttachCommand
 from volstore.core.frozen import Frozen
-from volstore.core.history.bounds import HistoryBounds
+from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import HostVolumeCommand
 from volstore.core.model import Allocation, Key, Node, Volume
 from volstore.core.nodes.commands import NodeCommand

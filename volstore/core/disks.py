@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 
 from volstore.core.model import NOTHING, Key, Volume
-from volstore.core.ordered import Ordered
+from volstore.core.tables import Ordered
 
 
 class Disks:

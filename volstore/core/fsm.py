@@ -38,7 +38,7 @@ from volstore.core.commands import (
     RestoreState,
 )
 from volstore.core.events import Event, LeaderNoted
-from volstore.core.history import bounds
+from volstore.core.history import table as bounds
 from volstore.core.history.causes import CAUSES
 from volstore.core.history.changes import REQUEST
 from volstore.core.host_volumes import apply as host_volumes

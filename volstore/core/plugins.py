@@ -20,7 +20,7 @@ _CONTROLLED = 9
 
 
 class Agreed(NamedTuple):
-    """What a plugin is according to all its nodes (nodes/agreement.py)."""
+    """What a plugin is according to all its nodes (nodes/apply.py)."""
 
     provider: str
     controller_required: bool

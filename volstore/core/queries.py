@@ -11,7 +11,7 @@ from itertools import chain, groupby, islice, repeat, takewhile
 from volstore.core.claim_counts import MANY, ClaimCounts, size
 from volstore.core.disks import Disks
 from volstore.core.model import Key, Volume
-from volstore.core.ordered import Ordered, with_prefix
+from volstore.core.tables import Ordered, with_prefix
 
 MERGED = 100
 """The most nodes or plugins whose volumes are merged into one list. Each slice of it begins the merge again."""

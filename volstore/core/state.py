@@ -1,15 +1,17 @@
-"""The registry's state: typed tables of frozen rows, with their changes and snapshots.
-
-All replicated data is here. Rows change only through the put and remove methods, which also update indexes, digest,
-departures and events. Only `fsm.py` and its appliers call them.
-"""
+"""The registry's state: typed tables of frozen rows, with their queries, changes and snapshots."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Generator, Iterable, Sequence
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from hashlib import blake2b
 
 from volstore.core import departures, snapshot
+from volstore.core.acl.tables import Access
+from volstore.core.allocations import Allocations
+from volstore.core.attach.tables import Attachments
+from volstore.core.claim_counts import Job
+from volstore.core.departures import Departures
 from volstore.core.events import (
     AllocationChanged,
     Event,
@@ -20,18 +22,330 @@ from volstore.core.events import (
     Restored,
     VolumeChanged,
 )
-from volstore.core.logtime import MAX_STEP
+from volstore.core.history.recorder import Recorder
+from volstore.core.host_volumes.tables import HostVolumes
+from volstore.core.idempotency import Outcomes
+from volstore.core.instances import Instances
+from volstore.core.logtime import MAX_STEP, Timers
 from volstore.core.model import (
     DEFAULT_NAMESPACE,
     Allocation,
+    ControlledPlugin,
+    DatedPlugin,
+    Fingerprint,
+    FullNamespace,
+    Key,
     Namespace,
     Node,
     Plugin,
     Volume,
 )
 from volstore.core.nodes.rows import NodePool
-from volstore.core.nodes.tables import Draining
-from volstore.core.state_reads import StateReads
+from volstore.core.nodes.tables import Draining, Nodes
+from volstore.core.queries import VolumeQuery
+from volstore.core.staging import Staging
+from volstore.core.tables import Framed, Table, grown
+from volstore.core.volumes import ChangedRows, Volumes
+
+# The tables of the registry's state, with their queries. `state.py` adds changes and snapshots.
+
+
+class StateReads:
+    """A new state is at FSM index 1 and has the default namespace.
+
+    `index` is one more than the number of commands applied: it is never 0, as Nomad's clients would then poll without a
+    pause. `log_time` is in nanoseconds (logtime.py). `stamp` is the date of the present command (nanoseconds since
+    1970), only for dates that users see, and no part of the state.
+
+    Returned iterators read the live state: consume them without an await, before the next command is applied.
+    """
+
+    def __init__(self) -> None:
+        self.index = 1
+        self.log_time = 0
+        self.stamp = 0
+        self.level = 1
+        """The highest level of all commands so far, refused ones included. A reader of this state needs this level."""
+        self.timers = Timers()
+        self.departures = Departures()
+        self.outcomes = Outcomes()
+        self.staging = Staging()
+        self.restored_at = 0
+        """The index of the last restore. It wakes every blocking query from before."""
+        self._namespaces: Table[str, Namespace] = Table(
+            "namespaces", Namespace, lambda row: row.name, grown(Namespace, FullNamespace)
+        )
+        self._plugins: Table[str, Plugin] = Table(
+            "plugins", Plugin, lambda row: row.id, grown(Plugin, DatedPlugin, ControlledPlugin)
+        )
+        self._volumes = Volumes(self._plugins, self.departures)
+        self._allocations = Allocations(self.departures)
+        self.volume_sizes, self.allocation_sizes = self._volumes.sizes, self._allocations.sizes
+        self._nodes = Nodes(self.departures, self._volumes.draining)
+        self._events: list[Event] = []
+        self.note = self._events.append
+        """No method of the state: with such a cycle through its tables, a replaced state would stay in memory."""
+        self.recorder = Recorder()
+        self.access = Access(self.departures, self.timers, self.note)
+        self.attachments = Attachments(self.note)
+        self.pools = self._nodes.pools
+        self.host_volumes = HostVolumes(self.departures, self.note)
+        self._namespaces.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
+
+    def _tables(self) -> tuple[Framed, ...]:
+        """All tables, in the order of snapshots."""
+        return (
+            self._namespaces,
+            self._nodes.table,
+            self._plugins,
+            self._volumes.table,
+            self._allocations.table,
+            self.departures.table,
+            self.outcomes.table,
+            self.staging.table,
+            *self.timers.tables(),
+            *self.access.tables(),
+            *self.attachments.tables(),
+            *self.pools.tables(),
+            *self.host_volumes.tables(),
+            *((self.recorder.table,) if len(self.recorder.table) else ()),
+            *((self.recorder.bounds,) if len(self.recorder.bounds) else ()),
+        )
+
+    # Reads.
+
+    def namespace(self, name: str) -> Namespace | None:
+        return self._namespaces.get(name)
+
+    def namespace_count(self) -> int:
+        return len(self._namespaces)
+
+    def namespaces(self) -> list[Namespace]:
+        """By name."""
+        return sorted(self._namespaces, key=lambda row: row.name)
+
+    def volume(self, namespace: str, id: str) -> Volume | None:
+        return self._volumes.table.get((namespace, id))
+
+    def volumes(self, query: VolumeQuery, after: Key | None = None) -> Iterator[Volume]:
+        """The volumes that match `query`, by namespace and ID (bytewise), strictly after the key `after`. Unfiltered
+        and prefix lists cost only what they yield; other filters start from the narrowest index.
+        """
+        return self._volumes.matching(query, after)
+
+    def earlier_volumes(self) -> AbstractContextManager[Mapping[Key, Volume | None]]:
+        """Collects the present row of each volume that changes during the block; None for a new one. With them, a
+        reader sees one moment while commands are applied."""
+        return self._volumes.earlier()
+
+    def note_volumes(self, most: int) -> ChangedRows:
+        """Note the volumes that change from now on. Earlier notes end."""
+        notes = self._volumes.notes = ChangedRows(most)
+        return notes
+
+    def notes_volumes_in(self, notes: ChangedRows) -> bool:
+        """Whether these notes have missed no change, and their reader hasn't ended them."""
+        return self._volumes.notes is notes and notes.most > 0
+
+    def newest_volumes(self) -> Iterator[Volume]:
+        """The volumes of all namespaces, newest registration first."""
+        return reversed(self._volumes.table.rows.values())
+
+    def oldest_volume(self) -> Key | None:
+        """The volume that was registered first."""
+        return next(iter(self._volumes.table.rows), None)
+
+    def volume_bytes(self, namespace: str, id: str) -> int:
+        return self._volumes.table.bytes_of((namespace, id))
+
+    def volume_waits_for_encoding(self, namespace: str, id: str) -> bool:
+        """It differs between members, so no applier may ask."""
+        return self._volumes.table.waits((namespace, id))
+
+    def volume_count(self) -> int:
+        return len(self._volumes.table)
+
+    def uses_plugin(self, plugin_id: str) -> bool:
+        """Whether a volume in any namespace names this plugin."""
+        return self._volumes.uses_plugin(plugin_id)
+
+    def plugin(self, id: str) -> Plugin | None:
+        """The plugin, while it has an instance."""
+        row = self._plugins.get(id)
+        return row if row is not None and row.present else None
+
+    def plugin_row(self, id: str) -> Plugin | None:
+        """The plugin's row, also one without instances that stays for its volumes."""
+        return self._plugins.get(id)
+
+    def plugin_rows(self) -> dict[str, Plugin]:
+        """A copy of all rows, by ID."""
+        return dict(self._plugins.rows)
+
+    def plugins_touched_since(self, index: int) -> set[str]:
+        """The IDs of plugins whose changes since `index` show in their volumes."""
+        return {row.id for row in self._plugins if row.touch_index > index}
+
+    def plugins(self) -> list[Plugin]:
+        """The plugins with instances, by ID."""
+        return sorted((row for row in self._plugins if row.present), key=lambda row: row.id)
+
+    @property
+    def instances(self) -> Instances:
+        return self._nodes.instances
+
+    def controller_instances(self, plugin_id: str) -> list[tuple[str, Fingerprint]]:
+        """The plugin's controllers by node ID. On a node that is down they count as unhealthy."""
+        return self._nodes.instances.controllers(plugin_id, self._nodes.table.rows)
+
+    def node_instances(self, plugin_id: str) -> list[tuple[str, Fingerprint]]:
+        """The plugin's node instances by node ID. On a node that is down they count as unhealthy."""
+        return self._nodes.instances.nodes(plugin_id, self._nodes.table.rows)
+
+    def plugins_run_by(self, allocation_id: str) -> list[Plugin]:
+        """The plugins that show this allocation, by ID."""
+        return [self._plugins.rows[id] for id in self._nodes.instances.run_by(allocation_id)]
+
+    def node(self, id: str) -> Node | None:
+        return self._nodes.table.get(id)
+
+    def node_bytes(self, id: str) -> int:
+        return self._nodes.table.bytes_of(id)
+
+    def nodes(self, prefix: str = "") -> Iterator[Node]:
+        """By ID."""
+        return self._nodes.matching(prefix)
+
+    def counts(self) -> dict[str, int]:
+        """Rows by table."""
+        return {table.name: len(table) for table in self._tables()}
+
+    def node_count(self) -> int:
+        return len(self._nodes.table)
+
+    def allocation(self, id: str) -> Allocation | None:
+        return self._allocations.table.get(id)
+
+    def allocations(self, prefix: str = "", namespace: str | None = None) -> Iterator[Allocation]:
+        """The allocations by ID; `namespace` None: of every namespace."""
+        return self._allocations.matching(prefix, namespace)
+
+    def allocations_in_any_order(self) -> list[Allocation]:
+        """A copy of the table, which looks at no row."""
+        return list(self._allocations.table)
+
+    def allocation_bytes(self, id: str) -> int:
+        return self._allocations.table.bytes_of(id)
+
+    def indexed_part(self, query: VolumeQuery) -> VolumeQuery:
+        """The filters of `query` that an index answers quickly; the same object if that holds for all."""
+        return self._volumes.indexed_part(query)
+
+    def volumes_claimed_by(self, allocation_id: str) -> list[Volume]:
+        """The volumes on which the allocation has any claim, by namespace and ID."""
+        return self._volumes.claimed_by(allocation_id)
+
+    def keys_claimed_by(self, allocation_id: str) -> Collection[Key]:
+        """The keys of these volumes, in no order and without a copy."""
+        return self._volumes.keys_claimed_by(allocation_id)
+
+    def volumes_claimed_on(self, node_id: str) -> list[Volume]:
+        """The volumes with any claim from this node, by namespace and ID. The node may be unknown."""
+        return self._volumes.claimed_on(node_id)
+
+    def claiming_allocation_ids(self) -> list[str]:
+        """The allocations with any claim, in no order. They may be unknown."""
+        return self._volumes.claiming()
+
+    def first_on_disk(self, plugin_id: str, external_id: str) -> Volume | None:
+        """The disk's first volume by namespace and ID."""
+        return self._volumes.first_on_disk(plugin_id, external_id)
+
+    def sharing_disk(self, volume: Volume, most: int) -> list[Volume]:
+        """Other volumes on the same disk (same plugin and external ID), by namespace and ID, at most `most`."""
+        return self._volumes.sharing_disk(volume, most)
+
+    def sharing_disk_in_use(self, volume: Volume) -> list[Volume]:
+        """Other volumes on the same disk that have claims, by namespace and ID."""
+        return self._volumes.sharing_disk_in_use(volume)
+
+    def claimed_nodes(self, volume: Volume) -> Mapping[str, int]:
+        """The number of the volume's claims by node. Cheap even with many claims."""
+        return self._volumes.counts(volume).nodes
+
+    def writing_jobs(self, volume: Volume) -> Mapping[Job, int]:
+        """The number of the volume's writers by job."""
+        return self._volumes.counts(volume).writers
+
+    def claimed_node_ids(self) -> Iterator[str]:
+        """The nodes with any claim, in order. They may be unknown."""
+        return self._volumes.claimed_node_ids()
+
+    # Blocking queries: whether the query's answer changed after FSM index `index`.
+
+    def touched(self, volume: Volume) -> int:
+        """The index of the last change in the volume's answer: of its row or its plugin."""
+        return self._volumes.touched(volume)
+
+    @property
+    def unbroken_since(self) -> int:
+        """The index of the last restore or recovery. Nobody knows what changed after an earlier one."""
+        return max(self.restored_at, self.attachments.restored_at)
+
+    def volume_moved_since(self, namespace: str, id: str, index: int) -> bool:
+        return self._volumes.moved_since(namespace, id, index)
+
+    def volumes_moved_since(self, query: VolumeQuery, index: int, *, plugins: bool = True) -> bool:
+        """The cost depends on the number of plugins and on recent changes, not on the list's length (recent.py).
+        `plugins`: whether changes of the volumes' plugins count."""
+        return self._volumes.list_moved_since(query, index, plugins)
+
+    def plugin_moved_since(self, id: str, index: int) -> bool:
+        plugin = self.plugin(id)
+        if plugin is not None:
+            return plugin.modify_index > index
+        return self.departures.last(departures.PLUGIN, id) > index
+
+    def plugins_moved_since(self, index: int) -> bool:
+        return self.departures.last_of(departures.PLUGIN) > index or any(
+            row.modify_index > index for row in self._plugins if row.present
+        )
+
+    def node_moved_since(self, id: str, index: int) -> bool:
+        return self._nodes.moved_since(id, index)
+
+    def nodes_moved_since(self, prefix: str, index: int) -> bool:
+        return self._nodes.list_moved_since(prefix, index)
+
+    def allocation_moved_since(self, id: str, index: int) -> bool:
+        return self._allocations.moved_since(id, index)
+
+    def allocations_moved_since(self, prefix: str, namespace: str | None, index: int) -> bool:
+        return self._allocations.list_moved_since(prefix, namespace, index)
+
+    def namespaces_moved_since(self, index: int) -> bool:
+        return self.departures.last_of(departures.NAMESPACE) > index or any(
+            row.modify_index > index for row in self._namespaces
+        )
+
+    def pools_moved_since(self, index: int) -> bool:
+        return self.departures.last_of(departures.POOL) > index or any(
+            row.modify_index > index for row in self.pools.all()
+        )
+
+    def pool_moved_since(self, name: str, index: int) -> bool:
+        row = self.pools.get(name)
+        return (self.departures.last(departures.POOL, name) if row is None else row.modify_index) > index
+
+    def namespace_moved_since(self, name: str, index: int) -> bool:
+        row = self._namespaces.get(name)
+        return (self.departures.last(departures.NAMESPACE, name) if row is None else row.modify_index) > index
+
+
+# The registry's state: typed tables of frozen rows, with their changes and snapshots.
+#
+# All replicated data is here. Rows change only through the put and remove methods, which also update indexes, digest,
+# departures and events. Only `fsm.py` and its appliers call them.
 
 
 class State(StateReads):

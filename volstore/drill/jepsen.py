@@ -17,7 +17,7 @@ from typing import Any
 
 import msgspec
 
-from volstore.drill.checks_volumes import operations_by_volume
+from volstore.drill.checks import operations_by_volume
 from volstore.drill.history import writes
 from volstore.drill.linearizability import Operation
 from volstore.drill.record import Request

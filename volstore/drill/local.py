@@ -20,11 +20,10 @@ from volstore.drill.faults_clock import ClockJump
 from volstore.drill.faults_clock import environment as clock_environment
 from volstore.drill.faults_disk import DiskFull, LogDiskFull, SlowDisk, SmallDisk, can_mount, no_strace
 from volstore.drill.faults_herd import Herd
-from volstore.drill.faults_network import Flap, OneWay, Partition
+from volstore.drill.faults_network import Flap, OneWay, Partition, SlowLink
 from volstore.drill.faults_operator import AddressChange, Backup, DiskWentBack, Operator, Replace
 from volstore.drill.local_node import LocalNode
 from volstore.drill.namespaces import Network
-from volstore.drill.slow_links import SlowLink
 from volstore.drill.target import Access, Fault, FaultKind, TargetError, TargetNode
 
 HTTP_PORT, RAFT_PORT = 4646, 4647

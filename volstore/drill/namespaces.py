@@ -68,7 +68,8 @@ class Network:
         """Create the namespaces and links. Raises TargetError."""
         router = self._namespace(_ROUTER)
         await _ip(["netns add " + self._namespace(name) for name in (_ROUTER, *self._places)])
-        # Without the reverse path filter: packets of slow links come back through another interface (slow_links.py).
+        # Without the reverse path filter: packets of slow links come back through another interface
+        # (faults_network.py).
         settings = "echo 1 > ip_forward; for filter in conf/*/rp_filter; do echo 0 > $filter; done"
         await run([*self.router(), "sh", "-c", f"cd /proc/sys/net/ipv4; {settings}"])
         for name in self._places:

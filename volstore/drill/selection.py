@@ -11,8 +11,7 @@ from typing import Any
 
 from volstore.drill.scenario import CHOICES, Gauntlet, Scenario, Step
 from volstore.drill.target import Fault, FaultKind
-from volstore.quorum import majority, may_fail
-from volstore.restarts import in_restart_order
+from volstore.quorum import in_restart_order, majority, may_fail
 
 LAG = 1000
 """Log entries that a voter may lack and still count; `operator health` calls it lagging beyond that."""

@@ -15,6 +15,7 @@ from volstore.hcl.fields import (
     Schema,
     blocks,
     cut,
+    decoded,
     map_of,
     merged,
     one,
@@ -24,9 +25,9 @@ from volstore.hcl.fields import (
     text,
     text_map,
     texts,
+    written,
     written_text,
 )
-from volstore.hcl.scalars import decoded, written
 from volstore.hcl.tree import HclError, Item, Items, Value
 
 

@@ -21,18 +21,15 @@ from volstore.node.agent import Agent
 from volstore.node.children import pidfd_open
 from volstore.node.control import Control
 from volstore.node.device_links import DeviceLinks
-from volstore.node.discovery import Discovery
-from volstore.node.facts import attributes
 from volstore.node.host import Host, Refused, read_boot_id
-from volstore.node.host_volume_plugins import HostVolumePlugins
-from volstore.node.host_volumes import HostVolumes
+from volstore.node.host_volumes import HostVolumePlugins, HostVolumes
 from volstore.node.identity import IdentityError, load_identity
 from volstore.node.journal import Journal, JournalError
 from volstore.node.mounting import Mounting
 from volstore.node.paths import Paths, VolumeKey
 from volstore.node.place import Place, WrongPlace, machine
-from volstore.node.plugins import Plugins
-from volstore.node.registration import Registration
+from volstore.node.plugins import Discovery, Plugins
+from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
 from volstore.node.reporting import PUBLISHED
 from volstore.node.settings import NodeSettings

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from volstore.node import mountinfo, syscalls
-from volstore.plugin_dir import loops
+from volstore.plugin_dir import volumes
 from volstore.plugin_dir.capabilities import Capability, Unsupported, capability_of
 from volstore.plugin_dir.serving import Answer, Refusal
 from volstore.plugin_dir.volumes import Volumes, is_block, kind_of
@@ -136,7 +136,7 @@ class DirPlugin:
         async with self._attaching:
             path = self._fitting(volume_id, capability)
             if is_block(path):
-                await loops.attach(path, read_only="ro" in capability.flags)
+                await volumes.attach(path, read_only="ro" in capability.flags)
         return {}
 
     async def node_unstage_volume(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -145,12 +145,12 @@ class DirPlugin:
         path = self.volumes.find(volume_id)
         if is_block(path):
             async with self._attaching:
-                devices = loops.devices_of(path)
+                devices = volumes.devices_of(path)
                 table = mountinfo.read()
                 names = {f"/{device.removeprefix('/dev/')}" for device in devices}
                 if any(mount.fs_type == "devtmpfs" and mount.root in names for mount in table):
                     raise Refusal("FAILED_PRECONDITION", f"{path.name} is still published")
-                await loops.detach(path)
+                await volumes.detach(path)
         return {}
 
     async def node_publish_volume(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -163,9 +163,9 @@ class DirPlugin:
             _show(path, target, capability)
             return {}
         async with self._attaching:
-            if not loops.devices_of(path):
+            if not volumes.devices_of(path):
                 raise Refusal("FAILED_PRECONDITION", f"{path.name} must be staged first")
-            _show(Path(await loops.attach(path, read_only="ro" in capability.flags)), target, capability)
+            _show(Path(await volumes.attach(path, read_only="ro" in capability.flags)), target, capability)
         return {}
 
     async def node_unpublish_volume(self, request: dict[str, Any]) -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import hashlib
 import os
@@ -11,8 +12,58 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from volstore.node import mountinfo
-from volstore.plugin_dir import loops
 from volstore.plugin_dir.serving import Refusal
+
+# Loop devices of files. Only the kernel knows which device has which file.
+
+
+def devices_of(file: Path) -> list[str]:
+    """The paths of the loop devices with this file."""
+    real = str(file.resolve())
+    found = []
+    for backing in Path("/sys/block").glob("loop*/loop/backing_file"):
+        try:
+            if backing.read_text().rstrip("\n") == real:
+                found.append(f"/dev/{backing.parent.parent.name}")
+        except OSError:  # it was detached at this moment
+            continue
+    return sorted(found)
+
+
+def device_of(file: Path, *, read_only: bool = False) -> str | None:
+    """The file's writable loop device, or its read-only one. Raises OSError."""
+    for device in devices_of(file):
+        if Path("/sys/block", Path(device).name, "ro").read_text().strip() == str(int(read_only)):
+            return device
+    return None
+
+
+async def attach(file: Path, *, read_only: bool = False) -> str:
+    """The file's loop device; attaches one if there is none. A reader needs a device of its own: a read-only mount of a
+    device node doesn't stop writes to the device. Raises OSError."""
+    if found := device_of(file, read_only=read_only):
+        return found
+    return await _losetup("--find", "--show", *(["--read-only"] if read_only else []), str(file))
+
+
+async def detach(file: Path) -> None:
+    """Detach all loop devices of a file. Raises OSError."""
+    for device in devices_of(file):
+        await _losetup("--detach", device)
+
+
+async def _losetup(*arguments: str) -> str:
+    process = await asyncio.create_subprocess_exec(
+        "losetup", *arguments, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
+    )
+    out, complaint = await process.communicate()
+    if process.returncode != 0:
+        raise OSError(5, complaint.decode(errors="replace").strip() or f"losetup {arguments[0]} failed")
+    return out.decode().strip()
+
+
+# The volumes below a directory: `NAME/` is a file system, `NAME.img` a block device. There is no other state.
+
 
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,131}")
 """A little longer than new IDs: a block device may have its suffix after a name of full length."""
@@ -129,7 +180,7 @@ def _ids_for(name: str) -> tuple[str, ...]:
 def _uses(path: Path) -> list[str]:
     """A volume's loop devices, the mounts at or in it, and the bind mounts of it or of a part of it."""
     table = mountinfo.read()
-    found = [*loops.devices_of(path), *(mount.point for mount in table.within(str(path)))]
+    found = [*devices_of(path), *(mount.point for mount in table.within(str(path)))]
     if under := table.under(str(path)):
         holder, inner = under
         found += [one.point for one in table if one.device == holder.device and f"{one.root}/".startswith(f"{inner}/")]

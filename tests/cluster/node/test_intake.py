@@ -10,7 +10,7 @@ import pytest
 from cluster.api import Applied, Unknown
 from cluster.log import ReplicatedLog
 from cluster.net.frames import Frame, FrameError
-from cluster.node.batching import MAX_ENTRY_BYTES
+from cluster.node.intake import MAX_ENTRY_BYTES
 from cluster.node.sessions import opening, proposal
 from cluster.raft.engine import Timing
 from tests.cluster.node.group import Members

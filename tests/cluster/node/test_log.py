@@ -12,7 +12,7 @@ import pytest
 
 from cluster.api import Applied, Barrier, LogError, Member, NoLeader, NotApplied, ReadMode, Role, Unknown
 from cluster.node.applier import MARK_EVERY, Applier, StateDiverged
-from cluster.node.batching import MAX_ENTRY_ITEMS
+from cluster.node.intake import MAX_ENTRY_ITEMS
 from cluster.node.sessions import ReplicatedState
 from cluster.raft.engine import CONFIGURATION, Timing
 from cluster.raft.membership import Configuration

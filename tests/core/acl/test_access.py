@@ -35,10 +35,9 @@ from volstore.core.acl.commands import (
     PutNamespace,
     StoreNamespace,
 )
-from volstore.core.acl.credentials import TOKEN
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import JobAcl, MethodConfig
-from volstore.core.acl.tables import POLICY
+from volstore.core.acl.tables import POLICY, TOKEN
 from volstore.core.attach.commands import (
     CancelOperation,
     CloseAttempt,
@@ -96,7 +95,7 @@ from volstore.core.commands import (
     UseVolume,
     UseVolumeV2,
 )
-from volstore.core.history.bounds import HistoryBounds
+from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.log_format import Idempotency, Outcome, Stamped, decode_outcome, encode

@@ -20,11 +20,11 @@ from volstore.core.acl.commands import (
     PutNamespace,
     StoreNamespace,
 )
-from volstore.core.acl.credentials import ONE_FAMILY
 from volstore.core.acl.grants import ONE_TIME_LIFE, ttl_of
 from volstore.core.acl.methods import SECRET_MOVES, SECRET_UNKNOWN, with_kept_secret
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import AclPolicy, AclToken, JobAcl, JobPolicy, MethodConfig
+from volstore.core.acl.tables import ONE_FAMILY
 from volstore.core.log_format import Outcome
 from volstore.core.model import FullNamespace
 

@@ -11,7 +11,7 @@ from volstore.core.attach.rows import ASSIGNED, ATTACHED, QUEUED
 from volstore.core.attach.troubles import UNMOUNT_STUCK, of_registry
 from volstore.core.commands import UseVolume
 from volstore.core.model import WRITE
-from volstore.http.endpoints.node_agent_reads import _attachment
+from volstore.http.endpoints.node_agents import _attachment
 
 
 def answer(machine: Machine, code: str, kind: type[CloseAttempt] = FinishAttempt) -> None:

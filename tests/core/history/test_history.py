@@ -30,7 +30,6 @@ from volstore.core.commands import (
 )
 from volstore.core.fsm import Fsm
 from volstore.core.history import changes, table
-from volstore.core.history.bounds import HistoryBounds
 from volstore.core.history.changes import (
     ALLOCATION_ENDED,
     ANYBODY,
@@ -43,6 +42,7 @@ from volstore.core.history.changes import (
 )
 from volstore.core.history.reading import Forgotten, as_of, changes_of, index_at
 from volstore.core.history.recorder import Recorder
+from volstore.core.history.table import HistoryBounds
 from volstore.core.log_format import Stamped
 from volstore.core.model import Key, Volume
 from volstore.core.queries import VolumeQuery

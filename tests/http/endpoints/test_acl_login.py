@@ -20,8 +20,8 @@ from tests.http.endpoints.test_acl_moments import Behind
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from tests.process.agents import free_ports
 from volstore.core.acl.commands import DeleteBindingRule, PutBindingRule
-from volstore.core.acl.credentials import ONE_FAMILY
 from volstore.core.acl.rows import GrantedToken
+from volstore.core.acl.tables import ONE_FAMILY
 
 REDIRECT = "http://localhost:4649/oidc/callback"
 ANN = {"sub": "ann", "email": "ann@example.org", "groups": ["storage", "web"]}

@@ -15,7 +15,7 @@ from tests.http.guarded import MANAGEMENT, client, waiting, with_token
 from volstore.core.attach import tables
 from volstore.core.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.state import State
-from volstore.http.endpoints import claim_wait
+from volstore.http.endpoints import claims
 
 fleet = test_node_agents.fleet
 VOLUME = "/v1/volume/csi/of-default"
@@ -102,7 +102,7 @@ async def test_a_change_of_attachments_ends_a_blocking_read(
 
 
 async def test_after_a_restore_another_hosts_report_ends_the_wait(fleet: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(claim_wait, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(claims, "LOOK_SECONDS", 0.01)
     await attach(fleet)
     path = f"{VOLUME}/claim?wait=1m&idempotency_token=k"
     assert (await put(fleet, path, CLAIM, MANAGEMENT))[0] == 200

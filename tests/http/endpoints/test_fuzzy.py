@@ -11,7 +11,7 @@ from tests.http.conftest import Api
 from tests.http.guarded import MANAGEMENT, SEES_PROD, client, served, with_token
 from volstore.core.model import Allocation
 from volstore.core.queries import VolumeQuery
-from volstore.http.endpoints import fuzzy, volume_catalog
+from volstore.http.endpoints import search, volume_catalog
 from volstore.http.server.slices import next_slice
 
 
@@ -107,7 +107,7 @@ async def test_only_what_the_caller_may_see_is_found(guarded: Api) -> None:
 async def test_allocations_are_read_a_few_in_each_turn_and_the_first_are_shown(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fuzzy, "AT_ONCE", 4)
+    monkeypatch.setattr(search, "AT_ONCE", 4)
     monkeypatch.setattr(volume_catalog, "TURN_SECONDS", 0)
     await api.report_node()
     ids = [f"alloc-{number:02}" for number in range(60)]

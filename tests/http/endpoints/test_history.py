@@ -14,7 +14,7 @@ from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from tests.process.agents import until
 from volstore.core.commands import BeginRestore, BoundHistory, ReplaceState, RestorePiece
-from volstore.core.history.bounds import HistoryBounds
+from volstore.core.history.table import HistoryBounds
 from volstore.http.endpoints import history
 from volstore.http.server.slices import next_slice
 

@@ -13,7 +13,7 @@ from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import MANAGEMENT, client, served, with_token
 from volstore.core.attach.commands import PutManagedNode
 from volstore.core.model import Fingerprint, Node
-from volstore.http.endpoints import large_views, volume_cache
+from volstore.http.endpoints import large_views, volume_views
 from volstore.http.server.slices import next_slice
 
 SHARED = volume("v", AccessMode="multi-node-multi-writer")
@@ -46,7 +46,7 @@ async def test_a_crowded_volume_is_rendered_in_slices_once_until_it_changes(api:
     await do(api, "volumes", volume("other"))
     assert first == second == await do(api, "volume/csi/v")
     assert slices.call_count == 4
-    with patch.object(volume_cache, "AT_ONCE_BYTES", 10**9):
+    with patch.object(volume_views, "AT_ONCE_BYTES", 10**9):
         assert repr(await do(api, "volume/csi/v")) == repr(first)
     await do(api, "allocation/a", stub("a", NodeID="n1", Other="new"))
     assert (await do(api, "volume/csi/v"))["Allocations"][2]["Other"] == "new"

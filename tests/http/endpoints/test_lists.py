@@ -29,11 +29,10 @@ from volstore.core.errors import ApiError
 from volstore.core.model import Fingerprint, Node, Volume
 from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
-from volstore.http.endpoints import filters, lists, paging, volume_cache
+from volstore.http.endpoints import filters, lists, paging, volume_views
 from volstore.http.endpoints.lists import Page, VolumeLists
 from volstore.http.endpoints.views import encode
-from volstore.http.endpoints.volume_cache import VolumeRenderer
-from volstore.http.endpoints.volume_views import volume_item, volume_view
+from volstore.http.endpoints.volume_views import VolumeRenderer, volume_item, volume_view
 
 IDS = [f"v{number:02}" for number in range(20)]
 PAGES = [
@@ -214,7 +213,7 @@ def test_of_what_is_read_no_more_than_a_bound_is_kept(
     registry: InProcessRegistry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     size = sum(map(len, read_all(VolumeRenderer(), registry.state)))
-    monkeypatch.setattr(volume_cache, "VIEW_BYTES", size // 2)
+    monkeypatch.setattr(volume_views, "VIEW_BYTES", size // 2)
     renderer = VolumeRenderer()
     for number in range(30):
         assert read_all(renderer, registry.state) == read_all(VolumeRenderer(), registry.state)

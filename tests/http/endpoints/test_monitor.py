@@ -10,7 +10,7 @@ import pytest
 from tests.http.conftest import Api
 from tests.http.guarded import client, with_token
 from tests.http.registry import InProcessRegistry
-from volstore.agent.log_tails import LogTails
+from volstore.agent.logs import LogTails
 from volstore.core.acl.commands import DeleteAclToken
 from volstore.http.endpoints.monitor import monitor_route
 from volstore.http.server.server import HttpServer

@@ -12,7 +12,7 @@ from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
 from volstore.http.endpoints import volume_catalog
 from volstore.http.endpoints.volume_catalog import Turn, VolumeCatalog, searched_text
-from volstore.http.endpoints.volume_matching import SORTS, Wanted, matching
+from volstore.http.endpoints.volume_search import SORTS, Wanted, matching
 from volstore.http.server.pace import Pace
 
 

@@ -23,7 +23,7 @@ from volstore.core.commands import Command, SetNodeStatus
 from volstore.core.queries import VolumeQuery
 from volstore.http.endpoints import volume_changes
 from volstore.http.endpoints.lists import VolumeLists
-from volstore.http.endpoints.volume_cache import VolumeRenderer
+from volstore.http.endpoints.volume_views import VolumeRenderer
 from volstore.http.endpoints.volumes import LIST
 from volstore.http.json.parameters import Query
 from volstore.http.server.call import Call, Service

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from volstore.http.json.reader import PIECE_WEIGHT
-from volstore.http.json.scan import weight_at_most
+from volstore.http.json.reader import PIECE_WEIGHT, weight_at_most
 from volstore.http.json.shape import MOST_MEMBERS
 
 Schema = dict[str, Any]

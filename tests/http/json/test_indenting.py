@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.http.json import indenting
+from volstore.http.json import replies
 
 TEXTS = st.text('a,[]{}"\\\né', max_size=6)
 VALUES = st.recursive(
@@ -19,10 +19,10 @@ VALUES = st.recursive(
 def test_the_pieces_make_the_whole(value: object, size: int) -> None:
     document = msgspec.json.encode(value)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(indenting, "PIECE", size)
-        assert b"".join(indenting.indented(document)) == msgspec.json.format(document, indent=4) + b"\n"
+        patch.setattr(replies, "PIECE", size)
+        assert b"".join(replies.indented(document)) == msgspec.json.format(document, indent=4) + b"\n"
 
 
 def test_a_long_list_has_short_pieces() -> None:
     document = msgspec.json.encode({"Changed": [{"ID": "v" * 100}] * 5000})
-    assert max(map(len, indenting.indented(document))) < 2 * indenting.PIECE
+    assert max(map(len, replies.indented(document))) < 2 * replies.PIECE

@@ -24,8 +24,17 @@ from volstore.core.errors import ApiError
 from volstore.http.endpoints.allocation_body import MANY, read_allocation, read_allocations
 from volstore.http.endpoints.volume_body import REGISTER, read_volumes
 from volstore.http.json import reader as json_input
-from volstore.http.json.reader import BODY_WEIGHT, PIECE_BYTES, InvalidBody, at_once, read_batch
-from volstore.http.json.scan import DEEPEST, Outline, outline, weight_at_most
+from volstore.http.json.reader import (
+    BODY_WEIGHT,
+    DEEPEST,
+    PIECE_BYTES,
+    InvalidBody,
+    Outline,
+    at_once,
+    outline,
+    read_batch,
+    weight_at_most,
+)
 from volstore.http.json.shape import MOST_MEMBERS, Batch
 from volstore.http.server.bodies import MUCH, SMALL, Bodies
 from volstore.http.server.connection import Connection
@@ -95,7 +104,7 @@ def test_in_turns_is_read_what_is_read_at_once_and_nothing_else(
 ) -> None:
     body = envelope[0] + space + comma.join(members) + space + envelope[1]
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("volstore.http.json.scan.CHUNK", chunk)
+        patch.setattr("volstore.http.json.reader.CHUNK", chunk)
         in_turns = outcome(body, REGISTER)
     try:
         whole: object = read_volumes(body)
@@ -126,7 +135,7 @@ def test_the_outline_weighs_what_is_there(value: object, chunk: int) -> None:
 
     body, found = json.dumps(value).encode(), Outline()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("volstore.http.json.scan.CHUNK", chunk)
+        patch.setattr("volstore.http.json.reader.CHUNK", chunk)
         for _ in outline(body, found, 10**9):
             pass
     assert found.weight == 1 + weight(value)
@@ -230,7 +239,7 @@ def test_a_repeated_key_is_found_without_remembering_where_everything_was(monkey
     """The path of each of many deep elements was 15 GiB for 4 MiB once: here without the bounds."""
     monkeypatch.setattr(json_input, "PIECE_WEIGHT", 10**9)
     monkeypatch.setattr(json_input, "LONGEST_TEXT", 10**9)
-    monkeypatch.setattr("volstore.http.json.scan.DEEPEST", 10**9)
+    monkeypatch.setattr("volstore.http.json.reader.DEEPEST", 10**9)
     body = SHAPES["900 levels, and a key twice behind"](60_000)
     tracemalloc.start()
     with pytest.raises(InvalidBody, match="is there twice"):

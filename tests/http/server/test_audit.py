@@ -17,8 +17,7 @@ from tests.http.conftest import Api, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
 from tests.process.agents import until
 from volstore.http.server import audit
-from volstore.http.server.audit import AuditEntry, AuditFailed, AuditLog
-from volstore.http.server.audited import LONGEST_NAME
+from volstore.http.server.audit import LONGEST_NAME, AuditEntry, AuditFailed, AuditLog
 
 
 @pytest.fixture

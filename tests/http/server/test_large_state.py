@@ -18,7 +18,7 @@ from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.model import READ, Allocation, Claim, Topology, Volume
 from volstore.http.endpoints import paging, views
 from volstore.http.endpoints.volume_views import nobody, volume_view
-from volstore.http.server.prefixes import ByPrefixes
+from volstore.http.server.watch import ByPrefixes
 from volstore.http.stream import lines
 
 

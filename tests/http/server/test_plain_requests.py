@@ -17,7 +17,7 @@ from tests.http.server.test_connections import all_of, answer, connect
 from tests.process.agents import until
 from volstore.http.server import plain_requests
 from volstore.http.server.answers import Answer, encode_head
-from volstore.http.server.plain_reader import PlainReader
+from volstore.http.server.plain_requests import PlainReader
 
 HOST = b"Host: x\r\n"
 BODY = json.dumps({"Volumes": [volume("v")]}).encode()

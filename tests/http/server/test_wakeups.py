@@ -25,7 +25,7 @@ from volstore.core.commands import (
 from volstore.core.model import Allocation, Fingerprint, Node, Volume
 from volstore.http.endpoints import allocations, nodes, plugins, volumes
 from volstore.http.endpoints.lists import VolumeLists
-from volstore.http.endpoints.volume_cache import VolumeRenderer
+from volstore.http.endpoints.volume_views import VolumeRenderer
 from volstore.http.json.parameters import Query
 from volstore.http.json.replies import Reply
 from volstore.http.server.call import Call, Service

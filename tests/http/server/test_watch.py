@@ -8,8 +8,7 @@ from typing import Any
 
 import pytest
 
-from volstore.core.acl.credentials import TOKEN
-from volstore.core.acl.tables import POLICY
+from volstore.core.acl.tables import POLICY, TOKEN
 from volstore.core.errors import Overloaded
 from volstore.core.events import AccessChanged, AllocationChanged, Event, NodeChanged, PluginChanged, VolumeChanged
 from volstore.core.model import Allocation, Claim, Node, Plugin, Volume

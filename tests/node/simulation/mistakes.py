@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from volstore.core.attach import calls, claiming, fences, reports
-from volstore.http.endpoints import node_agent_reads
+from volstore.http.endpoints import node_agents
 from volstore.node import calls as driver_calls
 from volstore.node import operations, reporting, transitions
 
@@ -68,7 +68,7 @@ MISTAKES = {
         reporting._attachment, "coming or (", "(", "one disk, one host", 9, 1200.0
     ),
     "secrets go with every call": Mistake(
-        node_agent_reads._secrets, "return volume.secrets if", "return {} if", "secrets go", 0
+        node_agents._secrets, "return volume.secrets if", "return {} if", "secrets go", 0
     ),
     "a driver's words are shown without secrets": Mistake(
         driver_calls.shown, "text.replace(secret", "text.replace(secret * 2", "no secret is written down", 0

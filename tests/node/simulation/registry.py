@@ -13,7 +13,7 @@ import msgspec
 from tests.node.simulation.computers import Computer
 from volstore.core.commands import Command
 from volstore.core.log_format import Outcome as Applied
-from volstore.http.endpoints import node_agent_reads, node_agents
+from volstore.http.endpoints import node_agents
 from volstore.http.json.replies import Reply
 from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
 
@@ -54,7 +54,7 @@ class Link:
         world, loop = self._world, asyncio.get_running_loop()
         await self._pass()
         asked_at = loop.time()
-        question = node_agent_reads.ReadWork(self._computer.name, asked_at, loop.time, world.log_now)
+        question = node_agents.ReadWork(self._computer.name, asked_at, loop.time, world.log_now)
         end = asked_at + POLL_SECONDS
         # Clocks are computed here, and round.
         while index and not question.moved_since(world.state, index) and loop.time() < end - 0.001:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from volstore.core.attach import calls
 from volstore.core.attach.commands import CancelOperation, DrainNode, FenceNode
 from volstore.core.attach.rows import DETACH, DETACHING, QUEUED, Host, RevokedVolume
-from volstore.core.claim_changes import ClaimChanges
+from volstore.core.claims import ClaimChanges
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 

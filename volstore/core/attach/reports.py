@@ -8,7 +8,7 @@ from volstore.core.attach.calls import settle
 from volstore.core.attach.commands import ReportAttachments, VolumeState
 from volstore.core.attach.rows import ATTACHED, ATTACHING, Attachment, Host, HostClaim, UnexpectedMount
 from volstore.core.attach.tables import LONGEST_UNEXPECTED
-from volstore.core.claim_changes import ClaimChanges
+from volstore.core.claims import ClaimChanges
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 

@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from volstore.core.acl.commands import Caller
-from volstore.core.history import bounds
-from volstore.core.history.bounds import HistoryBounds
+from volstore.core.history import table as bounds
 from volstore.core.history.changes import (
     ANYBODY,
     CLUSTER,
@@ -30,7 +29,7 @@ from volstore.core.history.changes import (
     beside,
     difference,
 )
-from volstore.core.history.table import PLUGINS, RESTORES, Histories
+from volstore.core.history.table import PLUGINS, RESTORES, Histories, HistoryBounds
 from volstore.core.model import Plugin, Volume
 
 if TYPE_CHECKING:

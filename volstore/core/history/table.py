@@ -3,8 +3,8 @@
 The garbage collector sees no object of it. A frame is the same in memory and in a snapshot: its length, the number of
 changes, the index up to which changes were dropped, the volume's key, and each change with its length.
 
-It is bounded, by the same bounds on every member (bounds.py) and by MOST_BYTES in all. The least recently changed
-volumes are dropped first.
+It is bounded, by the same bounds on every member (history/table.py) and by MOST_BYTES in all. The least recently
+changed volumes are dropped first.
 """
 
 from __future__ import annotations
@@ -17,9 +17,46 @@ from struct import Struct
 
 import msgspec
 
-from volstore.core.history.bounds import HistoryBounds
+from volstore.core.frozen import Frozen
 from volstore.core.history.changes import Change, decode
 from volstore.core.model import Key
+from volstore.core.tables import Table
+
+# The bounds of histories, and the table that stores them once an operator has set them.
+
+
+_DAY = 24 * 3600
+MOST_OF_ONE = 64
+KEPT_FOR = 90 * _DAY
+MOST = 1_000_000
+
+
+class HistoryBounds(Frozen, frozen=True):
+    """Keep at most `changes` of one volume, for `seconds` of log time since its last one, and `total` in all."""
+
+    changes: int = MOST_OF_ONE
+    seconds: int = KEPT_FOR
+    total: int = MOST
+
+
+def table() -> Table[str, HistoryBounds]:
+    return Table("history bounds", HistoryBounds, lambda row: "")
+
+
+def refusal_of(bounds: HistoryBounds) -> str | None:
+    """The refusal of invalid bounds."""
+    for name, value, most in (
+        ("Changes", bounds.changes, 250),
+        ("Days", bounds.seconds // _DAY, 3650),
+        ("Total", bounds.total, 10_000_000),
+    ):
+        if not 1 <= value <= most:
+            return f"validation: {name} is {value}: it is from 1 to {most}"
+    return None
+
+
+# The table of changes: a packed frame of bytes for each volume, the most recently changed one last.
+
 
 MOST_BYTES = 200 * 1024 * 1024
 FORGOTTEN_AT_ONCE = 16

@@ -17,7 +17,7 @@ class ReportNode(Frozen, frozen=True, tag="report-node"):
 
 
 class DescribeNode(ReportNode, frozen=True, tag="describe-node"):
-    """As ReportNode, but weighed against other nodes' reports (agreement.py). `trusted`: the node may decide whether
+    """As ReportNode, but weighed against other nodes' reports (nodes/apply.py). `trusted`: the node may decide whether
     its plugins need a controller. Level 7."""
 
     trusted: bool = True

@@ -9,8 +9,7 @@ from volstore.core.departures import Departures
 from volstore.core.instances import Instances
 from volstore.core.model import Node
 from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, NodePool, ReportedNode
-from volstore.core.ordered import Ordered, with_prefix
-from volstore.core.tables import Table, grown
+from volstore.core.tables import Ordered, Table, grown, with_prefix
 
 
 class NodePools:

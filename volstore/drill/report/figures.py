@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from volstore.drill.record import Kind, Outage, Outcome, Request, Result
+from volstore.drill.record import Event, Kind, Outage, Outcome, Request, Result
 
 SCHEMA = "volstore.drill/1"
 
@@ -142,3 +142,122 @@ def _plain(one: Felt) -> dict[str, Any]:
 
 def _rounded(seconds: float | None, digits: int = 3) -> float | None:
     return None if seconds is None else round(seconds, digits)
+
+
+# Requests as time series with a bounded number of points, so that long drills don't make larger pages.
+
+
+_SHORTEST = 0.1
+"""The shortest interval in seconds: rates over less are noise."""
+
+
+@dataclass(frozen=True, slots=True)
+class Series:
+    """Figures of equal intervals, by the end of each request. Latencies are of successful requests, in seconds."""
+
+    start: float
+    width: float
+    done: list[int]
+    refused: list[int]
+    unknown: list[int]
+    p50: list[float | None]
+    p99: list[float | None]
+    slowest: list[float | None]
+
+    def middle(self, point: int) -> float:
+        return self.start + (point + 0.5) * self.width
+
+    def rates(self) -> list[float]:
+        """Requests done a second."""
+        return [count / self.width for count in self.done]
+
+
+def span(result: Result) -> tuple[float, float]:
+    """The time to draw: from the first request or fault to the last request or heal."""
+    marks = [event.at for event in result.events if event.what in ("fault", "heal")]
+    start = min([*marks, *(request.start for request in result.requests)], default=0.0)
+    end = max([*marks, *(request.end for request in result.requests)], default=result.seconds)
+    return start, end if end > start else start + 1.0
+
+
+def series(requests: Iterable[Request], start: float, end: float, points: int) -> Series:
+    """At most `points` intervals from `start` to `end`. Requests outside count in the first or last interval."""
+    points = max(1, min(points, int((end - start) / _SHORTEST)))
+    width = (end - start) / points
+    taken: list[list[float]] = [[] for _ in range(points)]
+    refused, unknown = [0] * points, [0] * points
+    for request in requests:
+        point = max(0, min(points - 1, int((request.end - start) / width)))
+        if request.outcome is Outcome.DONE:
+            taken[point].append(request.end - request.start)
+        elif request.outcome is Outcome.REFUSED:
+            refused[point] += 1
+        else:
+            unknown[point] += 1
+    for one in taken:
+        one.sort()
+    return Series(
+        start=start,
+        width=width,
+        done=[len(one) for one in taken],
+        refused=refused,
+        unknown=unknown,
+        p50=[percentile(one, 50) for one in taken],
+        p99=[percentile(one, 99) for one in taken],
+        slowest=[one[-1] if one else None for one in taken],
+    )
+
+
+# Time spans of events: faults until they were healed, and leaderships.
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """A time span. Charts and tables refer to it by `number`, which counts from 1 in the order of the starts."""
+
+    number: int
+    text: str
+    nodes: tuple[str, ...]
+    """The affected nodes; empty for the whole cluster."""
+    start: float
+    end: float
+
+
+def faults(events: Iterable[Event], until: float) -> list[Span]:
+    """The faults. A heal ends the faults with its text, otherwise all on its nodes. Unhealed faults last `until`."""
+    ends: dict[int, float] = {}
+    begun: list[Event] = []
+    standing: dict[int, Event] = {}
+    for event in sorted(events, key=lambda event: event.at):
+        if event.what == "fault":
+            standing[len(begun)] = event
+            begun.append(event)
+        elif event.what == "heal":
+            healed = [number for number, fault in standing.items() if _reaches(event, fault)]
+            named = [number for number in healed if standing[number].text.startswith(event.text)]
+            for number in named or healed:
+                ends[number] = event.at
+                del standing[number]
+    return [
+        Span(number + 1, fault.text, fault.affected, fault.at, max(fault.at, ends.get(number, until)))
+        for number, fault in enumerate(begun)
+    ]
+
+
+def _reaches(heal: Event, fault: Event) -> bool:
+    return not heal.affected or (bool(fault.affected) and set(fault.affected) <= set(heal.affected))
+
+
+def leaderships(events: Iterable[Event], until: float) -> list[Span]:
+    """The leaderships; times without a known leader are omitted."""
+    changes = sorted((event for event in events if event.what == "leader"), key=lambda event: event.at)
+    ends = [*(change.at for change in changes[1:]), until]
+    return [
+        Span(number + 1, change.text, change.affected, change.at, end)
+        for number, (change, end) in enumerate(zip(changes, ends, strict=False))
+        if change.node is not None
+    ]
+
+
+def affects(one: Span, node: str) -> bool:
+    return not one.nodes or node in one.nodes

@@ -6,10 +6,8 @@ from collections.abc import Sequence
 
 from volstore.drill.outage import READS, WRITES
 from volstore.drill.record import Outage, Outcome, Result
-from volstore.drill.report.drawing import Scale, bands, clock_ticks, columns, label
-from volstore.drill.report.markup import Markup, join, tag
-from volstore.drill.report.series import span
-from volstore.drill.report.spans import affects, faults, leaderships
+from volstore.drill.report.figures import affects, faults, leaderships, span
+from volstore.drill.report.markup import Markup, Scale, bands, clock_ticks, columns, join, label, tag
 
 _LEFT, _RIGHT, _TOP, _ROW, _GAP, _AXIS = 50.0, 10.0, 22.0, 13.0, 8.0, 24.0
 _BEFORE, _LEAST = 0.5, 2.0

@@ -8,10 +8,8 @@ from dataclasses import dataclass
 
 from volstore.drill.outage import READS, WRITES
 from volstore.drill.record import Result
-from volstore.drill.report.drawing import Scale, area, bands, clock_ticks, columns, label, line
-from volstore.drill.report.markup import Markup, join, tag
-from volstore.drill.report.series import Series, series, span
-from volstore.drill.report.spans import Span, affects, faults, leaderships
+from volstore.drill.report.figures import Series, Span, affects, faults, leaderships, series, span
+from volstore.drill.report.markup import Markup, Scale, area, bands, clock_ticks, columns, join, label, line, tag
 
 _LEFT, _RIGHT = 50.0, 10.0
 _LANE, _TITLE, _RATE, _STRIP, _LATENCY, _GAP, _AXIS = 26.0, 18.0, 42.0, 6.0, 56.0, 10.0, 24.0

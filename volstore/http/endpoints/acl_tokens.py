@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import hmac
+import re
 import time
 import uuid
 from functools import partial
@@ -11,22 +13,24 @@ from operator import attrgetter
 from msgspec import Struct
 
 from volstore.backup.token_secrets import SecretUnreadable, TokenSecrets
+from volstore.core.acl.apply import bootstrap_refusal
 from volstore.core.acl.callers import Rights
-from volstore.core.acl.check import TOKEN_NOT_FOUND
-from volstore.core.acl.commands import BootstrapAcl, DeleteAclToken, GrantAclToken
-from volstore.core.acl.credentials import TOKEN
-from volstore.core.acl.grants import grant_refusal
+from volstore.core.acl.check import PERMISSION_DENIED, TOKEN_NOT_FOUND
+from volstore.core.acl.commands import BootstrapAcl, DeleteAclToken, GrantAclToken, OfferSession, OpenSession
+from volstore.core.acl.grants import SECRET_IN_USE, grant_refusal, session_refusal
 from volstore.core.acl.rows import AclToken, GrantedToken
+from volstore.core.acl.tables import TOKEN
 from volstore.core.commands import Command
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
+from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.http.endpoints import acl_bodies
-from volstore.http.endpoints.acl_bodies import LONGEST_TTL, TokenBody, UuidKind
+from volstore.http.endpoints.acl_bodies import LONGEST_TTL, TokenBody, UuidKind, secret_as
 from volstore.http.endpoints.acl_views import AclTokenView, go_time, token_view
 from volstore.http.endpoints.filter_shapes import ACL_TOKEN
 from volstore.http.endpoints.paging import Asked, Order, answer, by_index_and, wanted
-from volstore.http.endpoints.views import encode
+from volstore.http.endpoints.views import View, encode
 from volstore.http.endpoints.volumes import no_body
 from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.reader import InvalidBody, read_json
@@ -300,3 +304,155 @@ CHANGE = Write(
     index_only=True,
 )
 DELETE = Write(name="deleteAclToken", summary="Remove a token", command=_delete_token, render=no_body, index_only=True)
+
+
+# The bootstrap makes the first management token: once, or again if the operator allows it.
+
+
+_BOOTSTRAP = secret_as("BootstrapSecret")
+
+
+def _bootstrap(call: Call) -> Command:
+    """Make the token, with the operator's secret or a new one."""
+    must_be_on(call)
+    secret = read_json(call.body or b"{}", _BOOTSTRAP).secret
+    if secret:
+        try:
+            UuidKind().read(secret)
+        except Misshapen:
+            raise ApiError(400, "invalid acl token: BootstrapSecret must be a UUID") from None
+        call.drawn.append(secret)
+    secret_hash = hash_secret(secret) if secret else draw(call)
+    return BootstrapAcl(str(uuid.uuid4()), secret_hash, _reset_index(call))
+
+
+def _foreseen(state: State, command: Command) -> Refusal | None:
+    assert isinstance(command, BootstrapAcl)
+    refusal = bootstrap_refusal(state, command)
+    return refusal or (SECRET_IN_USE if state.access.knows_secret(command.secret_hash) else None)
+
+
+def _reset_index(call: Call) -> int:
+    """The index in the operator's reset file, which allows another bootstrap; 0 if there is no valid file."""
+    file = call.service.settings.bootstrap_reset
+    if file is None:
+        return 0
+    try:
+        text = file.read_text(encoding="ascii").strip()
+        found = re.fullmatch(r"([0-9]{1,18})( [0-9a-f]+)?", text)
+        if found is None:
+            raise ValueError("it must hold an index and nothing else")
+        if not hmac.compare_digest(text, call.service.settings.reset_text(int(found[1]))):
+            raise ValueError("this node's present key didn't sign it: write it with volstore operator reset-bootstrap")
+        return int(found[1])
+    except FileNotFoundError:
+        return 0
+    except (OSError, ValueError) as error:
+        call.warn("acl_bootstrap_reset_unreadable", file=str(file), reason=str(error))
+        return 0
+
+
+BOOTSTRAP = Write(
+    name="bootstrapAcl",
+    need=nothing,
+    summary="Make the first management token",
+    answer=AclTokenView,
+    command=_bootstrap,
+    before_body=nothing,
+    body=_BOOTSTRAP,
+    foresee=_foreseen,
+    render=made,
+    index_only=True,
+)
+
+
+# One-time tokens, which a browser exchanges for a session. They are needed because the registry stores no secrets.
+
+
+SESSION = 8 * 3600 * 10**9
+"""The longest lifetime of a session, in nanoseconds: a working day."""
+
+
+class OneTimeTokenView(View):
+    accessor_id: str
+    create_index: int
+    expires_at: str
+    modify_index: int
+    one_time_secret_id: str
+
+
+class OfferedView(View):
+    index: int
+    one_time_token: OneTimeTokenView
+
+
+class OpenedView(View):
+    """The token of the session."""
+
+    index: int
+    token: AclTokenView
+
+
+_EXCHANGE = secret_as("OneTimeSecretID")
+
+
+def _offer(call: Call) -> Command:
+    must_be_on(call)
+    token = call.caller.rights(call.service.registry.state).token
+    if token is None:
+        raise Denied(*PERMISSION_DENIED)
+    return OfferSession(token.accessor_id, draw(call))
+
+
+def _offered(call: Call, command: Command, outcome: Outcome) -> Json:
+    assert isinstance(command, OfferSession)
+    row = call.service.registry.state.access.one_time.get(command.accessor_id)
+    if row is None or row.secret_hash != command.secret_hash:
+        raise ApiError(409, "another one-time token was made for this token meanwhile: repeat")
+    view = OneTimeTokenView(
+        accessor_id=row.accessor_id,
+        create_index=row.create_index,
+        expires_at=go_time(row.expiration_time),
+        modify_index=row.create_index,
+        one_time_secret_id=call.drawn[0],
+    )
+    return Json(encode(OfferedView(outcome.index, view)))
+
+
+def _exchange(call: Call) -> Command:
+    must_be_on(call)
+    body = read_json(call.body, _EXCHANGE)
+    if not body.secret:
+        raise ApiError(400, "missing one-time token")
+    return OpenSession(hash_secret(body.secret), str(uuid.uuid4()), draw(call), SESSION)
+
+
+def _opened(call: Call, command: Command, outcome: Outcome) -> Json:
+    assert isinstance(command, OpenSession)
+    access = call.service.registry.state.access
+    token = access.token(command.accessor_id)
+    if token is None:
+        raise ApiError(404, "ACL token not found: it was removed meanwhile")
+    return Json(encode(OpenedView(outcome.index, token_view(access, token, call.drawn[0]))))
+
+
+OFFER = Write(
+    name="makeOneTimeToken",
+    summary="Make a token that is good for one session within ten minutes, with the rights of the caller's own",
+    answer=OfferedView,
+    command=_offer,
+    render=_offered,
+    index_only=True,
+)
+OPEN = Write(
+    name="exchangeOneTimeToken",
+    need=nothing,
+    before_body=nothing,
+    summary="Open a session with a one-time token: a token that ends after eight hours, or with the first one",
+    answer=OpenedView,
+    body=_EXCHANGE,
+    command=_exchange,
+    foresee=session_refusal,
+    render=_opened,
+    index_only=True,
+)

@@ -6,8 +6,8 @@ from msgspec import Struct
 
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME
 from volstore.core.acl.check import PERMISSION_DENIED
-from volstore.core.acl.credentials import TOKEN
 from volstore.core.acl.rights import AREAS, CAPABILITIES, OPERATOR_CAPABILITIES
+from volstore.core.acl.tables import TOKEN
 from volstore.core.acl.why import Verdict, askable, explain
 from volstore.core.errors import ApiError
 from volstore.core.state import State

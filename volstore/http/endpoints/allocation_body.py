@@ -13,8 +13,7 @@ from typing import Any, NamedTuple
 from volstore.core.model import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
 from volstore.http.endpoints.kinds import IDENTIFIER, NAME, TimeKind
 from volstore.http.json.names import REQUESTS, Names
-from volstore.http.json.reader import PIECE_WEIGHT, read_json
-from volstore.http.json.scan import DEEPEST, weight_at_most
+from volstore.http.json.reader import DEEPEST, PIECE_WEIGHT, read_json, weight_at_most
 from volstore.http.json.shape import (
     INT64_MIN,
     MOST_MEMBERS,

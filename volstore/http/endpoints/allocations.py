@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from functools import cache, partial
 from itertools import islice
@@ -13,15 +14,15 @@ from msgspec.structs import replace
 
 from volstore.core.acl.apply import name_errors
 from volstore.core.acl.callers import READ_JOB, Rights
-from volstore.core.allocation_rules import MOST_REFUSED, allocation_refusal, refused_parts_of
+from volstore.core.claim_rules import MOST_REFUSED, allocation_refusal, refused_parts_of
 from volstore.core.commands import Command, DeleteAllocation, StoreAllocations, StoreAllocationsV2
 from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
 from volstore.core.model import Allocation
+from volstore.core.room import allocation_room_refusal, too_much_claimed
 from volstore.core.rules import Refusal, quoted, refused_parts
 from volstore.core.state import State
 from volstore.http.endpoints.allocation_body import MANY, ONE, Listed, Malformed, read_allocation, read_allocations
-from volstore.http.endpoints.allocation_room import fitting
 from volstore.http.endpoints.allocation_view import allocation_view, stub_of
 from volstore.http.endpoints.filter_shapes import ALLOCATION
 from volstore.http.endpoints.paging import SORTED, Asked, Order, answer, by_index_and, wanted
@@ -40,6 +41,45 @@ from volstore.http.server.rights import Need, allows_somewhere, speaks_for_nodes
 from volstore.http.server.shares import has_quota
 from volstore.http.server.slices import next_slice
 from volstore.http.server.watch_topics import AllocationsTopic, AllocationTopic, Topic
+
+# Leaves out the allocations of a batch that lack room in their namespaces or in one command. The others are stored.
+
+
+_AT_ONCE = 16
+"""Allocations compared with their stored rows in one slice. Each may have 256 KiB."""
+
+
+async def fitting(call: Call, command: Command) -> Command:
+    """Raises ApiError 413 if none is left."""
+    assert isinstance(command, StoreAllocations)
+    with call.in_slices():
+        if not await _refused_for_quota(call, command):
+            return command
+        # This node's state may be old.
+        deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
+        await call.service.registry.barrier(stale=False, deadline=deadline)
+        refused = await _refused_for_quota(call, command)
+    if len(refused) == len(command.allocations):
+        raise ApiError(*next(iter(refused.values())))
+    call.left_out.extend((id, refusal.text) for id, refusal in refused.items())
+    return StoreAllocations(tuple(one for one in command.allocations if one.id not in refused))
+
+
+async def _refused_for_quota(call: Call, command: StoreAllocations) -> dict[str, Refusal]:
+    refused, compared, most_bytes = {}, 0, call.service.settings.namespace_bytes
+    for one in command.allocations:
+        state = call.service.registry.state
+        if refusal := allocation_room_refusal(most_bytes, state, one):
+            refused[one.id] = refusal
+        compared += state.allocation_sizes.of(one.namespace) >= most_bytes
+        if compared == _AT_ONCE:
+            compared = 0
+            await next_slice()
+    others = StoreAllocations(tuple(one for one in command.allocations if one.id not in refused))
+    return refused | too_much_claimed(call.service.registry.state, others)
+
+
+# The endpoints of allocations. Schedulers and node agents report allocations here (in Nomad by internal RPC).
 
 
 class RefusedView(View):

@@ -11,9 +11,8 @@ import msgspec
 from volstore.bexpr.shapes import DYNAMIC, INT64, STRING, UINT64, Getter, Nullable, Record, Sequence, Shape, Table
 from volstore.core.model import Node, Plugin, Volume, dates, shown_modes, shows_controller
 from volstore.core.nodes.rows import reported
-from volstore.http.endpoints.acl_views import AclPolicyItem, AclRoleView, AclTokenView
+from volstore.http.endpoints.acl_views import AclPolicyItem, AclRoleView, AclTokenView, NamespaceView
 from volstore.http.endpoints.filters import shape_of
-from volstore.http.endpoints.namespace_views import NamespaceView
 from volstore.http.endpoints.node_views import NodeView, TopologyView, fingerprint_view, node_view, topology_view
 from volstore.http.endpoints.plugin_views import PluginItem
 from volstore.http.endpoints.views import ZERO_TIME

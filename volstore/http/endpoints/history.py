@@ -31,7 +31,7 @@ from volstore.http.server.declaration import Absent, Question, Read
 from volstore.http.server.rights import EVERY, READ_VOLUME, Need, visible_namespaces
 from volstore.http.server.slices import next_slice
 from volstore.http.server.watch_topics import Topic, VolumeTopic
-from volstore.http.stream.history_words import change_words, shown, who_words
+from volstore.http.stream.words import change_words, shown, who_words
 
 LOOKED_AT = 20_000
 """Volumes of other namespaces skipped before other tasks of the loop get a turn: some 5 ms of work."""

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from volstore.core.errors import ApiError
-from volstore.http.endpoints.this_host import check_asked_here
+from volstore.http.endpoints.cluster import check_asked_here
 from volstore.http.json.replies import Reply, Stream
 from volstore.http.json.shape import printable
 from volstore.http.server.authorize import authorize

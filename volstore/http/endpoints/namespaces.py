@@ -18,8 +18,8 @@ from volstore.core.queries import VolumeQuery
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.http.endpoints.acl_bodies import LINE
+from volstore.http.endpoints.acl_views import NamespaceView, namespace_view
 from volstore.http.endpoints.filter_shapes import NAMESPACE
-from volstore.http.endpoints.namespace_views import NamespaceView, namespace_view
 from volstore.http.endpoints.paging import Asked, Order, answer, wanted
 from volstore.http.endpoints.views import encode
 from volstore.http.endpoints.volumes import no_body

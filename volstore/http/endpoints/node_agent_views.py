@@ -14,8 +14,7 @@ from msgspec import Struct
 
 from volstore.http.endpoints.views import go_name
 from volstore.http.json.misshapen import Misshapen
-from volstore.http.json.reader import PIECE_WEIGHT, InvalidBody, at_once
-from volstore.http.json.scan import Outline, outline
+from volstore.http.json.reader import PIECE_WEIGHT, InvalidBody, Outline, at_once, outline
 
 T = TypeVar("T")
 

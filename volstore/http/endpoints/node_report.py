@@ -5,6 +5,7 @@ Fields that volstore doesn't use are returned as given, so they must have Go's t
 
 from __future__ import annotations
 
+import hashlib
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,7 +13,7 @@ from volstore.core.model import NODE_STATUSES
 from volstore.core.nodes.rows import DEFAULT_POOL, ControllerFlags, FullFingerprint, NodeFlags, ReportedNode, SeenVolume
 from volstore.http.endpoints.allocation_body import Checked, GoTimeKind
 from volstore.http.endpoints.kinds import IDENTIFIER, LONGEST_NAME, NAME, TOPOLOGY, TimeKind
-from volstore.http.endpoints.node_body import SecretKind
+from volstore.http.json.names import REQUESTS
 from volstore.http.json.reader import read_json
 from volstore.http.json.shape import (
     Boolean,
@@ -26,6 +27,38 @@ from volstore.http.json.shape import (
     Text,
     expected,
 )
+
+# Kinds of JSON values in bodies about nodes: secrets and statuses.
+
+
+_STATUS = Text(longest=LONGEST_NAME, one_line=True, one_of=NODE_STATUSES)
+
+
+class SecretKind:
+    """A node's SecretID, as its SHA-256 (empty for none): the secret itself is dropped here."""
+
+    _text = Text(longest=4096)
+
+    def read(self, value: object) -> bytes:
+        secret = self._text.read(value)
+        return hashlib.sha256(secret.encode()).digest() if secret else b""
+
+    def schema(self) -> dict[str, Any]:
+        return {**self._text.schema(), "writeOnly": True}
+
+
+STATUS: Object[str] = Object(
+    lambda status="": status, {"Status": ("status", _STATUS)}, passed=("NodeID", "UpdatedAt", *REQUESTS)
+)
+
+
+def read_status(body: bytes) -> str:
+    """The status of `{"Status": "down"}`; the rules check its value. Raises InvalidBody."""
+    return read_json(body, STATUS)
+
+
+# A node's report: `{"Node": {…}}` or flat, with all fields that Nomad's clients send.
+
 
 MOSTTEXTS = 1000
 """The most attributes of a node, and entries of its meta and links. Nomad's clients have some 60."""
@@ -183,8 +216,6 @@ _WORKED_OUT = (
     "Version",
 )
 """Fields that the registry computes or operators set. Clients send them back as they read them."""
-
-_STATUS = Text(longest=LONGEST_NAME, one_line=True, one_of=NODE_STATUSES)
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,32 +4,102 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
 from volstore.backup.sealed import BackupKeys
 from volstore.core.attach.troubles import SERVER, Problem
+from volstore.core.commands import BoundHistory, Command
 from volstore.core.errors import ApiError
+from volstore.core.history.table import HistoryBounds, refusal_of
+from volstore.core.state import State
 from volstore.http.cluster_admin import ClusterAdmin, NewPeer, NodeView, PeerView
-from volstore.http.endpoints import history_bounds
 from volstore.http.endpoints.backups import backup_endpoints
 from volstore.http.endpoints.problems import problem_view
-from volstore.http.endpoints.views import ZERO_TIME, encode
+from volstore.http.endpoints.views import ZERO_TIME, View, encode
 from volstore.http.endpoints.volume_restore import restore_volume
+from volstore.http.endpoints.volumes import no_body
 from volstore.http.health import Report, judge, waiting
 from volstore.http.json.names import REQUESTS
 from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.shape import Boolean, Integer, Kind, Object, Text
-from volstore.http.registry import ServerView
+from volstore.http.registry import Contact, ServerView
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Local, Operation
+from volstore.http.server.declaration import AtOnce, Local, Operation, Read, Write
 from volstore.http.server.members import MemberUnreachable
 from volstore.http.server.rights import Need, management, nothing
 from volstore.http.server.router import Route
 from volstore.quorum import majority
 from volstore.text import command_line, host_and_port
+
+# `/v1/operator/history`: the bounds of volumes' histories.
+
+
+_DAY = 24 * 3600
+
+
+class BoundsView(View):
+    """`Changes` of one volume, for `Days` since its last one, and `Total` changes in all."""
+
+    changes: int
+    days: int
+    total: int
+
+
+@dataclass(frozen=True, slots=True)
+class ReadBounds(AtOnce):
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        kept = state.recorder.table.bounds
+        view = BoundsView(changes=kept.changes, days=kept.seconds // _DAY, total=kept.total)
+        return Reply(json=Json(encode(view)))
+
+
+BODY: Object[dict[str, int]] = Object(
+    dict, {"Changes": ("changes", Integer()), "Days": ("days", Integer()), "Total": ("total", Integer())}
+)
+
+
+def _set(call: Call) -> Command:
+    """Bounds that aren't given stay the same."""
+    given, kept = read_json(call.body, BODY), call.service.registry.state.recorder.table.bounds
+    bounds = HistoryBounds(
+        changes=given.get("changes", kept.changes),
+        seconds=given.get("days", kept.seconds // _DAY) * _DAY,
+        total=given.get("total", kept.total),
+    )
+    if why := refusal_of(bounds):
+        raise ApiError(400, why)
+    return BoundHistory(bounds)
+
+
+ROUTE = Route(
+    "/v1/operator/history",
+    {
+        "GET": Read(
+            name="readHistoryBounds",
+            need=Need(area=("operator", "read")),
+            summary="How much of volumes' histories is kept",
+            answer=BoundsView,
+            ask=lambda call: ReadBounds(),
+            blocking=False,
+        ),
+        "PUT": Write(
+            name="setHistoryBounds",
+            summary="Change how much of volumes' histories is kept",
+            body=BODY,
+            command=_set,
+            render=no_body,
+            index_only=True,
+        ),
+    },
+)
+
+
+# The operators' endpoints: the cluster's configuration, health, leader and members.
+
 
 MoreProblems = Callable[[], Sequence[Problem | str]]
 """A plain text is a problem of the servers."""
@@ -98,7 +168,7 @@ def operator_routes(
         Route("/v1/operator/snapshot/preview", {"PUT": preview, "POST": preview}),
         Route("/v1/operator/snapshot/reach", {"GET": reach}),
         Route("/v1/volume/csi/{id}/restore", dict.fromkeys(("PUT", "POST"), restore_volume(admin))),
-        history_bounds.ROUTE,
+        ROUTE,
         Route("/v1/agent/health/live", {"GET": on.live}),
         Route("/v1/agent/health/ready", {"GET": on.ready}),
         Route("/v1/agent/health/leader", {"GET": on.leads}),
@@ -399,3 +469,54 @@ def _server_health(call: Call, node: NodeView, peer: PeerView) -> dict[str, Any]
         "Version": server.version,
         "Voter": server.voter,
     }
+
+
+# `PUT /v1/operator/compact`: a node removes old data from its disk now, without waiting for its log to grow.
+
+
+class Compacted(View):
+    """`Index`: the log index of the new snapshot. `FirstLogIndex`: where the log on the disk begins. `Stayed`: the data
+    of earlier moments that `forget_past` couldn't remove yet."""
+
+    first_log_index: int
+    index: int
+    stayed: list[str]
+
+
+def compact_route(compact: Callable[[bool], Awaitable[Compacted]]) -> Route:
+    """`compact` gets whether to remove the data of earlier moments, too. It raises ApiError."""
+
+    async def reply(call: Call) -> Reply:
+        return Reply(json=Json(encode(await compact(call.query.flag("forget_past")))))
+
+    endpoint = Operation(
+        name="compactNode",
+        need=management,
+        summary="Write a new snapshot and log on this node, and remove older data",
+        parameters=("forget_past",),
+        answer=Compacted,
+        statuses=(503,),
+        reply=reply,
+    )
+    return Route("/v1/operator/compact", {"PUT": endpoint, "POST": endpoint})
+
+
+# `PUT /v1/system/gc`: sweeps abandoned nodes and claims at once, not within the next minute.
+
+
+def gc_route(sweep: Callable[[], Awaitable[None]]) -> Route:
+    """`sweep` applies the same rules as the regular sweep: it moves no clock."""
+
+    async def reply(call: Call) -> Reply:
+        await sweep()
+        return Reply()
+
+    endpoint = Operation(
+        name="collectGarbage",
+        need=management,
+        summary="Remove abandoned claims and nodes now, as the sweep does every minute",
+        statuses=(503,),
+        reply=reply,
+        on_leader=True,
+    )
+    return Route("/v1/system/gc", {"PUT": endpoint, "POST": endpoint})

@@ -1,10 +1,13 @@
-"""Search by prefix: finds IDs of all kinds of objects."""
+"""Search: finds objects of all kinds by the prefix of their ID, or by a text anywhere in their name."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
-from itertools import chain, islice
+from functools import cache
+from itertools import chain, compress, islice
+from operator import attrgetter
+from typing import Any
 
 from msgspec import Struct
 
@@ -14,6 +17,7 @@ from volstore.core.errors import ApiError
 from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
 from volstore.http.endpoints.views import View, encode
+from volstore.http.endpoints.volume_catalog import Turn, VolumeCatalog, searched_text
 from volstore.http.json.names import REQUESTS
 from volstore.http.json.parameters import READS
 from volstore.http.json.reader import read_json
@@ -24,6 +28,8 @@ from volstore.http.server.call import Call
 from volstore.http.server.caller import HttpCaller
 from volstore.http.server.declaration import AtOnce, Question, Read
 from volstore.http.server.rights import LIST_VOLUMES, Need, sees_namespace, visible_namespaces
+
+# Search by prefix: finds IDs of all kinds of objects.
 
 
 class SearchView(View):
@@ -193,5 +199,204 @@ SEARCH = Read(
     parameters=("namespace", *READS),
     body=BODY,
     ask=_ask,
+    blocking=False,
+)
+
+
+# Fuzzy search: finds objects with a text anywhere in their name or ID, ignoring case.
+
+
+class FoundView(View):
+    """`Scope` locates the object: its namespace, and its ID if `ID` is its name."""
+
+    id: str
+    scope: list[str] | None
+
+
+class FuzzyView(View):
+    """The results by kind of object; `Truncations` says which kinds have more."""
+
+    index: int
+    known_leader: bool
+    last_contact: int
+    matches: dict[str, list[FoundView]]
+    truncations: dict[str, bool]
+
+
+AT_ONCE = 500
+"""Rows searched between two looks at the clock."""
+LEAST = 2
+"""The fewest characters of a search, as in Nomad."""
+
+
+class FuzzyRequest(Struct, frozen=True):
+    text: str = ""
+    context: str = ""
+
+
+FUZZY_BODY: Object[FuzzyRequest] = Object(
+    FuzzyRequest,
+    {"Text": ("text", Text(longest=1024)), "Context": ("context", Text(longest=1024))},
+    passed=("AllowStale", "Prefix", *REQUESTS),
+)
+
+
+class _Kind(Struct, frozen=True):
+    """How to search a kind of object. `rows`: a copy of its table, in any order; it is made in one turn of the loop, so
+    it must not look at the rows of a large table. `texts`: the searched texts of a row. `shown`: its view. `order`:
+    decides which matches are shown. `one_of`: the capabilities that show rows in their namespace, if they have one."""
+
+    rows: Callable[[State, Acl], list[Any]]
+    texts: Callable[[Any], tuple[str, ...]]
+    shown: Callable[[Any], FoundView]
+    order: tuple[str, ...] = ("id",)
+    one_of: tuple[str, ...] = ()
+
+
+def _named(stub: dict[str, Any], id: str) -> str:
+    name = stub.get("Name")
+    return name if isinstance(name, str) and name else id
+
+
+_NO_MATCHES = _Kind(lambda state, acl: [], lambda row: (), lambda row: FoundView(id="", scope=None))
+_KINDS: dict[str, _Kind] = {
+    **dict.fromkeys(CONTEXTS, _NO_MATCHES),
+    "allocs": _Kind(
+        lambda state, acl: state.allocations_in_any_order(),
+        lambda row: (row.id, _named(row.stub, row.id)),
+        lambda row: FoundView(id=_named(row.stub, row.id), scope=[row.namespace, row.id]),
+        one_of=READ_JOB,
+    ),
+    "host_volumes": _Kind(
+        lambda state, acl: list(state.host_volumes.volumes),
+        lambda row: (row.id, row.name),
+        lambda row: FoundView(id=row.name, scope=[row.namespace, row.id]),
+        order=("namespace", "id"),
+        one_of=(HOST_VOLUME_READ,),
+    ),
+    "namespaces": _Kind(
+        lambda state, acl: [row for row in state.namespaces() if sees_namespace(acl, row.name)],
+        lambda row: (row.name,),
+        lambda row: FoundView(id=row.name, scope=None),
+        order=("name",),
+    ),
+    "node_pools": _Kind(
+        lambda state, acl: list(state.pools.all("")) if acl.allows_area("node", "read") else [],
+        lambda row: (row.name,),
+        lambda row: FoundView(id=row.name, scope=[row.name]),
+        order=("name",),
+    ),
+    "nodes": _Kind(
+        lambda state, acl: list(state.nodes()) if acl.allows_area("node", "read") else [],
+        lambda row: (row.id, row.name),
+        lambda row: FoundView(id=row.name or row.id, scope=[row.id]),
+    ),
+    "plugins": _Kind(
+        lambda state, acl: state.plugins() if acl.allows_area("plugin", "list") else [],
+        lambda row: (row.id,),
+        lambda row: FoundView(id=row.id, scope=None),
+    ),
+    "volumes": _Kind(
+        _NO_MATCHES.rows,  # they come from the catalog
+        lambda row: (row.id, row.name),
+        lambda row: FoundView(id=row.id, scope=[row.namespace]),
+        one_of=LIST_VOLUMES,
+    ),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class FuzzySearch(AtOnce):
+    namespace: str | None
+    text: str
+    kinds: tuple[str, ...]
+    caller: HttpCaller
+    catalog: VolumeCatalog
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        acl, index = self.caller.rights(state).acl, max(state.index, 1)
+        matches, truncations, turn = {}, {}, Turn()
+        for name in self.kinds:
+            found = await (self._volumes if name == "volumes" else self._matching)(_KINDS[name], state, acl, turn)
+            if found:
+                matches[name] = [_KINDS[name].shown(row) for row in self._strongest_first(_KINDS[name], found[:MOST])]
+            truncations[name] = len(found) > MOST
+        return Reply(
+            json=Json(
+                encode(
+                    FuzzyView(
+                        index=index,
+                        known_leader=contact.known_leader,
+                        last_contact=contact.last_contact,
+                        matches=matches,
+                        truncations=truncations,
+                    )
+                )
+            )
+        )
+
+    def _strongest_first(self, kind: _Kind, rows: list[Any]) -> list[Any]:
+        """Sort results as Nomad does: by the position of the text, then by length, then alphabetically."""
+        wanted = self.text.lower()
+
+        def strength(row: Any) -> tuple[int, int, str]:
+            return min(
+                (text.lower().index(wanted), len(text), text) for text in kind.texts(row) if wanted in text.lower()
+            )
+
+        return sorted(rows, key=strength)
+
+    def _chooser(self, kind: _Kind, acl: Acl) -> Callable[[list[Any]], list[Any]]:
+        """A function that keeps the rows that match and that the caller may see."""
+        wanted, texts = self.text.lower(), kind.texts
+
+        @cache
+        def visible(namespace: str) -> bool:
+            return self.namespace in (None, namespace) and acl.allows_one(kind.one_of, namespace)
+
+        def chosen(rows: list[Any]) -> list[Any]:
+            seen = [row for row in rows if visible(row.namespace)] if kind.one_of else rows
+            return [row for row in seen if any(wanted in text.lower() for text in texts(row))]
+
+        return chosen
+
+    async def _matching(self, kind: _Kind, state: State, acl: Acl, turn: Turn) -> list[Any]:
+        """The first matches, one more than are shown."""
+        rows, chosen, found = kind.rows(state, acl), self._chooser(kind, acl), list[Any]()
+        while rows:
+            await turn.share()
+            found = sorted(found + chosen(rows[-AT_ONCE:]), key=attrgetter(*kind.order))[: MOST + 1]
+            del rows[-AT_ONCE:]
+        return found
+
+    async def _volumes(self, kind: _Kind, state: State, acl: Acl, turn: Turn) -> list[Any]:
+        """The first matches, more than are shown if there are more."""
+        wanted, chosen, found = self.text.lower(), self._chooser(kind, acl), []
+        async with self.catalog.blocks(state, turn) as blocks:
+            for block in blocks:
+                await turn.share()
+                found += chosen(list(compress(block.rows, [wanted in text for text in block.column(searched_text)])))
+                if len(found) > MOST:
+                    break
+        return found
+
+
+def _ask_fuzzy(call: Call) -> Question:
+    request = read_json(call.body, FUZZY_BODY)
+    if len(request.text) < LEAST:
+        raise ApiError(400, f"fuzzy search query must be at least {LEAST} characters, got {len(request.text)}")
+    kinds = contexts_of(request.context, _KINDS)
+    namespace = call.query.namespace
+    return FuzzySearch(None if namespace == "*" else namespace, request.text, kinds, call.caller, call.service.catalog)
+
+
+FUZZY = Read(
+    name="fuzzySearch",
+    need=SEARCHES,
+    summary="Find things by a part of their name or ID",
+    answer=FuzzyView,
+    parameters=("namespace", *READS),
+    body=FUZZY_BODY,
+    ask=_ask_fuzzy,
     blocking=False,
 )

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import lru_cache
-from typing import Any
+from collections.abc import Callable, Iterator
+from functools import lru_cache, partial
+from itertools import chain
+from typing import Any, NamedTuple
 
 import msgspec
-from msgspec.structs import astuple, replace
+from msgspec.structs import asdict, astuple, replace
 
+from volstore.core.acl.callers import READ_JOB, Rights, sees_allocation
 from volstore.core.alike import remembering
 from volstore.core.merging import REDACTED
 from volstore.core.model import (
@@ -16,6 +18,7 @@ from volstore.core.model import (
     Allocation,
     Capability,
     Claim,
+    Key,
     MountOptions,
     Plugin,
     Topology,
@@ -29,7 +32,18 @@ from volstore.core.model import (
 )
 from volstore.core.state import State
 from volstore.http.endpoints.allocation_view import stub_of
+from volstore.http.endpoints.large_views import (
+    AT_ONCE_BYTES,
+    ROW_BYTES,
+    Pieces,
+    Render,
+    encode_in_slices,
+    encoded,
+    stubs,
+    weight,
+)
 from volstore.http.endpoints.node_views import TopologyView, topology_view
+from volstore.http.endpoints.paging import in_order, itself, picked
 from volstore.http.endpoints.views import ZERO_TIME, View, encode
 
 
@@ -348,3 +362,135 @@ def claim_views(claims: dict[str, Claim]) -> dict[str, ClaimView]:
         )
         for allocation_id, claim in claims.items()
     }
+
+
+# Volumes whose claims and allocations are too much for one turn of the loop.
+
+
+_CLAIMS_AT_ONCE = 100
+
+
+def weight_of_claims(state: State, volume: Volume) -> int:
+    return weight(state, chain(volume.read_claims, volume.write_claims)) + ROW_BYTES * len(volume.past_claims)
+
+
+def without_claims(state: State, volume: Volume, plugin: Plugin | None) -> VolumeView:
+    """The view of a volume in use, with its modes."""
+    view = volume_view(state, replace(volume, read_claims={}, write_claims={}, past_claims={}), plugin, nobody)
+    return replace(view, access_mode=volume.access_mode, attachment_mode=volume.attachment_mode)
+
+
+def crowded_view(state: State, volume: Volume, sees: Sees) -> Render:
+    """The answer to a read. This takes a reference to each allocation; the result does the rest in slices."""
+    view = AttachedVolumeView(**asdict(without_claims(state, volume, state.plugin_row(volume.plugin_id))))
+    attachments = attachment_views(state, volume)
+    ids = chain(volume.read_claims, volume.write_claims.keys() - volume.read_claims.keys())
+    found = list(filter(None, map(state.allocation, ids)))
+
+    async def render() -> bytes:
+        allocations = await in_order(await picked(found, sees), lambda one: (one.id not in volume.read_claims, one.id))
+        parts = _claim_parts(volume, *[await in_order(list(claims), itself) for claims in _kinds(volume)])
+        return await encoded(view, allocations=stubs(allocations), attachments=_portions(attachments), **parts)
+
+    return render
+
+
+def crowded_payload(state: State, volume: Volume, plugin: Plugin | None, buffer: bytearray) -> Iterator[None]:
+    """Write the volume as events show it into an empty buffer; yields after each slice."""
+    parts = _claim_parts(volume, *(sorted(claims) for claims in _kinds(volume)))
+    yield
+    yield from encode_in_slices(without_claims(state, volume, plugin), parts, buffer)
+
+
+def _kinds(volume: Volume) -> tuple[dict[str, Claim], ...]:
+    return volume.read_claims, volume.write_claims, volume.past_claims
+
+
+def _claim_parts(volume: Volume, readers: list[str], writers: list[str], past: list[str]) -> dict[str, Pieces]:
+    return {
+        "past_claims": _claims(volume.past_claims, past),
+        "read_allocs": map(dict.fromkeys, _portions(readers)),
+        "read_claims": _claims(volume.read_claims, readers),
+        "write_allocs": map(dict.fromkeys, _portions(writers)),
+        "write_claims": _claims(volume.write_claims, writers),
+    }
+
+
+def _portions(rows: list[Any]) -> Iterator[list[Any]]:
+    return (rows[at : at + _CLAIMS_AT_ONCE] for at in range(0, len(rows), _CLAIMS_AT_ONCE))
+
+
+def _claims(claims: dict[str, Claim], ids: list[str]) -> Iterator[dict[str, Any]]:
+    return (claim_views({id: claims[id] for id in some}) for some in _portions(ids))
+
+
+# Caches the JSON of single volumes until the volume's row or its plugin's changes.
+
+
+VIEW_BYTES = 32 * 1024 * 1024
+
+
+class _Kept(NamedTuple):
+    """`json` shows the allocations of all `namespaces`, for callers that may read all of them."""
+
+    volume: Volume
+    plugin: Plugin | None
+    json: bytes
+    namespaces: tuple[str, ...]
+
+
+class VolumeRenderer:
+    """JSON of volumes by key, valid only for the rows from which it was made; at most VIEW_BYTES. A full cache accepts
+    nothing new until it had as many misses as it has entries; then it is emptied. Otherwise a client that reads more
+    volumes in turn than fit would always evict the next ones.
+    """
+
+    def __init__(self) -> None:
+        self._bytes = 0
+        self._missed = 0
+        self._kept: dict[Key, _Kept] = {}
+
+    def view(self, state: State, volume: Volume, rights: Rights) -> bytes | None:
+        """The volume's JSON for a caller with these rights. It is cached if the caller sees everything. None: it
+        is too much for one turn (volume_views.py)."""
+        plugin = state.plugin_row(volume.plugin_id)
+        key = volume.namespace, volume.id
+        kept = self._kept.get(key)
+        if kept is None or kept.volume is not volume or kept.plugin is not plugin:
+            if volume.in_use and weight_of_claims(state, volume) > AT_ONCE_BYTES:
+                return None
+            namespaces: set[str] = set()
+
+            def everything(allocation: Allocation) -> bool:
+                namespaces.add(allocation.namespace)
+                return True
+
+            json = encode(volume_view(state, volume, plugin, everything))
+            kept = _Kept(volume, plugin, json, tuple(namespaces))
+            self._keep(key, kept)
+            self._prune(state)
+        if rights.acl.management or all(rights.acl.allows_one(READ_JOB, name) for name in kept.namespaces):
+            return kept.json
+        return encode(volume_view(state, volume, plugin, partial(sees_allocation, state, rights)))
+
+    def _keep(self, key: Key, kept: _Kept) -> None:
+        self._drop(key)
+        if self._bytes + len(kept.json) > VIEW_BYTES:
+            self._missed += 1
+            if self._missed <= len(self._kept):
+                return
+            self._kept.clear()
+            self._bytes = self._missed = 0
+        self._kept[key] = kept
+        self._bytes += len(kept.json)
+
+    def _prune(self, state: State) -> None:
+        """Drop removed volumes once they outnumber the existing ones."""
+        if len(self._kept) > 2 * state.volume_count() + 1024:
+            for key in [key for key, kept in self._kept.items() if state.volume(*key) is not kept.volume]:
+                self._drop(key)
+
+    def _drop(self, key: Key) -> None:
+        kept = self._kept.pop(key, None)
+        if kept is not None:
+            self._bytes -= len(kept.json)

@@ -19,8 +19,7 @@ from volstore.core.queries import VolumeQuery
 from volstore.core.room import rewriting_refusal
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
-from volstore.http.endpoints import warnings
-from volstore.http.endpoints.crowded_volumes import crowded_view, weight_of_claims, without_claims
+from volstore.http.endpoints import volume_body
 from volstore.http.endpoints.filter_shapes import VOLUME
 from volstore.http.endpoints.history import ReadPast, not_found, past_moment
 from volstore.http.endpoints.host_volumes import list_host_volumes
@@ -35,9 +34,12 @@ from volstore.http.endpoints.volume_views import (
     RegisteredView,
     Sees,
     VolumeItem,
+    crowded_view,
     nobody,
     volume_view,
+    weight_of_claims,
     with_attachments,
+    without_claims,
 )
 from volstore.http.json.parameters import BLOCKING, LISTING, WRITING
 from volstore.http.json.reader import PIECE_BYTES
@@ -266,14 +268,14 @@ class _Registered:
                 view = volume_view(state, row, state.plugin_row(row.plugin_id), sees)
             self._views.append(encode(view))
             if asked not in ("", EVERY, row.namespace):
-                texts.append((row.id, warnings.other_namespace(row.namespace, asked)))
-            for text in warnings.of(state, given, row, visible, view.schedulable):
+                texts.append((row.id, volume_body.other_namespace(row.namespace, asked)))
+            for text in volume_body.of(state, given, row, visible, view.schedulable):
                 texts.append((row.id, text))
 
     def json(self, index: int) -> Json:
         return Json(
             b'{"Index":%d,"KnownLeader":true,"LastContact":0,"NextToken":"","Volumes":[%b],"Warnings":%b}'
-            % (index, b",".join(self._views), encode(warnings.listed(self._texts)) if self._texts else b'""')
+            % (index, b",".join(self._views), encode(volume_body.listed(self._texts)) if self._texts else b'""')
         )
 
 

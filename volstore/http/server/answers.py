@@ -13,8 +13,7 @@ from typing import cast
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from volstore.http.json.indenting import indented
-from volstore.http.json.replies import JSON, TEXT, Json, Reply, Stream
+from volstore.http.json.replies import JSON, TEXT, Json, Reply, Stream, indented
 from volstore.http.server.outgoing import LARGE
 from volstore.http.server.slices import next_slice
 

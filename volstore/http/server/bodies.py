@@ -13,8 +13,7 @@ from functools import partial
 from typing import TypeVar
 
 from volstore.core.errors import ApiError
-from volstore.http.json.reader import BODY_WEIGHT
-from volstore.http.json.scan import weight_at_most
+from volstore.http.json.reader import BODY_WEIGHT, weight_at_most
 from volstore.http.server.slices import next_slice
 from volstore.http.server.turns import SLICE, Turns
 

@@ -15,13 +15,13 @@ from volstore.core.errors import ApiError
 from volstore.core.state import State
 from volstore.http.endpoints.large_views import LargeViews, Moved, Render
 from volstore.http.endpoints.lists import VolumeLists
-from volstore.http.endpoints.volume_cache import VolumeRenderer
 from volstore.http.endpoints.volume_catalog import VolumeCatalog
+from volstore.http.endpoints.volume_views import VolumeRenderer
 from volstore.http.json.parameters import Query
 from volstore.http.json.replies import Reply
 from volstore.http.json.shape import printable
 from volstore.http.registry import Registry
-from volstore.http.server.audited import NOT_AUDITED, AuditedRequest
+from volstore.http.server.audit import NOT_AUDITED, AuditedRequest
 from volstore.http.server.caller import ANYBODY, HttpCaller
 from volstore.http.server.limits import WARNINGS_A_SECOND, RequestRate
 from volstore.http.server.pace import Pace

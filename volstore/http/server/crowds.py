@@ -6,7 +6,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.declaration import Endpoint, Read, Write
 from volstore.http.server.incoming import Incoming
 from volstore.http.server.pace import LIGHT_QUERY
-from volstore.http.server.plain_reader import PlainRequest
+from volstore.http.server.plain_requests import PlainRequest
 
 HEALTH = "/v1/agent/health"
 """This path is never limited: behind a proxy, strangers have the address of the proxy's own checks."""

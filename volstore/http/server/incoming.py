@@ -18,7 +18,7 @@ from volstore.http.server.call import Origin
 from volstore.http.server.connection import headers_too_large, url_too_long
 from volstore.http.server.declaration import Endpoint
 from volstore.http.server.forward import HOPS_HEADER
-from volstore.http.server.plain_reader import PlainRequest
+from volstore.http.server.plain_requests import PlainRequest
 from volstore.http.server.settings import HttpSettings
 
 Incoming = BaseRequest | PlainRequest

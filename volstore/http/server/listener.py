@@ -16,9 +16,9 @@ import structlog
 
 from volstore.http.server.admission import Admission, Ticket, TurnedAway
 from volstore.http.server.connection import FAREWELL, last_words
-from volstore.http.server.deadlines import wake
 from volstore.http.server.handshakes import bounded
 from volstore.http.server.pace import Pace
+from volstore.http.server.watch import wake
 
 _ACCEPT_PAUSE = 1.0
 """Seconds to wait after `accept` failed for lack of descriptors or memory."""

@@ -8,9 +8,8 @@ from typing import Any
 
 import msgspec
 
-from volstore.http.json.indenting import indented
 from volstore.http.json.parameters import PARAMETERS
-from volstore.http.json.replies import JSON, Json, Reply
+from volstore.http.json.replies import JSON, Json, Reply, indented
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Endpoint, Operation, Read, Write
 from volstore.http.server.rights import nothing

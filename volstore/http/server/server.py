@@ -21,7 +21,7 @@ from aiohttp.web_request import BaseRequest
 from volstore.core.errors import ApiError
 from volstore.http.endpoints.console import CONSOLE
 from volstore.http.endpoints.lists import VolumeLists
-from volstore.http.endpoints.volume_cache import VolumeRenderer
+from volstore.http.endpoints.volume_views import VolumeRenderer
 from volstore.http.json.parameters import Query
 from volstore.http.json.reader import PIECE_BYTES, is_small_batch, read_batch
 from volstore.http.json.replies import Reply, refusal
@@ -30,8 +30,7 @@ from volstore.http.registry import Registry
 from volstore.http.server.addresses import client_of
 from volstore.http.server.admission import Admission, Ticket
 from volstore.http.server.answers import Answer, answer_to, indent
-from volstore.http.server.audit import AuditLog
-from volstore.http.server.audited import NOT_AUDITED, AuditedRequest
+from volstore.http.server.audit import NOT_AUDITED, AuditedRequest, AuditLog
 from volstore.http.server.bodies import MUCH, Bodies, Share
 from volstore.http.server.browsers import BOOTSTRAP, refuse_strangers
 from volstore.http.server.call import NO_ORIGIN, Call, Service
@@ -62,8 +61,7 @@ from volstore.http.server.outgoing import Outgoing
 from volstore.http.server.over_aiohttp import ConnectionLog, respond
 from volstore.http.server.pace import LIGHT, LIGHT_QUERY
 from volstore.http.server.pipeline import Pipeline
-from volstore.http.server.plain_reader import PlainRequest
-from volstore.http.server.plain_requests import PlainConnection, PlainConnections
+from volstore.http.server.plain_requests import PlainConnection, PlainConnections, PlainRequest
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.http.server.rights import nothing
 from volstore.http.server.router import API, ENDLESS, Route, Router

@@ -15,9 +15,11 @@ joining a group.
 from __future__ import annotations
 
 import asyncio
+import heapq
 import math
-from collections.abc import Iterable, Iterator
-from typing import TypeVar
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
+from typing import Generic, TypeVar
 
 from volstore.core.acl.tables import Source
 from volstore.core.errors import Overloaded
@@ -38,9 +40,7 @@ from volstore.core.events import (
 from volstore.core.model import Volume
 from volstore.core.queries import VolumeQuery, claimed_nodes
 from volstore.core.state import State
-from volstore.http.server.deadlines import Deadlines, wake
 from volstore.http.server.pacing import Pacer
-from volstore.http.server.prefixes import ByPrefixes, InNamespaces
 from volstore.http.server.watch_topics import (
     ALL_PLUGINS,
     AccessTopic,
@@ -59,8 +59,191 @@ from volstore.http.server.watch_topics import (
     WorkTopic,
 )
 
-Key = TypeVar("Key")
+# An index of members by prefix: finds the members whose prefix begins a given text.
+
+
 Member = TypeVar("Member")
+
+
+class ByPrefixes(Generic[Member]):
+    """Members by prefixes, one for each text of a search. The cost of a search depends on the lengths of its texts and
+    the matches, not on the number of other members.
+    """
+
+    __slots__ = ("_inner", "_lengths", "_members")
+
+    def __init__(self) -> None:
+        self._members: dict[Member, None] = {}
+        self._inner: dict[str, ByPrefixes[Member]] = {}
+        self._lengths: Counter[int] = Counter()
+
+    def __len__(self) -> int:
+        return len(self._members) + sum(map(len, self._inner.values()))
+
+    def __bool__(self) -> bool:
+        return bool(self._members or self._inner)
+
+    def add(self, member: Member, *prefixes: str) -> None:
+        if not prefixes:
+            self._members[member] = None
+            return
+        inner = self._inner.get(prefixes[0])
+        if inner is None:
+            inner = self._inner[prefixes[0]] = ByPrefixes()
+            self._lengths[len(prefixes[0])] += 1
+        inner.add(member, *prefixes[1:])
+
+    def discard(self, member: Member, *prefixes: str) -> None:
+        if not prefixes:
+            self._members.pop(member, None)
+            return
+        inner = self._inner.get(prefixes[0])
+        if inner is None:
+            return
+        inner.discard(member, *prefixes[1:])
+        if not inner:
+            del self._inner[prefixes[0]]
+            self._lengths[len(prefixes[0])] -= 1
+            if not self._lengths[len(prefixes[0])]:
+                del self._lengths[len(prefixes[0])]
+
+    def matching(self, *texts: str) -> Iterator[Member]:
+        """The members whose prefixes all begin the corresponding text."""
+        if not texts:
+            yield from self._members
+            return
+        for length in self._lengths:
+            if length <= len(texts[0]) and (inner := self._inner.get(texts[0][:length])) is not None:
+                yield from inner.matching(*texts[1:])
+
+    def matching_any(self, firsts: Collection[str], *texts: str) -> Iterator[Member]:
+        """As `matching`, with any of `firsts` as the first text. Each member comes once."""
+        starts = set(firsts)
+        for length in sorted(self._lengths, reverse=True):
+            starts = {text[:length] for text in starts}
+            for start in starts & self._inner.keys():
+                if len(start) == length:
+                    yield from self._inner[start].matching(*texts)
+
+
+class InNamespaces(Generic[Member]):
+    """Members by prefixes, each for one namespace or (None) for all."""
+
+    __slots__ = ("_by_namespace",)
+
+    def __init__(self) -> None:
+        self._by_namespace: dict[str | None, ByPrefixes[Member]] = {}
+
+    def __len__(self) -> int:
+        return sum(map(len, self._by_namespace.values()))
+
+    def __bool__(self) -> bool:
+        return bool(self._by_namespace)
+
+    def add(self, member: Member, namespace: str | None, *prefixes: str) -> None:
+        self._by_namespace.setdefault(namespace, ByPrefixes()).add(member, *prefixes)
+
+    def discard(self, member: Member, namespace: str | None, *prefixes: str) -> None:
+        members = self._by_namespace.get(namespace)
+        if members is not None:
+            members.discard(member, *prefixes)
+            if not members:
+                del self._by_namespace[namespace]
+
+    def matching(self, namespace: str, *texts: str) -> Iterator[Member]:
+        """The members for this namespace or for all, whose prefixes begin the texts."""
+        for chosen in (namespace, None):
+            members = self._by_namespace.get(chosen)
+            if members is not None:
+                yield from members.matching(*texts)
+
+    def matching_any(self, namespace: str, firsts: Collection[str], *texts: str) -> Iterator[Member]:
+        for chosen in (namespace, None):
+            if (members := self._by_namespace.get(chosen)) is not None:
+                yield from members.matching_any(firsts, *texts)
+
+
+# The deadlines of waiters: any number of them on one timer of the loop.
+#
+# Deadlines are rounded up to buckets of time, and the waiters of a bucket wake together. All methods belong to one
+# event loop.
+
+
+BUCKETS_PER_SECOND = 32
+"""The resolution of deadlines."""
+
+Waiter = asyncio.Future[None]
+
+
+class Deadlines:
+    """Waiters by deadline, in seconds of the loop's clock."""
+
+    def __init__(self) -> None:
+        self._buckets: dict[int, dict[Waiter, None]] = {}
+        self._order: list[int] = []
+        self._timer: asyncio.TimerHandle | None = None
+        self._closed = False
+
+    def __len__(self) -> int:
+        """How many waiters there are."""
+        return sum(map(len, self._buckets.values()))
+
+    def add(self, until: float, waiter: Waiter) -> None:
+        """Wake `waiter` soon after `until`."""
+        bucket = _bucket(until)
+        members = self._buckets.get(bucket)
+        if members is None:
+            members = self._buckets[bucket] = {}
+            heapq.heappush(self._order, bucket)
+            if self._order[0] == bucket:
+                self._set_timer()
+        members[waiter] = None
+
+    def discard(self, until: float, waiter: Waiter) -> None:
+        # An empty bucket stays until its time: it is only one entry, and most get new waiters before.
+        members = self._buckets.get(_bucket(until))
+        if members is not None:
+            members.pop(waiter, None)
+            if not members:
+                members.clear()  # This frees its table.
+
+    def close(self) -> None:
+        """Wake nobody any more."""
+        self._closed = True
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _set_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        if self._order and not self._closed:
+            self._timer = asyncio.get_running_loop().call_at(self._order[0] / BUCKETS_PER_SECOND, self._expire)
+
+    def _expire(self) -> None:
+        now = asyncio.get_running_loop().time() * BUCKETS_PER_SECOND
+        while self._order and self._order[0] <= now:
+            wake(self._buckets.pop(heapq.heappop(self._order)))
+        self._set_timer()
+
+
+def wake(waiters: Iterable[Waiter]) -> None:
+    """Wake the waiters that still wait."""
+    for waiter in waiters:
+        if not waiter.done():
+            waiter.set_result(None)
+
+
+def _bucket(until: float) -> int:
+    return math.ceil(until * BUCKETS_PER_SECOND)
+
+
+# Waiters of blocking queries, grouped by topic and woken by the events of applied commands.
+
+
+Key = TypeVar("Key")
+
 
 MAX_WAITERS = 50_000
 

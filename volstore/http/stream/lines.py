@@ -32,16 +32,14 @@ from volstore.core.nodes.rows import reported
 from volstore.core.state import State
 from volstore.http.endpoints.acl_binding_rules import rule_view
 from volstore.http.endpoints.acl_methods import method_view
-from volstore.http.endpoints.acl_views import go_time, policy_view, role_view, token_view
+from volstore.http.endpoints.acl_views import go_time, namespace_view, policy_view, role_view, token_view
 from volstore.http.endpoints.allocation_view import stub_of
-from volstore.http.endpoints.crowded_volumes import crowded_payload
 from volstore.http.endpoints.host_volume_views import host_volume_view
-from volstore.http.endpoints.namespace_views import namespace_view
 from volstore.http.endpoints.node_pools import pool_view
 from volstore.http.endpoints.node_views import node_view
 from volstore.http.endpoints.plugin_views import plugin_item
 from volstore.http.endpoints.views import View, encode
-from volstore.http.endpoints.volume_views import nobody, volume_view
+from volstore.http.endpoints.volume_views import crowded_payload, nobody, volume_view
 from volstore.http.stream.buffer import Entry, EventBuffer, Rendered
 from volstore.http.stream.topics import keys_of
 from volstore.http.stream.words import access_words, allocation_words, node_words, plugin_words, volume_words

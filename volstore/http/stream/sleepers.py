@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from volstore.http.server.deadlines import Deadlines, Waiter, wake
+from volstore.http.server.watch import Deadlines, Waiter, wake
 
 WOKEN_AT_ONCE = 256
 """Streams woken in one turn of the loop: some 5 ms of work."""
