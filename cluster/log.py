@@ -20,10 +20,10 @@ from cluster.api import (
     Status,
     Unknown,
 )
+from cluster.member.member import Node
+from cluster.member.proposals import Pending
+from cluster.member.reads import Answer
 from cluster.net.rate_limit import Logger
-from cluster.node.node import Node
-from cluster.node.proposals import Pending
-from cluster.node.reads import Answer
 from cluster.options import Options
 from cluster.ports import Disk, Network, Random
 

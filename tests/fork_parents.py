@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from typing import Any
 
-from volstore.lean import import_structlog_alone
+from volstore.common.lean import import_structlog_alone
 
 MOST = 1 << 18
 """Bytes of a request."""

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from volstore.audit_file import AuditFile, Broken, verify
+from volstore.common.audit_file import AuditFile, Broken, verify
 
 
 def written(path: Path, *numbers: int) -> AuditFile:

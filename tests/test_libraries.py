@@ -7,7 +7,7 @@ import grpclib.client
 import pytest
 import re2
 
-from volstore import libraries
+from volstore.common import libraries
 from volstore.node import daemon
 from volstore.node.settings import load
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from volstore.private_files import create_private, replace_private
+from volstore.common.private_files import create_private, replace_private
 
 
 def test_a_new_file_is_its_owners_and_is_never_overwritten(tmp_path: Path) -> None:

@@ -9,11 +9,11 @@ from collections.abc import Iterator
 import pytest
 
 from tests.client.test_transports import EACH, Made
+from volstore.api.login.provider import ProviderError, ask
 from volstore.client import Unreachable
 from volstore.client.exchange import Request
-from volstore.http.login.provider import ProviderError, ask
+from volstore.common.reasons import reason_of
 from volstore.http.server.members import MembersClient, MemberUnreachable
-from volstore.reasons import reason_of
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from volstore.certificates import (
+from volstore.tls.certificates import (
     CertificateError,
     Made,
     Role,
@@ -19,7 +19,7 @@ from volstore.certificates import (
     read_authority,
     read_certificates,
 )
-from volstore.revocation import id_of, read_revoked, revoke
+from volstore.tls.revocation import id_of, read_revoked, revoke
 
 NOW = datetime.datetime.now(datetime.UTC)
 

@@ -16,7 +16,7 @@ _MOST = 1 << 62
 """Upper bound of terms and other counters in messages. Members count up from them, and the result must fit in 64
 bits."""
 _ITEMS: dict[Any, tuple[type, ...]] = {"p": (bytes, int, int, bytes), "o": (str, bytes, bytes)}
-"""Kind of an item (`cluster.node.sessions`) → the types of its fields."""
+"""Kind of an item (`cluster.member.sessions`) → the types of its fields."""
 
 
 class Kind(NamedTuple):
@@ -86,7 +86,7 @@ KINDS: dict[Any, Kind] = RAFT | {
     "prop": _kind(_items, items=list),
     # Proposals that the leader didn't take: [[session, number]].
     "no": _kind(_pairs, pairs=list, reason=str),
-    # The leader has this member's answer to `round`; its commit index (`cluster.node.reads`).
+    # The leader has this member's answer to `round`; its commit index (`cluster.member.reads`).
     "seen": _kind(term=int, round=int, commit_index=int),
     # A read index is asked for, and answered; None for "not known, ask again".
     "read?": _kind(number=int),

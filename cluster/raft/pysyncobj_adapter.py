@@ -129,7 +129,7 @@ class JournalView:
         return self._journal.committed_index
 
     def setRaftCommitIndex(self, index: int) -> None:
-        """Not written here: the disk gets it now and then (`cluster.node.persistence`)."""
+        """Not written here: the disk gets it now and then (`cluster.member.persistence`)."""
         self._owner.commit_index = index
 
     def onOneSecondTimer(self) -> None: ...

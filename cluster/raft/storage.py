@@ -1,7 +1,7 @@
 """The log that Raft's rules need: entries, term and vote, in memory at once and on a disk later.
 
 `cluster.storage.journal.Journal` implements it. A call takes effect for the next call at once. The caller syncs the
-disk before it sends a message that depends on it (`cluster.node.persistence`).
+disk before it sends a message that depends on it (`cluster.member.persistence`).
 """
 
 from __future__ import annotations

@@ -20,10 +20,10 @@ import time
 import tomllib
 from pathlib import Path
 
-from volstore.agent.sample import sample_report
-from volstore.cli.heartbeats import Heartbeats
+from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.client import ClientError, Connection, SyncClient
-from volstore.text import host_and_port
+from volstore.common.text import host_and_port
+from volstore.server.sample import sample_report
 
 NODES = ("s1", "s2", "s3")
 START_WITHIN, STOP_WITHIN = 60.0, 20.0

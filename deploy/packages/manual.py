@@ -8,7 +8,7 @@ from importlib.metadata import version
 import click
 
 from volstore.cli import PROGRAM, volstore
-from volstore.cli.arguments import HELP_OPTIONS
+from volstore.cli.common.arguments import HELP_OPTIONS
 
 _WIDTH = 78
 

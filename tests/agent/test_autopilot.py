@@ -9,7 +9,7 @@ import pytest
 from cluster.api import Member, MemberStatus
 from tests.cluster.node.group import STEADY, Members, running
 from tests.process.agents import until
-from volstore.agent.autopilot import check_move, remove_the_dead, to_remove
+from volstore.server.leader.autopilot import check_move, remove_the_dead, to_remove
 
 AWAY = 60.0
 

@@ -13,11 +13,11 @@ from cluster.storage.sealing import Keyring
 from tests import chance
 from tests.core.machine import Machine
 from tests.http.registry import SERVER, InProcessRegistry
-from volstore.agent.cluster_keys import KeySharing, next_change, opened
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.core.acl.commands import PutClusterKeys
 from volstore.core.acl.rows import KeyHolder
-from volstore.core.errors import ApiError
+from volstore.core.store.errors import ApiError
+from volstore.server.leader.cluster_keys import KeySharing, next_change, opened
 
 
 def ring() -> Keyring:

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.process.agents import until
-from volstore.agent import collector
-from volstore.agent.collector import Collector
+from volstore.server import gc_policy
+from volstore.server.gc_policy import Collector
 
 
 class Cycle:
@@ -24,7 +24,7 @@ class Cycle:
 def as_in_an_agent(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     usual = gc.get_threshold()
     monkeypatch.setattr(gc, "freeze", lambda: None)  # It would keep the objects of earlier tests for ever.
-    collector.set_thresholds()
+    gc_policy.set_thresholds()
     yield
     gc.set_threshold(*usual)
 
@@ -36,9 +36,9 @@ def old_garbage() -> weakref.ref[Cycle]:
 
 
 async def test_young_garbage_goes_though_the_node_does_not_grow(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(collector, "EVERY", 0.001)
-    monkeypatch.setattr(collector, "MOST_YOUNG", 10**9)
-    collector.start()
+    monkeypatch.setattr(gc_policy, "EVERY", 0.001)
+    monkeypatch.setattr(gc_policy, "MOST_YOUNG", 10**9)
+    gc_policy.start()
     for _ in range(2):
         garbage = weakref.ref(Cycle())
         await until(lambda: garbage() is None, what="a collection")  # noqa: B023, awaited in this round
@@ -58,10 +58,10 @@ async def test_waiters_become_old_while_they_are_few() -> None:
 
 
 def test_old_objects_are_left_alone_however_often_the_young_are_collected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(collector, "OLD_AFTER", 1)
+    monkeypatch.setattr(gc_policy, "OLD_AFTER", 1)
     steps, garbage = Collector(), old_garbage()
     for _ in range(120):
-        burst: list[list[int]] = [[] for _ in range(collector.MOST_YOUNG + 100)]
+        burst: list[list[int]] = [[] for _ in range(gc_policy.MOST_YOUNG + 100)]
         del burst
         steps.step()
     assert garbage() is not None
@@ -69,8 +69,8 @@ def test_old_objects_are_left_alone_however_often_the_young_are_collected(monkey
 
 @pytest.mark.parametrize("at_a_time", [1000, 50_000])
 def test_old_garbage_goes_once_there_may_be_much_of_it(monkeypatch: pytest.MonkeyPatch, at_a_time: int) -> None:
-    monkeypatch.setattr(collector, "OLD_AFTER", 90_000)
-    monkeypatch.setattr(collector, "GROWTH", 1.0)
+    monkeypatch.setattr(gc_policy, "OLD_AFTER", 90_000)
+    monkeypatch.setattr(gc_policy, "GROWTH", 1.0)
     steps, garbage = Collector(), old_garbage()
     kept: list[list[int]] = []
     while len(kept) < 150_000:
@@ -82,7 +82,7 @@ def test_old_garbage_goes_once_there_may_be_much_of_it(monkeypatch: pytest.Monke
 
 
 def test_a_node_that_has_grown_collects_old_objects_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(collector, "OLD_AFTER", 0)
+    monkeypatch.setattr(gc_policy, "OLD_AFTER", 0)
     monkeypatch.setattr(sys, "getallocatedblocks", lambda: 100)
     steps, garbage = Collector(), old_garbage()
     monkeypatch.setattr(sys, "getallocatedblocks", lambda: 200)

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from volstore.agent.config import AgentConfig, ConfigError, Server, load
-from volstore.agent.settings import SETTINGS
-from volstore.text import host_and_port
+from volstore.common.text import host_and_port
+from volstore.server.config.config import AgentConfig, ConfigError, Server, load
+from volstore.server.config.settings import SETTINGS
 
 
 def configured(

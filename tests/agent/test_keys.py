@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from volstore.agent.keys import backup_keys, create_keys, rotate_keys
+from volstore.server.config.keys import backup_keys, create_keys, rotate_keys
 
 
 @pytest.mark.parametrize(

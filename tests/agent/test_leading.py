@@ -12,9 +12,6 @@ import pytest
 from tests.core.machine import allocation, node, volume
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
-from volstore.agent import leading
-from volstore.agent.heartbeats import Heartbeats, HeartbeatSettings
-from volstore.agent.leading import Leading, hear
 from volstore.core.commands import (
     AdvanceTime,
     ClaimVolume,
@@ -27,8 +24,11 @@ from volstore.core.commands import (
     SetNodeStatus,
     SweepNode,
 )
-from volstore.core.errors import ApiError, NoLeader
 from volstore.core.log_format import Idempotency, Outcome
+from volstore.core.store.errors import ApiError, NoLeader
+from volstore.server.leader import duties as leading
+from volstore.server.leader.duties import Leading, hear
+from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings
 
 
 class Submitting(InProcessRegistry):

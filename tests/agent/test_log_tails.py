@@ -8,9 +8,9 @@ from base64 import b64decode
 
 import pytest
 
-from volstore.agent import logs
-from volstore.agent.logs import MOST_LINES, MOST_TAILS, LogTails
-from volstore.core.errors import Overloaded
+from volstore.core.store.errors import Overloaded
+from volstore.server import logs
+from volstore.server.logs import MOST_LINES, MOST_TAILS, LogTails
 
 
 async def test_a_follower_reads_lines_of_its_level_without_colours() -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from volstore.agent.logs import LARGEST_LINE, LogWriter, QueuedStream
+from volstore.server.logs import LARGEST_LINE, LogWriter, QueuedStream
 
 
 def until(condition: Callable[[], bool], seconds: float = 10.0) -> None:
@@ -79,7 +79,7 @@ def test_a_line_that_finds_the_queue_full_is_counted_and_told_of_later(pipe: tup
 
 
 def test_a_write_that_does_not_end_is_a_fault(pipe: tuple[int, int], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("volstore.agent.logs.STALLED_AFTER", 0.05)
+    monkeypatch.setattr("volstore.server.logs.STALLED_AFTER", 0.05)
     log = LogWriter(pipe[1])
     log.write("x" * 8000 + "\n")
     until(lambda: log.fault.startswith("nobody reads it for"))
@@ -90,7 +90,7 @@ def test_a_write_that_does_not_end_is_a_fault(pipe: tuple[int, int], monkeypatch
 
 def test_an_error_is_a_fault_until_the_line_could_be_written(monkeypatch: pytest.MonkeyPatch) -> None:
     reader, writer = os.pipe()
-    monkeypatch.setattr("volstore.agent.logs._RETRY_AFTER", 0.01)
+    monkeypatch.setattr("volstore.server.logs._RETRY_AFTER", 0.01)
     log, told = LogWriter(99_999), list[tuple[int, str]]()
     log.written_again = lambda count, reason: told.append((count, reason))
     log.write("kept\n")

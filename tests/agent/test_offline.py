@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.storage.disk import RealDisk
-from volstore.agent.offline import DEV_MARKER, OfflineError, prepare_dev_directory, verify_journal
+from volstore.server.offline import DEV_MARKER, OfflineError, prepare_dev_directory, verify_journal
 
 
 def content(directory: Path) -> list[str]:

@@ -8,9 +8,9 @@ from hashlib import sha256
 import pytest
 
 from tests.core.machine import SECOND, Machine, machine_with_plugin, volume
-from volstore.agent.past import _Reached, _Until
 from volstore.core.commands import BeginRestore, Command, MergeVolumes, ReplaceState, RestorePiece
 from volstore.core.log_format import Stamped, encode
+from volstore.server.point_in_time import _Reached, _Until
 
 
 def elsewhere() -> Machine:

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.storage.disk import Room
 from cluster.storage.sealing import Keyring
-from volstore.agent.retention import Retention
+from volstore.server.retention import Retention
 
 NOW = 1_000_000.0
 ROOMY = Room(free_bytes=900, bytes=1000, free_inodes=9, inodes=10)

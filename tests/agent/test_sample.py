@@ -6,9 +6,9 @@ import json
 import shlex
 import uuid
 
-from volstore.agent.sample import NODE_PREFIX, PLUGIN_ID, sample_nodes, try_next
 from volstore.core.fsm import Fsm
 from volstore.core.log_format import Stamped, decode_outcome, encode
+from volstore.server.sample import NODE_PREFIX, PLUGIN_ID, sample_nodes, try_next
 
 
 def test_the_sample_nodes_make_the_plugin_of_the_api_document() -> None:

@@ -16,9 +16,9 @@ from structlog.testing import capture_logs
 from tests.places.storage import bucket
 from tests.places.test_pruning import OWNER, backup, save
 from tests.process.agents import until
-from volstore.agent import scheduled_backups
-from volstore.agent.scheduled_backups import ScheduledBackups
-from volstore.places.places import place
+from volstore.backup.destinations import place
+from volstore.server.leader import scheduled_backups
+from volstore.server.leader.scheduled_backups import ScheduledBackups
 
 BACKUP = backup(0)
 CAN_NOT_REMOVE = """

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import SECOND, Machine, allocation, node, volume
-from volstore.agent import leading
-from volstore.core.attach.commands import PutManagedNode
+from volstore.core.attachments.commands import PutManagedNode
 from volstore.core.commands import (
     ClaimKey,
     ClaimVolume,
@@ -22,10 +21,11 @@ from volstore.core.commands import (
 )
 from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.logtime import MAX_STEP
 from volstore.core.model import READ
 from volstore.core.nodes.commands import EndDrain, ReportNode, UpdateDrain
 from volstore.core.nodes.rows import Drain, reported
+from volstore.core.store.logtime import MAX_STEP
+from volstore.server.leader import duties
 
 DAY = 86_400.0
 
@@ -44,7 +44,7 @@ def claimed(*volumes: str, on: str = "n1") -> Machine:
 def found(machine: Machine, *, later: float = 0.0, most: int = 100) -> list[Command]:
     """The commands of a sweep `later` seconds of log time from now."""
     machine.pass_(later)
-    return leading.abandoned(machine.state, DAY, most)
+    return duties.abandoned(machine.state, DAY, most)
 
 
 def end(machine: Machine, how: str) -> None:
@@ -157,7 +157,7 @@ def test_a_node_that_was_heard_meanwhile_stays() -> None:
 
 
 def test_commands_are_bounded_and_what_is_left_comes_next_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leading, "CLAIMS_AT_ONCE", 2)
+    monkeypatch.setattr(duties, "CLAIMS_AT_ONCE", 2)
     machine = claimed(*(f"v{number}" for number in range(7)))
     end(machine, "lost")
     sizes = []
@@ -196,7 +196,7 @@ def test_an_operator_may_have_nodes_swept_with_what_runs_on_them() -> None:
     machine = claimed("v")
     machine.report("n1", status="down")
     machine.pass_(DAY + 60)
-    (command,) = leading.abandoned(machine.state, DAY, 100, running=True)
+    (command,) = duties.abandoned(machine.state, DAY, 100, running=True)
     machine.done(command)
     assert not machine.volume("v").in_use
 
@@ -214,7 +214,7 @@ def test_nothing_is_swept_by_the_clock_before_time_is_measured() -> None:
     machine = Machine()
     machine.report("n1", status="down")
     machine.do(PutNode(node("n2")), time=machine.clock + round(100 * DAY * SECOND))
-    assert leading.abandoned(machine.state, DAY, 100) == []
+    assert duties.abandoned(machine.state, DAY, 100) == []
 
 
 def test_work_that_nobody_waits_for_any_more_ends() -> None:
@@ -225,9 +225,9 @@ def test_work_that_nobody_waits_for_any_more_ends() -> None:
     for id in ("11111111-0000-4000-8000-000000000000", "22222222-0000-4000-8000-000000000000"):
         machine.done(PutHostVolume(HostVolume(id=id, name=id[:4], node_id="n1")))
     machine.done(ReportHostVolume("n1", id, error="disk is full"))
-    found = leading.abandoned(machine.state, 86_400, 60)
+    found = duties.abandoned(machine.state, 86_400, 60)
     assert [type(command) for command in found] == [EndDrain, DeleteHostVolume]
     for command in found:
         machine.done(command)
     assert [volume.name for volume in machine.state.host_volumes.volumes] == ["1111"]
-    assert leading.abandoned(machine.state, 86_400, 60) == []
+    assert duties.abandoned(machine.state, 86_400, 60) == []

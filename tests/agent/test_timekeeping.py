@@ -6,13 +6,13 @@ import asyncio
 from typing import cast
 
 from tests.core.machine import SECOND, Machine
-from volstore.agent.timekeeping import MEASURED, LogClock
 from volstore.core.acl.commands import PutAclToken
-from volstore.core.attach.commands import ReportOutcome
+from volstore.core.attachments.commands import ReportOutcome
 from volstore.core.command_levels import CAME_AT
 from volstore.core.commands import AdvanceTime, Command
 from volstore.core.state import State
-from volstore.http.registry import Registry
+from volstore.http.server.registry import Registry
+from volstore.server.leader.timekeeping import MEASURED, LogClock
 
 
 class Behind:

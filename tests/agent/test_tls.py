@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from volstore.agent.tls import Tls, TlsError, TlsFiles, load_tls
-from volstore.certificates import CertificateError, Role, create_authority, create_certificate
-from volstore.revocation import revoke
-from volstore.revoked_peers import Revocations
+from volstore.server.config.tls import Tls, TlsError, TlsFiles, load_tls
+from volstore.tls.certificates import CertificateError, Role, create_authority, create_certificate
+from volstore.tls.revocation import revoke
+from volstore.tls.revoked_peers import Revocations
 
 NOW = datetime.datetime.now(datetime.UTC)
 YEAR = datetime.timedelta(days=365)

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.process.agents import Agent, agents
-from volstore.certificates import Made, Role, create_authority, create_certificate
+from volstore.tls.certificates import Made, Role, create_authority, create_certificate
 
 
 class Certificates:

@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable, Iterable
 
 from tests.core.machine import Machine, allocation, fingerprint, node, volume
-from volstore.agent import leading
 from volstore.core.commands import (
     Command,
     DeleteAllocation,
@@ -32,7 +31,8 @@ from volstore.core.log_format import Stamped, encode
 from volstore.core.model import READ, WRITE, Allocation
 from volstore.core.nodes.commands import ReportNode
 from volstore.core.nodes.rows import reported
-from volstore.http.server.watch import Watch
+from volstore.http.watch.waiters import Watch
+from volstore.server.leader import duties
 
 ROUNDS = 3
 MODE = "multi-node-multi-writer"
@@ -128,7 +128,7 @@ def swept(count: int) -> tuple[Machine, list[Command]]:
         machine.state.remove_node(f"n{number}")
     _report(machine, count, count, "lost")
     started = time.process_time()
-    found = leading.abandoned(machine.state, 1e9, 1000)
+    found = duties.abandoned(machine.state, 1e9, 1000)
     print(f"# to find what hangs took {1000 * (time.process_time() - started):.1f} ms", file=sys.stderr)
     return machine, found
 

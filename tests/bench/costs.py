@@ -40,17 +40,17 @@ from tests.http.guarded import MANAGEMENT
 from tests.http.json.hostile_bodies import FULL, SHAPES, VALID, stored_batches, unforeseen
 from tests.http.json.stuffed_bodies import stuffed
 from tests.http.registry import InProcessRegistry
-from volstore.agent import collector
+from volstore.api.operator.endpoints import operator_routes
 from volstore.core.acl.commands import PutAclToken
-from volstore.core.attach.commands import PutManagedNode
+from volstore.core.attachments.commands import PutManagedNode
 from volstore.core.log_format import Outcome
 from volstore.core.model import Fingerprint, Node
-from volstore.http.endpoints.operator import operator_routes
+from volstore.http.auth.caller import hash_secret
 from volstore.http.json.reader import PIECE_BYTES, weight_at_most
-from volstore.http.server.caller import hash_secret
 from volstore.http.server.declaration import Endpoint
 from volstore.http.server.router import API, Route
 from volstore.http.server.server import HttpServer
+from volstore.server import gc_policy
 
 SIZES = (60_000, PIECE_BYTES, FULL)
 MOST_MS = 20.0
@@ -123,7 +123,7 @@ def settled(loop: TimedLoop) -> None:
 def as_agents_do() -> None:
     """Otherwise the collector's walk through all that was imported is the worst turn."""
     gc.collect()
-    collector.set_thresholds()
+    gc_policy.set_thresholds()
     structlog.configure(processors=[], logger_factory=structlog.ReturnLoggerFactory())
 
 

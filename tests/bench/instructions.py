@@ -32,15 +32,15 @@ import uvloop
 from tests.bench.bodies import as_go_sends_it
 from tests.bench.connections import request
 from tests.process.agents import free_ports, volume
-from volstore.agent import collector
-from volstore.agent.agent import Agent
-from volstore.agent.config import load
-from volstore.agent.sample import sample_nodes
-from volstore.http.server.admission import Ticket
-from volstore.http.server.outgoing import Outgoing
-from volstore.http.server.pace import Pace
-from volstore.http.server.plain_requests import PlainConnection, PlainConnections
+from volstore.http.limits.admission import Ticket
+from volstore.http.limits.outgoing import Outgoing
+from volstore.http.limits.pace import Pace
 from volstore.http.server.settings import HttpSettings
+from volstore.http.wire.fast_path import PlainConnection, PlainConnections
+from volstore.server import gc_policy
+from volstore.server.config.config import load
+from volstore.server.sample import sample_nodes
+from volstore.server.server import Agent
 
 _EACH = 1_024
 _BATCHES, _BATCH = 4, 1_000
@@ -177,7 +177,7 @@ async def _serve(count: int, folder: Path) -> None:
         await agent.submit(command, asyncio.get_running_loop().time() + _PATIENCE)
     bodies = ({"Volumes": [volume(f"bulk-{one}-{n:04}") for n in range(_BATCH)]} for one in range(_BATCHES))
     batches, kinds = [_put("/v1/volume/csi/bulk", body) for body in bodies], _kinds("volume", _EACH)
-    collector.set_thresholds()
+    gc_policy.set_thresholds()
     if "vgpreload" in os.environ.get("LD_PRELOAD", ""):  # Up to here valgrind is ten times as fast.
         begin = ["vgdb", f"--pid={os.getpid()}", "instrumentation", "on"]
         await asyncio.to_thread(subprocess.run, begin, check=True, capture_output=True)

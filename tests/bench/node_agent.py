@@ -12,12 +12,12 @@ import time
 from pathlib import Path
 
 from tests.csi.world import World, attachment, claim, until
-from volstore.node import mountinfo
-from volstore.node.mountinfo import Mount, MountTable
-from volstore.node.paths import Paths, VolumeKey
-from volstore.node.record import DONE, PluginView, Progress, Record, Target
-from volstore.node.sight import look
-from volstore.node.steps import Wait, next_step
+from volstore.linux import mountinfo
+from volstore.linux.mountinfo import Mount, MountTable
+from volstore.node.reconcile.observe import look
+from volstore.node.reconcile.paths import Paths, VolumeKey
+from volstore.node.reconcile.record import DONE, PluginView, Progress, Record, Target
+from volstore.node.reconcile.steps import Wait, next_step
 
 ATTACHMENTS = 1000
 MOUNTS = 30

@@ -27,7 +27,7 @@ from tests.csi.driver import Fault
 from tests.csi.fleet import Fleet, fleet_of
 from tests.csi.machine import Machine
 from tests.csi.world import until
-from volstore.agent.keys import create_keys
+from volstore.server.config.keys import create_keys
 
 FILE_SYSTEMS, DISKS = ("db1", "db2"), ("disk1.img",)
 VOLUMES = FILE_SYSTEMS + DISKS

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import aiohttp
 
-from cluster.node import intake
+from cluster.member import intake
 from cluster.storage.disk import RealDisk
 from tests.bench.loads import wrk
 from tests.bench.peers import FILLER

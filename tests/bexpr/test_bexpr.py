@@ -15,12 +15,24 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from volstore.bexpr import EvaluationError, FilterError, SyntaxFault, compile_filter, compiler, parse
-from volstore.bexpr.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW
-from volstore.bexpr.literals import Unconvertible, parse_float, parse_int, parse_uint, quote, unquote
-from volstore.bexpr.parser import DEEPEST, LONGEST
-from volstore.bexpr.shapes import BOOL, DYNAMIC, INT, INT64, STRING, UINT64, Nullable, Record, Sequence, Shape, Table
-from volstore.bexpr.tree import And, Match, Or
+from volstore.formats.filter import EvaluationError, FilterError, SyntaxFault, compile_filter, compiler, parse
+from volstore.formats.filter.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW
+from volstore.formats.filter.literals import Unconvertible, parse_float, parse_int, parse_uint, quote, unquote
+from volstore.formats.filter.parser import DEEPEST, LONGEST
+from volstore.formats.filter.schema import (
+    BOOL,
+    DYNAMIC,
+    INT,
+    INT64,
+    STRING,
+    UINT64,
+    Nullable,
+    Record,
+    Sequence,
+    Shape,
+    Table,
+)
+from volstore.formats.filter.tree import And, Match, Or
 
 VECTORS = [json.loads(line) for line in (Path(__file__).parent / "bexpr_vectors.jsonl").read_text().splitlines()]
 

@@ -17,11 +17,11 @@ from aiohttp import web
 from tests.cli.recorded import RecordedServer
 from tests.http.cluster_admin import OneNode
 from tests.http.registry import InProcessRegistry
-from volstore.agent.sample import sample_nodes
+from volstore.api.operator.endpoints import operator_routes
 from volstore.cli import main
-from volstore.http.endpoints.operator import operator_routes
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
+from volstore.server.sample import sample_nodes
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,9 +15,9 @@ import structlog
 from tests.cli.conftest import Cli, read, write
 from tests.cli.test_init import files, mode
 from tests.http.registry import InProcessRegistry
-from volstore.agent.sample import sample_nodes
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
+from volstore.server.sample import sample_nodes
 
 RULES = 'namespace "default" { policy = "read" }\n'
 NO_ACCESSOR = "00000000-0000-0000-0000-000000000000"

@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 
 from tests.cli.conftest import Cli
-from volstore.audit_file import AuditFile
+from volstore.common.audit_file import AuditFile
 
 
 async def test_it_counts_whole_lines_and_names_the_first_bad_one(tmp_path: Path, cli: Cli) -> None:

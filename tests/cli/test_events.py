@@ -13,8 +13,8 @@ from tests.http.conftest import Api, serve
 from tests.process.agents import until
 from volstore.cli.events import in_words
 from volstore.client import ClientError, Connection, SyncClient
-from volstore.following import Follower
-from volstore.topics import TOPICS
+from volstore.client.event_stream import Follower
+from volstore.common.topics import TOPICS
 
 
 @pytest.fixture
@@ -67,8 +67,8 @@ async def test_its_help_names_all_topics(cli: Cli) -> None:
 
 async def test_members_that_join_are_learned_while_the_stream_runs(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     members: dict[str, SyncClient] = {}
-    monkeypatch.setattr("volstore.following.members_of", lambda asked: members)
-    monkeypatch.setattr("volstore.following.LEARN_AGAIN", 0.0)
+    monkeypatch.setattr("volstore.client.event_stream.members_of", lambda asked: members)
+    monkeypatch.setattr("volstore.client.event_stream.LEARN_AGAIN", 0.0)
     follower = Follower(SyncClient(Connection(api.url)), ("CSIVolume",), 0)
     stream = follower.lines()
     for name in "ab":
@@ -89,10 +89,12 @@ async def test_it_begins_at_another_member_if_its_own_has_no_leader(api, monkeyp
     index = await api.register("v")
     async for alone in serve():
         alone.registry.events.cut_off = True
-        monkeypatch.setattr("volstore.following.members_of", lambda asked: {})
+        monkeypatch.setattr("volstore.client.event_stream.members_of", lambda asked: {})
         with pytest.raises(ClientError, match="No cluster leader"):
             await lines(Follower(SyncClient(Connection(alone.url)), (), index).lines())
         found = await lines(Follower(SyncClient(Connection(f"{alone.url},{api.url}")), (), index).lines())
-        monkeypatch.setattr("volstore.following.members_of", lambda asked: {"s2": SyncClient(Connection(api.url))})
+        monkeypatch.setattr(
+            "volstore.client.event_stream.members_of", lambda asked: {"s2": SyncClient(Connection(api.url))}
+        )
         found += await lines(Follower(SyncClient(Connection(alone.url)), (), index).lines())
         assert [line["Index"] for line in found] == [index, index]

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from tests.cli.recorded import RecordedServer
-from volstore.cli.heartbeats import Heartbeats
+from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.client import Connection, SyncClient
 
 BEAT = "/v1/node/n1/heartbeat"

@@ -11,8 +11,8 @@ import pytest
 
 from tests.cli.conftest import Cli
 from volstore.cli import volstore
-from volstore.cli.examples import EXAMPLES
-from volstore.cli.not_here import INSTEAD
+from volstore.cli.common.examples import EXAMPLES
+from volstore.cli.common.unsupported import INSTEAD
 
 
 def commands(group: click.Group, context: click.Context) -> Iterator[tuple[str, click.Command, click.Context]]:

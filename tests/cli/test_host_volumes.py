@@ -15,8 +15,8 @@ from tests.http.registry import InProcessRegistry
 from volstore.core.commands import PutNode, RegisterVolumes, StoreAllocations
 from volstore.core.nodes.commands import ReportNode
 from volstore.core.nodes.rows import SeenVolume, reported
-from volstore.hcl import host_volume_file
-from volstore.hcl.volume_file import VolumeFileError
+from volstore.formats.hcl import host_volume_file
+from volstore.formats.hcl.volume_file import VolumeFileError
 
 __all__ = ["registry"]
 

@@ -15,13 +15,13 @@ from tests.cli.recorded import RecordedServer, steps
 from tests.core.machine import allocation
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
-from volstore.agent.sample import node_id
-from volstore.cli.nomad_copy import Copy
-from volstore.cli.nomad_source import Nomad
+from volstore.cli.nomad.copy import Copy
+from volstore.cli.nomad.source import Nomad
 from volstore.client import Connection, HttpError, SyncClient
 from volstore.core.commands import DeleteNode, DeregisterVolume, PutAllocations, SetNodeStatus, UseVolume
 from volstore.core.model import WRITE, Allocation
 from volstore.core.nodes.commands import SetEligibility
+from volstore.server.sample import node_id
 
 VOLUME = """
 volume "{id}" {{

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import Cli, read, write
-from volstore.agent.config import AgentConfig, load
-from volstore.certificates import issued_by, names_of, read_certificates
+from volstore.server.config.config import AgentConfig, load
+from volstore.tls.certificates import issued_by, names_of, read_certificates
 
 
 def loaded(file: str) -> AgentConfig:

@@ -11,8 +11,8 @@ import pytest
 
 from cluster.storage.sealing import key_id_of, key_name
 from tests.cli.conftest import Result
-from volstore.agent.keys import KeysError, node_keys, read_keys
 from volstore.cli import main
+from volstore.server.config.keys import KeysError, node_keys, read_keys
 
 Cli = Callable[..., Result]
 

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from volstore.cli import export, init
-from volstore.cli.output import Failed
+from volstore.cli.common.output import Failed
+from volstore.cli.operator import init
+from volstore.cli.volumes import export
 
 
 def test_an_export_replaces_the_link(tmp_path: Path) -> None:

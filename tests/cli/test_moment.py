@@ -7,8 +7,8 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from volstore.cli import moment
-from volstore.cli.moment import read_moment
+from volstore.cli.common import moment
+from volstore.cli.common.moment import read_moment
 
 
 @pytest.mark.parametrize("text", ["7", "22", "1405", "123456", "2026-01-31T14:05:00Z", "14:05Z", "14:05+05:00", "noon"])

@@ -11,7 +11,7 @@ from tests.core.machine import node
 from tests.http.registry import InProcessRegistry
 from volstore.core.nodes.commands import ReportNode
 from volstore.core.nodes.rows import reported
-from volstore.hcl import node_pool_file
+from volstore.formats.hcl import node_pool_file
 
 __all__ = ["registry"]
 

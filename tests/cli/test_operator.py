@@ -28,15 +28,15 @@ from tests.core.machine import volume
 from tests.http.cluster_admin import NODE, OneNode
 from tests.http.registry import InProcessRegistry
 from tests.places.storage import bucket
-from volstore.agent.sample import sample_nodes
+from volstore.api.operator.cluster_admin import BackupSchedule, Past
+from volstore.api.operator.endpoints import operator_routes
 from volstore.backup.archive import BackupMeta, pack
 from volstore.backup.sealed import BackupKeys
-from volstore.cli.restart_plan import risk_of_restarting
+from volstore.cli.operator.restart_plan import risk_of_restarting
 from volstore.core.commands import DeleteNode, MergeVolumes
-from volstore.http.cluster_admin import BackupSchedule, Past
-from volstore.http.endpoints.operator import operator_routes
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
+from volstore.server.sample import sample_nodes
 
 CONFIGURATION = "/v1/operator/raft/configuration"
 
@@ -88,7 +88,7 @@ async def test_a_request_that_the_server_refuses_is_told(server: RecordedServer,
 async def test_a_replacement_waits_for_the_new_ones_vote_before_the_old_one_goes(
     server: RecordedServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("volstore.cli.operator._LOOK_EVERY", 0.001)
+    monkeypatch.setattr("volstore.cli.operator.commands._LOOK_EVERY", 0.001)
     a, c = member("a", "1", leader=True), member("c", "3")
     for found in (members(a, c), members(a, c), members(a, c, member("d", "4", voter=False))):
         server.will_answer("GET", CONFIGURATION, json=found)
@@ -101,7 +101,7 @@ async def test_a_replacement_waits_for_the_new_ones_vote_before_the_old_one_goes
 async def test_a_lost_disk_is_removed_before_its_successor_of_the_same_name(
     server: RecordedServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("volstore.cli.operator._LOOK_EVERY", 0.001)
+    monkeypatch.setattr("volstore.cli.operator.commands._LOOK_EVERY", 0.001)
     a = member("a", "1", leader=True)
     server.will_answer("GET", CONFIGURATION, json=members(a, member("c", "3")))
     server.will_answer("DELETE", "/v1/operator/raft/peer?id=3", text="")
@@ -378,7 +378,7 @@ async def test_a_folder_of_backups_is_watched(cli: Cli, monkeypatch: pytest.Monk
             raise KeyboardInterrupt
         write(names.pop(0), "")
 
-    monkeypatch.setattr("volstore.cli.watching.time", SimpleNamespace(sleep=meanwhile))
+    monkeypatch.setattr("volstore.cli.common.watching.time", SimpleNamespace(sleep=meanwhile))
     shown = await cli("operator", "backup", "list", ".", "-watch", "-sort=name", "-t", "{{range .}}{{.Name}} {{end}}")
     assert (shown.code, shown.stdout) == (130, "\na.snap \na.snap b.snap \n")
 

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 from tests.cli.conftest import Cli, write
 from tests.core.machine import volume
 from tests.http.registry import InProcessRegistry
-from volstore.agent.sample import sample_nodes, try_next
+from volstore.api import history as endpoint
 from volstore.cli import history
 from volstore.core.commands import DeregisterVolume, MergeVolumes
-from volstore.http.endpoints import history as endpoint
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
+from volstore.server.sample import sample_nodes, try_next
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tests.core.attach.test_attachments import managed
 from tests.core.machine import allocation, fingerprint, node, volume
-from volstore.core.attach.commands import ReportAttachments, TargetState, VolumeState
+from volstore.core.attachments.commands import ReportAttachments, TargetState, VolumeState
 from volstore.core.commands import MergeVolumes, PutAllocations, PutNode, SetNodeStatus, UseVolume
 from volstore.core.model import WRITE
 

@@ -6,7 +6,7 @@ import io
 
 import pytest
 
-from volstore.cli.screen import progress
+from volstore.cli.common.terminal import progress
 
 
 class Terminal(io.StringIO):

@@ -13,8 +13,8 @@ import pytest
 from cryptography import x509
 
 from tests.cli.conftest import Result
-from volstore.certificates import names_of, read_certificates
 from volstore.cli import main
+from volstore.tls.certificates import names_of, read_certificates
 
 Cli = Callable[..., Result]
 

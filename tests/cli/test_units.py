@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.units import MAX_INT64, format_duration, parse_duration, parse_size
+from volstore.common.units import MAX_INT64, format_duration, parse_duration, parse_size
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from tests.cli.conftest import write
-from volstore.hcl.volume_text import as_hcl
-from volstore.text import command_line
+from volstore.common.text import command_line
+from volstore.formats.hcl.volume_text import as_hcl
 
 HOSTILE = "a\x9b31m\x9d0;\x7f\u202e\b\f\x1b[2J\U000e0041 ü 日本 😀"
 

@@ -10,7 +10,7 @@ import pytest
 
 from tests.cli.conftest import Cli, read, write
 from tests.cli.recorded import RecordedServer
-from volstore.hcl.volume_file import parse
+from volstore.formats.hcl.volume_file import parse
 
 NO_TOKEN = "no token was given: use -token SECRET or VOLSTORE_TOKEN"
 

@@ -20,7 +20,6 @@ from aiohttp import web
 from tests.cli.recorded import RecordedServer
 from tests.client.conftest import Ask
 from tests.process.agents import free_ports
-from volstore.certificates import Role, create_authority, create_certificate
 from volstore.client import (
     BadAddress,
     BadAnswer,
@@ -33,7 +32,8 @@ from volstore.client import (
     segment,
 )
 from volstore.client.connection import servers_of
-from volstore.revocation import revoke
+from volstore.tls.certificates import Role, create_authority, create_certificate
+from volstore.tls.revocation import revoke
 
 
 def test_our_variables_beat_nomads_and_arguments_beat_both() -> None:

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from volstore.core.commands import AdvanceTime, Command, PutNode, RegisterVolumes
 from volstore.core.fsm import Fsm
 from volstore.core.log_format import Idempotency, Outcome, Stamped, decode_outcome, encode
-from volstore.core.logtime import MAX_STEP
 from volstore.core.model import Allocation, Claim, ControllerInfo, Fingerprint, Node, Plugin, Volume
 from volstore.core.state import State
+from volstore.core.store.logtime import MAX_STEP
 
 SECOND = 10**9
 

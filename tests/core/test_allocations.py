@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from tests.core.claimable import claimable, take
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
-from volstore.core import departures
-from volstore.core.claim_rules import MOST_REFUSED
+from volstore.core.claims.rules import MOST_REFUSED
 from volstore.core.commands import ClaimVolume, DeleteAllocation, PutAllocations, StoreAllocations, TakeClaim
 from volstore.core.model import WRITE, Allocation
 from volstore.core.rules import refused_parts
+from volstore.core.store import tombstones
 
 
 def put(machine: Machine, *allocations: Allocation) -> tuple[int, str]:
@@ -120,7 +120,7 @@ def test_an_allocation_that_changes_its_namespace_leaves_the_list_of_the_old_one
 
 
 def test_below_the_departures_that_are_remembered_any_allocation_may_have_gone(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(departures, "KEPT", 1)
+    monkeypatch.setattr(tombstones, "KEPT", 1)
     machine = Machine()
     put(machine, allocation("a1"), allocation("a2"))
     for id in ("a1", "a2"):

@@ -11,10 +11,10 @@ from tests.core.machine import fingerprint, machine_with_plugin, volume
 from volstore.core.acl.commands import Caller
 from volstore.core.commands import MergeVolumes
 from volstore.core.history.changes import _TOLD, REQUEST
-from volstore.core.merging import APPLIERS
 from volstore.core.model import DatedVolume, Namespace, Volume
-from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.register import APPLIERS
 
 BATCH = tuple(
     volume(f"v{7 * n % 24}", namespace=("default", "b")[n % 2], plugin_id="ppq"[n % 3], external_id="x" * (n % 5))

@@ -10,14 +10,15 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, fingerprint, volume
-from volstore.core import claim_rules, claims
-from volstore.core.claim_counts import ClaimCounts
+from volstore.core.claims import apply as claims
+from volstore.core.claims import rules as claim_rules
+from volstore.core.claims.counts import ClaimCounts
+from volstore.core.claims.holders import is_alive
 from volstore.core.commands import ClaimKey, ClaimVolume, Command, DeleteNode, DetachVolume, PutAllocations, SweepClaims
-from volstore.core.holders import is_alive
 from volstore.core.model import Claim, Volume
-from volstore.core.queries import VolumeQuery, claimants, claimed_nodes
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.volumes.queries import VolumeQuery, claimants, claimed_nodes
 
 NODES = tuple(f"n{number}" for number in range(6))
 IDS = tuple(f"a{number}" for number in range(60))
@@ -123,7 +124,7 @@ def prepared() -> Machine:
 @pytest.mark.parametrize("many", [2, 8, 64])
 @pytest.mark.parametrize("seed", range(4))
 def test_every_byte_is_as_level_1_left_it(monkeypatch: pytest.MonkeyPatch, seed: int, many: int) -> None:
-    for module in ("volstore.core.queries", "volstore.core.volumes"):
+    for module in ("volstore.core.volumes.queries", "volstore.core.volumes.tables"):
         monkeypatch.setattr(f"{module}.MANY", many)
     new, old, asked = prepared(), prepared(), commands(random.Random(seed), 150)
     looked = seed % 2  # whether somebody asks for the bytes each time, or only in the end

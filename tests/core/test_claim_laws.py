@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from tests.core.machine import Machine, allocation, fingerprint, volume
 from tests.core.steps import Step, new_fsm, perform, sequences
-from volstore.agent import leading
+from volstore.api.volumes.views import volume_item
 from volstore.core.acl.commands import PutNamespace
-from volstore.core.claim_rules import READER_ONLY_MODES
+from volstore.core.claims.rules import READER_ONLY_MODES
 from volstore.core.commands import (
     ClaimKey,
     ClaimVolume,
@@ -32,9 +32,9 @@ from volstore.core.commands import (
     UseVolume,
 )
 from volstore.core.model import ACCESS_MODES, READ, RELEASE, SINGLE_NODE_MODES, WRITE, Capability, Claim, Volume
-from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
-from volstore.http.endpoints.volume_views import volume_item
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.server.leader import duties
 
 NODES = ("n1", "n2")
 # Two jobs of which each has an allocation on either node, and one of the same name in another namespace.
@@ -201,7 +201,7 @@ def test_no_claim_gets_stuck_once_its_node_is_gone_and_nothing_runs(mode: str, c
         machine.do(_reported(id, "lost"))
     machine.measured().pass_(3_660)
     for _ in range(2):  # one sweep takes the nodes, the next one the rest
-        for found in leading.abandoned(machine.state, 3_600, 100):
+        for found in duties.abandoned(machine.state, 3_600, 100):
             machine.done(found)
     assert not any(found.in_use for found in machine.state.volumes(VolumeQuery()))
     assert list(machine.state.claimed_node_ids()) == []

@@ -10,7 +10,7 @@ from tests.core.claimable import claimable, held, release, set_status, take
 from tests.core.machine import allocation, fingerprint, volume
 from volstore.core.commands import ClaimVolume, DeleteAllocation, PutAllocations, ReleaseClaim, TakeClaim, UseVolume
 from volstore.core.model import ACCESS_MODES, READ, RELEASE, WRITE, Claim, Namespace
-from volstore.core.queries import VolumeQuery
+from volstore.core.volumes.queries import VolumeQuery
 
 
 @pytest.mark.parametrize("mode", ACCESS_MODES)

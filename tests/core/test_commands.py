@@ -8,9 +8,9 @@ import pytest
 from tests.core.machine import Machine, machine_with_plugin, node, volume
 from volstore.core.commands import PutNode, RegisterVolumes
 from volstore.core.events import VolumeChanged
-from volstore.core.levels import LEVEL
 from volstore.core.log_format import Stamped, UnknownCommand, encode
 from volstore.core.model import MountOptions
+from volstore.core.store.levels import LEVEL
 
 SECRETIVE = volume(secrets={"password": "xyzzy"}, mount_options=MountOptions("ext4", ("password=xyzzy",)))
 

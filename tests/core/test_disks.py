@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from volstore.core.model import Claim, Key, Volume
-from volstore.core.queries import VolumeIndex
+from volstore.core.volumes.queries import VolumeIndex
 
 IDS, DISKS, PLUGINS = ("a", "b", "c", "d"), ("", "x", "y"), ("p", "q")
 CLAIM = {"alloc": Claim(allocation_id="alloc", node_id="node", mode=0)}

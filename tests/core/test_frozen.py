@@ -5,8 +5,8 @@ from __future__ import annotations
 import gc
 
 from volstore.core.commands import RegisterVolumes
-from volstore.core.frozen import Frozen
 from volstore.core.model import Volume
+from volstore.core.store.frozen import Frozen
 
 
 def kinds(base: type[Frozen]) -> set[type[Frozen]]:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import SECOND, Machine, machine_with_plugin, volume
-from volstore.core import idempotency
 from volstore.core.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.log_format import Idempotency
+from volstore.core.store import idempotency
 
 KEY = Idempotency("anonymous", "k", b"hash")
 REGISTER = RegisterVolumes("default", (volume(),))

@@ -16,15 +16,15 @@ from msgspec.structs import replace
 
 from tests.core.answers import QUERIES, VOLUME_QUERIES, expected_list, rows
 from tests.core.steps import PLUGIN_IDS, Step, new_fsm, perform, sequences
-from volstore.core import departures, idempotency
 from volstore.core.commands import AdvanceTime
 from volstore.core.fsm import Fsm
 from volstore.core.history.table import Histories
 from volstore.core.log_format import Stamped, decode_outcome
-from volstore.core.logtime import MAX_STEP
 from volstore.core.model import Fingerprint
 from volstore.core.state import State
-from volstore.core.tables import Table
+from volstore.core.store import idempotency, tombstones
+from volstore.core.store.logtime import MAX_STEP
+from volstore.core.store.tables import Table
 
 pytestmark = pytest.mark.timeout(600)  # time to shrink a failing sequence to the shortest that fails
 ROOT = Path(__file__).parents[2]
@@ -44,7 +44,7 @@ def content(fsm: Fsm) -> bytes:
 def _small_limits() -> Iterator[None]:
     """Limits that a short sequence reaches."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(departures, "KEPT", 4)
+        patch.setattr(tombstones, "KEPT", 4)
         patch.setattr(idempotency, "FORGOTTEN_AT_ONCE", 1)
         yield
 

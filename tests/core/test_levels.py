@@ -25,7 +25,7 @@ from volstore.core.acl.commands import (
 )
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import MethodConfig
-from volstore.core.attach.commands import DrainNode, FenceNode, PutManagedNode
+from volstore.core.attachments.commands import DrainNode, FenceNode, PutManagedNode
 from volstore.core.command_levels import CAME_AT, level_of
 from volstore.core.commands import (
     AdoptLevel,
@@ -51,13 +51,13 @@ from volstore.core.commands import (
 from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import PutHostVolume
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.levels import LEVEL, Known, lacking, too_old
 from volstore.core.log_format import Stamped, UnknownCommand
 from volstore.core.model import NodeInfo
 from volstore.core.nodes.commands import PutNodePool, ReportNode, SetEligibility, UpdateDrain
 from volstore.core.nodes.rows import Drain, FullFingerprint, NodePool, ReportedNode
-from volstore.core.snapshot import MAGIC
 from volstore.core.state import State
+from volstore.core.store.levels import LEVEL, Known, lacking, too_old
+from volstore.core.store.snapshot import MAGIC
 
 OLD = Known("s1", {"version": "0.1.0", "level": "8"})
 NEW = Known("s2", {"version": "0.2.0", "level": "9"})
@@ -144,7 +144,12 @@ FIFTH_LEVEL = {
 
 def at(monkeypatch: pytest.MonkeyPatch, kind: type, level: int) -> None:
     """Have `kind` be a command that came with `level`, in a build of that level."""
-    for module in ("volstore.core.levels", "volstore.core.log_format", "volstore.core.fsm", "volstore.core.snapshot"):
+    for module in (
+        "volstore.core.store.levels",
+        "volstore.core.log_format",
+        "volstore.core.fsm",
+        "volstore.core.store.snapshot",
+    ):
         monkeypatch.setattr(f"{module}.LEVEL", level)
     monkeypatch.setitem(CAME_AT, kind, level)
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.core.machine import Machine, claim, fingerprint, machine_with_plugin, volume
 from volstore.core.model import Key, Namespace
-from volstore.core.queries import VolumeQuery
+from volstore.core.volumes.queries import VolumeQuery
 
 
 def prepared() -> Machine:

@@ -9,9 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.core.machine import SECOND, Machine, node, volume
-from volstore.agent import timekeeping
-from volstore.agent.timekeeping import LogClock, is_due
-from volstore.core import idempotency
+from volstore.api.acl.views import token_view
 from volstore.core.acl.commands import PutAclToken
 from volstore.core.commands import (
     AdvanceTime,
@@ -23,10 +21,12 @@ from volstore.core.commands import (
     SetNodeStatus,
     SweepNode,
 )
-from volstore.core.idempotency import Remembered
 from volstore.core.log_format import Idempotency
-from volstore.core.logtime import MAX_STEP, TICK_EVERY
-from volstore.http.endpoints.acl_views import token_view
+from volstore.core.store import idempotency
+from volstore.core.store.idempotency import Remembered
+from volstore.core.store.logtime import MAX_STEP, TICK_EVERY
+from volstore.server.leader import timekeeping
+from volstore.server.leader.timekeeping import LogClock, is_due
 
 YEARS = 10 * 365 * 86_400 * SECOND
 HOUR, DAY = 3600 * SECOND, 86_400 * SECOND

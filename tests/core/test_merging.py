@@ -15,8 +15,8 @@ from volstore.core.commands import (
     UpdateVolumes,
     UseVolume,
 )
-from volstore.core.merging import check_merge, size
 from volstore.core.model import WRITE, Capability, DatedVolume, MountOptions, Topology, TopologyRequest, Volume, dates
+from volstore.core.volumes.register import check_merge, size
 
 WRITER = Capability("single-node-writer", "file-system")
 READER = Capability("multi-node-reader-only", "file-system")

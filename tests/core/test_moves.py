@@ -7,10 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from tests.core.machine import Machine, claim, fingerprint, machine_with_plugin, volume
-from volstore.core import departures
 from volstore.core.commands import DeleteNode, DeregisterVolume, SetNodeStatus
-from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
+from volstore.core.store import tombstones
+from volstore.core.volumes.queries import VolumeQuery
 
 ALL = VolumeQuery()
 DEFAULT = VolumeQuery("default")
@@ -148,7 +148,7 @@ def test_an_index_of_the_future_has_not_come() -> None:
 
 
 def test_below_the_departures_that_are_remembered_everything_may_have_moved(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(departures, "KEPT", 2)
+    monkeypatch.setattr(tombstones, "KEPT", 2)
     machine = prepared()
     for _ in range(3):
         machine.register(volume("x"))
@@ -167,13 +167,13 @@ def test_below_the_departures_that_are_remembered_everything_may_have_moved(monk
 
 def test_as_many_departures_are_remembered_as_promised() -> None:
     machine = machine_with_plugin()
-    machine.register(*(volume(f"v{number:05d}") for number in range(departures.KEPT + 1)))
+    machine.register(*(volume(f"v{number:05d}") for number in range(tombstones.KEPT + 1)))
     start = machine.state.index
-    for number in range(departures.KEPT):
+    for number in range(tombstones.KEPT):
         machine.do(DeregisterVolume("default", f"v{number:05d}"))
     assert machine.state.departures.floor == 0
     assert machine.state.volume_moved_since("default", "v00000", start)
     assert not machine.state.volume_moved_since("default", "none", 1)
-    machine.do(DeregisterVolume("default", f"v{departures.KEPT:05d}"))
+    machine.do(DeregisterVolume("default", f"v{tombstones.KEPT:05d}"))
     assert machine.state.departures.floor == start + 1
     assert not machine.state.volume_moved_since("default", "none", start + 1)

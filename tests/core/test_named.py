@@ -9,7 +9,7 @@ import pytest
 from tests.core.machine import volume
 from volstore.core import named
 from volstore.core.acl.commands import PutClusterKeys
-from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, NoteRecoveryV2, ReportHost, VolumeState
+from volstore.core.attachments.commands import ConfirmHosts, NoteRecovery, NoteRecoveryV2, ReportHost, VolumeState
 from volstore.core.commands import (
     AdoptLevel,
     AdvanceTime,
@@ -21,8 +21,8 @@ from volstore.core.commands import (
     NoteLeader,
     RegisterVolumes,
 )
-from volstore.core.frozen import Frozen
 from volstore.core.named import named_in
+from volstore.core.store.frozen import Frozen
 
 OF_THE_CLUSTER = {AdoptLevel, AdvanceTime, BoundHistory, ConfirmHosts, NoteRecovery, NoteRecoveryV2, PutClusterKeys}
 

@@ -6,6 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
+from volstore.api.volumes.restore import _registering
+from volstore.core.claims.access_modes import is_used_as_stored
 from volstore.core.command_levels import level_of, older_form
 from volstore.core.commands import (
     BoundHistory,
@@ -22,8 +24,6 @@ from volstore.core.commands import (
 from volstore.core.history.reading import as_of
 from volstore.core.history.table import HistoryBounds
 from volstore.core.model import READ, READY_TO_FREE, WRITE, Capability, shown_modes
-from volstore.core.modes_of_use import is_used_as_stored
-from volstore.http.endpoints.volume_restore import _registering
 
 ONE, MANY = Capability("single-node-writer", "file-system"), Capability("multi-node-multi-writer", "file-system")
 READERS = Capability("multi-node-reader-only", "file-system")

@@ -6,10 +6,10 @@ import random
 
 import pytest
 
-from volstore.core import recent
 from volstore.core.model import Allocation, Plugin, Volume
-from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
+from volstore.core.store import recent
+from volstore.core.volumes.queries import VolumeQuery
 
 
 def answers(state: State, index: int) -> list[bool]:

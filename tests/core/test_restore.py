@@ -9,12 +9,12 @@ from hashlib import sha256
 import pytest
 
 from tests.core.machine import SECOND, Machine, volume
-from volstore.core import staging
+from volstore.core.backups import upload
 from volstore.core.commands import AbandonRestore, BeginRestore, CommitRestore, RestorePiece
 from volstore.core.events import Restored
 from volstore.core.fsm import Fsm
 from volstore.core.log_format import Outcome
-from volstore.core.snapshot import Reader
+from volstore.core.store.snapshot import Reader
 
 
 def backup_of(machine: Machine) -> bytes:
@@ -151,7 +151,7 @@ def test_an_abandoned_or_forgotten_restore_leaves_nothing_behind() -> None:
     machine.done(AbandonRestore("r"))
     assert not staged(machine)
     stage(machine, data)
-    machine.clock += staging.KEPT_FOR
+    machine.clock += upload.KEPT_FOR
     machine.report("n2")
     assert not staged(machine)
     assert machine.do(CommitRestore("r")).status == 409
@@ -166,7 +166,7 @@ def test_a_backup_with_a_restore_under_way_restores_without_it() -> None:
 
 
 def test_pieces_show_nothing_of_what_they_hold() -> None:
-    assert "secret" not in repr(RestorePiece("r", 1, b"secret")) + repr(staging.Piece(id="r", number=1, data=b"secret"))
+    assert "secret" not in repr(RestorePiece("r", 1, b"secret")) + repr(upload.Piece(id="r", number=1, data=b"secret"))
 
 
 def test_rows_are_loaded_as_their_pieces_come_wherever_these_are_cut() -> None:

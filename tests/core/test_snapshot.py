@@ -10,11 +10,11 @@ import pytest
 from tests.core.machine import SECOND, Machine, claim, machine_with_plugin, volume
 from volstore.core.commands import DeleteNode, DeregisterVolume, RegisterVolumes
 from volstore.core.fsm import Fsm
-from volstore.core.levels import LEVEL
 from volstore.core.log_format import Idempotency
 from volstore.core.model import Allocation
-from volstore.core.snapshot import MAGIC, PIECE_BYTES, Header, Trailer
 from volstore.core.state import State
+from volstore.core.store.levels import LEVEL
+from volstore.core.store.snapshot import MAGIC, PIECE_BYTES, Header, Trailer
 
 
 def full_machine() -> Machine:

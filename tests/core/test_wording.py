@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tests.core.attach.test_attachments import call, end, fleet, given_up, managed, release, report, take, the
 from tests.core.machine import allocation, volume
-from volstore.core.attach.commands import DrainNode, FenceNode
+from volstore.core.attachments.commands import DrainNode, FenceNode
 from volstore.core.commands import DeleteNode, DeregisterVolume, PutAllocations, SetNodeStatus, UseVolume
 from volstore.core.model import WRITE, Topology
 from volstore.core.wording import for_people

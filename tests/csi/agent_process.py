@@ -16,13 +16,13 @@ from pathlib import Path
 import msgspec
 
 from tests.csi.driver import write_whole
-from volstore.node import agent as node_agent
-from volstore.node.agent import Agent
-from volstore.node.host import Host, read_boot_id
-from volstore.node.journal import Journal
-from volstore.node.paths import Paths, VolumeKey
-from volstore.node.plugins import Plugins, PluginSettings
-from volstore.node.record import Record
+from volstore.node.host.host import Host, read_boot_id
+from volstore.node.plugins.plugins import Plugins, PluginSettings
+from volstore.node.reconcile import reconciler
+from volstore.node.reconcile.paths import Paths, VolumeKey
+from volstore.node.reconcile.reconciler import Agent
+from volstore.node.reconcile.record import Record
+from volstore.node.reconcile.record_store import Journal
 from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
 
 _IN_MOVED_TO = 0x80
@@ -37,7 +37,7 @@ class AgentSettings(msgspec.Struct, kw_only=True):
     call_seconds: float = 5.0
     clean_apart_seconds: float = 0.3
     late_seconds: float = 0.5
-    report_apart_seconds: float = node_agent.REPORT_APART_SECONDS
+    report_apart_seconds: float = reconciler.REPORT_APART_SECONDS
     boot_id: str = ""
     die_at_write: int = 0
     die_after_write: bool = False
@@ -135,7 +135,7 @@ async def run(settings: AgentSettings) -> None:
         }
         return Plugins(chosen, on_change)
 
-    node_agent.REPORT_APART_SECONDS = settings.report_apart_seconds
+    reconciler.REPORT_APART_SECONDS = settings.report_apart_seconds
     agent = Agent(
         Host(Paths(settings.base)),
         DyingJournal(settings.state, settings),

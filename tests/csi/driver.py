@@ -21,9 +21,9 @@ from typing import Any
 
 import msgspec
 
-from volstore.node import mountinfo, syscalls
-from volstore.plugin_dir.plugin import DirPlugin
-from volstore.plugin_dir.serving import Answer, Refusal, serve
+from volstore.csi.dir_plugin.plugin import DirPlugin
+from volstore.csi.dir_plugin.serving import Answer, Refusal, serve
+from volstore.linux import mountinfo, syscalls
 
 SECRET = "correct horse battery staple"
 """The secret that `needs_secret` requires."""

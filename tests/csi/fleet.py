@@ -19,15 +19,15 @@ from tests.csi.driver import SECRET, Fault, Settings, alone_with, write_whole
 from tests.csi.world import DRIVER, PLUGIN, remove_tree, until
 from tests.forked import Forked, Program
 from tests.process.agents import Agent, agents
-from volstore.cli import node_agent
+from volstore.cli.attachments import node_agent
 from volstore.client import ClientError, Connection, SyncClient
-from volstore.node import mountinfo, syscalls
-from volstore.node.mountinfo import MountTable
-from volstore.node.paths import Paths, VolumeKey
+from volstore.linux import mountinfo, syscalls
+from volstore.linux.mountinfo import MountTable
+from volstore.node.reconcile.paths import Paths, VolumeKey
 
 Process = Forked | subprocess.Popen[bytes]
 _AGENT = Program("volstore.node", ("volstore.node.daemon",))
-_COMMAND = Program("volstore", ("volstore.cli.mount", "volstore.units"))
+_COMMAND = Program("volstore", ("volstore.cli.attachments.mount", "volstore.common.units"))
 SERVER_FLAGS = ("--min-heartbeat-ttl", "1s", "--heartbeat-grace", "1s")
 
 

@@ -14,9 +14,9 @@ from tests import chance
 from tests.csi.fleet import Fleet, Host
 from tests.csi.world import PLUGIN, loops_below
 from tests.forked import Program
-from volstore.node import mountinfo
-from volstore.node.mountinfo import MountTable
-from volstore.node.paths import VolumeKey
+from volstore.linux import mountinfo
+from volstore.linux.mountinfo import MountTable
+from volstore.node.reconcile.paths import VolumeKey
 
 _BOOT = """
 mount --bind "$1" "$2" && mount --bind "$3" /proc/sys/kernel/random/boot_id && echo booted && exec sleep infinity

@@ -22,15 +22,17 @@ from tests import forked
 from tests.csi.agent_process import AgentSettings
 from tests.csi.driver import Fault, Settings, alone_with, write_whole
 from tests.forked import Forked, Program
-from volstore.node import mountinfo, syscalls
-from volstore.node.paths import Paths, VolumeKey
+from volstore.linux import mountinfo, syscalls
+from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.work import Attachment, Claim, HostReport, Operation, Revoked, Work
 
 PLUGIN = "dirs"
 PATIENCE_SECONDS = 60.0
 
-DRIVER = Program("tests.csi.driver", ("msgspec", "volstore.plugin_dir.plugin", "volstore.plugin_dir.serving"))
-_AGENT = Program("tests.csi.agent_process", ("volstore.node.agent", "volstore.node.plugins", DRIVER.module))
+DRIVER = Program("tests.csi.driver", ("msgspec", "volstore.csi.dir_plugin.plugin", "volstore.csi.dir_plugin.serving"))
+_AGENT = Program(
+    "tests.csi.agent_process", ("volstore.node.reconcile.reconciler", "volstore.node.plugins.plugins", DRIVER.module)
+)
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 

@@ -21,17 +21,17 @@ import yaml
 
 from tests.core.attach.test_attachments import fleet
 from tests.http.cluster_admin import ONE_NODE
-from volstore.agent.config import load
-from volstore.certificates import create_authority
-from volstore.core.errors import ApiError
+from volstore.api.attachments import health
+from volstore.api.operator.endpoints import operator_routes
+from volstore.api.operator.metrics import metrics_route
 from volstore.core.state import State
-from volstore.http import host_health
-from volstore.http.endpoints.metrics import metrics_route
-from volstore.http.endpoints.operator import operator_routes
+from volstore.core.store.errors import ApiError
 from volstore.http.server.metrics import Figures, as_text, families
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.http.server.router import API, Router
 from volstore.node.settings import DEFAULT_SOCKET
+from volstore.server.config.config import load
+from volstore.tls.certificates import create_authority
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 ROUTER = Router((*API, *operator_routes(ONE_NODE), metrics_route(list)))
@@ -142,7 +142,7 @@ def series() -> set[str]:
     figures = Figures(RequestFigures(), certificate_expires=1.0)
     figures.requests.answered(None, "GET", 200, 0.1)
     text = as_text(families(replace(ONE_NODE.node(), last_backup=1.0), State(), 0, figures)).decode()
-    text += as_text(host_health.families(fleet().state, host_health.Flapping())).decode()
+    text += as_text(health.families(fleet().state, health.Flapping())).decode()
     return set(re.findall(r"^(?:# TYPE )?(volstore_[a-z_]+)", text, re.MULTILINE))
 
 

@@ -13,7 +13,7 @@ from typing import IO
 import pytest
 
 from tests.deploy.machines import ROOT, Machines, NoMachines
-from volstore.drill.namespaces import missing
+from volstore.drill.targets.namespaces import missing
 
 GUIDE = ROOT / "deploy/README.md"
 WALKED = ["A new cluster", "Backups", "One more machine"]

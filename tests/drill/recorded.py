@@ -14,11 +14,11 @@ from typing import Any
 
 import msgspec
 
-from volstore.drill.local import LocalTarget
 from volstore.drill.progress import Progress
 from volstore.drill.record import Kind, Request, Result
 from volstore.drill.run import rehearse
 from volstore.drill.scenario import LoadSettings, find
+from volstore.drill.targets.local import LocalTarget
 
 FILE = Path(__file__).with_name("recorded.json")
 _DEFAULTS = {field.name: field.default for field in fields(Request)}

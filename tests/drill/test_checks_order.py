@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.drill.histories import FRESH, ORDER, History, holds
-from volstore.drill.checks import STALE_SLACK
+from volstore.drill.checks.promises import STALE_SLACK
 from volstore.drill.record import Absence
 
 # Indexes go back in time.

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.drill.histories import KEPT, LINEARIZABLE, ONCE, SAME, History, holds
-from volstore.drill import shrinking
-from volstore.drill.final_state import Final
+from volstore.drill.checks import shrinking
+from volstore.drill.checks.final_state import Final
 from volstore.drill.record import Kind
 
 # A write that was acknowledged is gone.

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from volstore.drill.cleanup import PREFIX, Place, in_memory, remove_leftovers, remove_namespace
+from volstore.drill.targets.cleanup import PREFIX, Place, in_memory, remove_leftovers, remove_namespace
 
 pytestmark = pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="mounts and namespaces need root")

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from volstore.drill.cluster_file import ClusterFile, read
-from volstore.drill.target import Fault, FaultKind, TargetError, TargetNode
+from volstore.drill.targets.cluster_file import ClusterFile, read
+from volstore.drill.targets.target import Fault, FaultKind, TargetError, TargetNode
 
 GOOD = """
 command_timeout = "10s"

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.process.agents import until
-from volstore.drill.commands import run
-from volstore.drill.target import TargetError
-from volstore.drill.watchdog import Watchdog
+from volstore.drill.faults.watchdog import Watchdog
+from volstore.drill.targets.commands import run
+from volstore.drill.targets.target import TargetError
 
 
 def gone(pid: int) -> bool:
@@ -100,7 +100,7 @@ def test_a_watchdog_that_has_ended_lets_nothing_more_be_broken() -> None:
 def test_a_healing_that_fails_is_tried_again_and_then_told_of(tmp_path: Path) -> None:
     tries = tmp_path / "tries"
     messages = json.dumps({"id": 1, "heal": [["sh", "-c", f"echo x >>{tries}; echo unreachable; exit 1"]]})
-    command = [sys.executable, "-m", "volstore.drill.watchdog", "10"]
+    command = [sys.executable, "-m", "volstore.drill.faults.watchdog", "10"]
     ended = subprocess.run(command, input=messages + "\n", capture_output=True, text=True, check=False)
     assert ended.returncode == 1
     assert "NOT HEALED" in ended.stderr

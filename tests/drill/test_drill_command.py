@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from volstore.cli import main
-from volstore.drill import namespaces
-from volstore.drill.cleanup import PREFIX, remove_leftovers
+from volstore.drill.targets import namespaces
+from volstore.drill.targets.cleanup import PREFIX, remove_leftovers
 
 pytestmark = pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 LIMIT = 110.0

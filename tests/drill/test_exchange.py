@@ -11,7 +11,7 @@ import pytest
 from tests.process.agents import free_ports
 from volstore.drill.exchange import Answer, Exchange, outcome_of
 from volstore.drill.record import Kind, Outcome
-from volstore.drill.target import Access
+from volstore.drill.targets.target import Access
 
 SILENT = Answer(None, error="no answer")
 NEVER_SENT = Answer(None, error="refused", sent=False)

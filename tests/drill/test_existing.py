@@ -17,12 +17,12 @@ import pytest
 from tests.drill.operated import Cluster, operated
 from tests.process.agents import until
 from volstore.drill.exchange import Exchange
-from volstore.drill.existing import ExistingTarget
 from volstore.drill.health import wait_until_healthy
 from volstore.drill.progress import Progress
 from volstore.drill.run import rehearse
 from volstore.drill.scenario import LoadSettings, Objective, Scenario, Step
-from volstore.drill.target import Access, Fault, FaultKind, TargetError, TargetNode
+from volstore.drill.targets.existing import ExistingTarget
+from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetNode
 from volstore.drill.volumes import NAMESPACE
 
 LENIENT = Objective(10.0, 10.0, 0, "machines of tests are slow")

@@ -16,16 +16,17 @@ from typing import ClassVar
 
 import pytest
 
-from volstore.drill import faults_clock, namespaces
-from volstore.drill.cleanup import Place
-from volstore.drill.faults_disk import LogDiskFull, SlowDisk, SmallDisk, no_strace
-from volstore.drill.faults_network import Flap, OneWay, Partition, SlowLink
-from volstore.drill.faults_operator import AddressChange, DiskWentBack, Operator
-from volstore.drill.local import LocalTarget
-from volstore.drill.local_node import LocalNode
-from volstore.drill.namespaces import Network
-from volstore.drill.packages import provide
-from volstore.drill.target import Access, Fault, FaultKind, TargetError, TargetNode
+from volstore.drill.faults import clock
+from volstore.drill.faults.disk import LogDiskFull, SlowDisk, SmallDisk, no_strace
+from volstore.drill.faults.network import Flap, OneWay, Partition, SlowLink
+from volstore.drill.faults.operator import AddressChange, DiskWentBack, Operator
+from volstore.drill.faults.packages import provide
+from volstore.drill.targets import namespaces
+from volstore.drill.targets.cleanup import Place
+from volstore.drill.targets.local import LocalTarget
+from volstore.drill.targets.local_server import LocalNode
+from volstore.drill.targets.namespaces import Network
+from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetNode
 
 NO_NETWORK = namespaces.missing()
 NETWORK = pytest.mark.skipif(NO_NETWORK is not None, reason=NO_NETWORK or "")
@@ -334,14 +335,14 @@ async def test_a_node_that_has_just_ended_can_be_killed(tmp_path: Path) -> None:
 def test_a_clock_jumps_without_the_monotonic_one(tmp_path: Path) -> None:
     if os.geteuid() == 0:
         provide([FaultKind.CLOCK_JUMP])
-    if faults_clock.library() is None:
+    if clock.library() is None:
         pytest.skip("there is no libfaketime")
     file = tmp_path / "clock"
     file.write_text("+7200\n")
     before = time.monotonic()
     shown = subprocess.run(
         [sys.executable, "-c", "import time; print(time.time(), time.monotonic())"],
-        env={**os.environ, **faults_clock.environment(file)},
+        env={**os.environ, **clock.environment(file)},
         capture_output=True,
         text=True,
         check=True,

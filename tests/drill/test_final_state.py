@@ -6,9 +6,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from volstore.drill.checks.final_state import read_finals
 from volstore.drill.exchange import Answer, Exchange
-from volstore.drill.final_state import read_finals
-from volstore.drill.target import Access, TargetNode
+from volstore.drill.targets.target import Access, TargetNode
 
 
 @pytest.mark.parametrize("failure", [Answer(None, error="no connection", sent=False), Answer(503)])

@@ -8,14 +8,14 @@ from pathlib import Path
 
 from tests.drill.recorded import recorded
 from tests.http.cluster_admin import ONE_NODE
-from volstore.certificates import create_authority
 from volstore.core.state import State
-from volstore.drill import cluster_file
 from volstore.drill.report import summary
 from volstore.drill.scenario import find, read, shipped
-from volstore.drill.target import FaultKind
+from volstore.drill.targets import cluster_file
+from volstore.drill.targets.target import FaultKind
 from volstore.http.server.metrics import Figures, families
 from volstore.http.server.request_metrics import RequestFigures
+from volstore.tls.certificates import create_authority
 
 GUIDE = (Path(__file__).parents[2] / "deploy" / "drills" / "README.md").read_text(encoding="utf-8")
 

@@ -7,9 +7,9 @@ from pathlib import Path
 from tests.http.conftest import Api
 from tests.http.conftest import api as api
 from tests.process.agents import until
-from volstore.drill.faults_herd import Herd
-from volstore.drill.local_node import LocalNode
-from volstore.drill.target import Fault, FaultKind, TargetNode
+from volstore.drill.faults.herd import Herd
+from volstore.drill.targets.local_server import LocalNode
+from volstore.drill.targets.target import Fault, FaultKind, TargetNode
 
 
 async def test_a_herd_watches_at_a_node_that_answers_until_it_is_healed(api: Api, tmp_path: Path) -> None:

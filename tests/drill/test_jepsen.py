@@ -10,10 +10,10 @@ import pytest
 
 from tests.drill.recorded import recorded
 from tests.drill.test_linearizability import GOOD
-from volstore.drill.checks import operations_by_volume
-from volstore.drill.history import writes
+from volstore.drill.checks.history import writes
+from volstore.drill.checks.linearizability import Operation, linearizable, register
+from volstore.drill.checks.promises import operations_by_volume
 from volstore.drill.jepsen import edn, main
-from volstore.drill.linearizability import Operation, linearizable, register
 from volstore.drill.record import Recording
 
 _EVENT = re.compile(r"\{:process (\d+), :type :(invoke|ok|info), :f :(read|write), :value (nil|:absent|\".*\")\}")

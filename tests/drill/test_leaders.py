@@ -10,7 +10,7 @@ from tests.process.agents import until
 from volstore.drill.exchange import Exchange
 from volstore.drill.leaders import Leaders
 from volstore.drill.record import Event
-from volstore.drill.target import Access, TargetNode
+from volstore.drill.targets.target import Access, TargetNode
 
 
 @dataclass

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from volstore.drill.linearizability import Operation, TooManyStates, linearizable, register
+from volstore.drill.checks.linearizability import Operation, TooManyStates, linearizable, register
 
 
 def write(start: float, end: float | None, value: object) -> Operation:

@@ -18,16 +18,16 @@ import pytest
 
 from tests.drill.histories import ANY, KEPT, LINEARIZABLE, ORDER
 from tests.process.agents import Agent, agents, until
-from volstore.core.idempotency import CAPACITY, KEPT_FOR
-from volstore.drill.checks import judge
+from volstore.core.store.idempotency import CAPACITY, KEPT_FOR
+from volstore.drill.checks.final_state import read_finals
+from volstore.drill.checks.outage import outages
+from volstore.drill.checks.promises import judge
 from volstore.drill.exchange import Answer, Exchange
-from volstore.drill.final_state import read_finals
 from volstore.drill.health import wait_until_healthy
 from volstore.drill.load import FIRST_WRITES, WRITES_PER_SECOND, Load, LoadFailed
-from volstore.drill.outage import outages
 from volstore.drill.record import Event, Kind, Outcome, Recording
 from volstore.drill.scenario import LoadSettings
-from volstore.drill.target import Access, TargetNode
+from volstore.drill.targets.target import Access, TargetNode
 from volstore.drill.volumes import NAMESPACE, prepare, remove_volumes, volume_body
 
 

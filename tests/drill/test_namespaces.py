@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.process.agents import until
-from volstore.drill import namespaces
-from volstore.drill.namespaces import Network, run
-from volstore.drill.target import TargetError
+from volstore.drill.targets import namespaces
+from volstore.drill.targets.namespaces import Network, run
+from volstore.drill.targets.target import TargetError
 
 
 async def test_a_command_that_is_cancelled_while_it_is_given_its_input_gets_all_of_it(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.drill.outage import outages
+from volstore.drill.checks.outage import outages
 from volstore.drill.record import Absence, Event, Kind, Outage, Outcome, Request
 
 KILL = Event(10.0, "fault", "kill of s1", "s1")

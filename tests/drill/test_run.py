@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from volstore.drill.conclusion import Recovery, carried_out, healthy_again
-from volstore.drill.local import LocalTarget
+from volstore.drill.checks.conclusion import Recovery, carried_out, healthy_again
 from volstore.drill.progress import Progress
 from volstore.drill.run import possible, rehearse
 from volstore.drill.scenario import Gauntlet, LoadSettings, Objective, Scenario, Step
-from volstore.drill.target import Fault, FaultKind, TargetError
+from volstore.drill.targets.local import LocalTarget
+from volstore.drill.targets.target import Fault, FaultKind, TargetError
 
 pytestmark = pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 LENIENT = Objective(None, None, None, "machines of tests are slow")

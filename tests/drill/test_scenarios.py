@@ -12,7 +12,7 @@ import pytest
 
 from volstore.drill.record import Kind
 from volstore.drill.scenario import Scenario, ScenarioError, find, read, shipped
-from volstore.drill.target import FaultKind
+from volstore.drill.targets.target import FaultKind
 
 TREE = Path(__file__).parents[2]
 OBJECTIVE = '[objective]\nwhy = "as it is a test"\n'

@@ -6,10 +6,10 @@ from random import Random
 
 import pytest
 
+from volstore.common.quorum import may_fail
 from volstore.drill.scenario import Gauntlet, LoadSettings, Objective, Scenario, Step
 from volstore.drill.selection import chosen, draw, fault_of, why_impossible
-from volstore.drill.target import FaultKind
-from volstore.quorum import may_fail
+from volstore.drill.targets.target import FaultKind
 
 FIVE = ["s1", "s2", "s3", "s4", "s5"]
 GAUNTLET = Gauntlet(tuple(FaultKind), 1.0, 6.0, 5)

@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from volstore.hcl.volume_file import VolumeFileError, parse
-from volstore.http.endpoints.volume_views import AttachedVolumeView, ClaimedVolumeView
+from volstore.api.volumes.views import AttachedVolumeView, ClaimedVolumeView
+from volstore.formats.hcl.volume_file import VolumeFileError, parse
 
 VOLUME = {
     "ID": "v",

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.hcl import json_form, parser
-from volstore.hcl.tree import DEEPEST, HclError, Item, Number, Value
-from volstore.hcl.volume_file import VolumeFileError, parse
+from volstore.formats.hcl import json_form, parser
+from volstore.formats.hcl.tree import DEEPEST, HclError, Item, Number, Value
+from volstore.formats.hcl.volume_file import VolumeFileError, parse
 
 
 def simple(value: Value) -> Any:

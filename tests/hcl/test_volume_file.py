@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.cli.recorded import meaning, steps
-from volstore.cli.sample_volume import SAMPLE_HCL, SAMPLE_JSON
-from volstore.hcl import volume_file
-from volstore.hcl.volume_file import VolumeFileError, register_body
+from volstore.cli.volumes.samples import SAMPLE_HCL, SAMPLE_JSON
+from volstore.formats.hcl import volume_file
+from volstore.formats.hcl.volume_file import VolumeFileError, register_body
 
 START = 'type = "csi"\nid = "v"\n'
 CASES = Path(__file__).parents[1] / "cases"

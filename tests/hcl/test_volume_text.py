@@ -8,9 +8,9 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.hcl import volume_text
-from volstore.hcl.api_json import definition
-from volstore.hcl.volume_file import parse
+from volstore.formats.hcl import volume_text
+from volstore.formats.hcl.api_json import definition
+from volstore.formats.hcl.volume_file import parse
 
 FULL = {
     "ID": "db1",

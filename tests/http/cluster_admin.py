@@ -6,8 +6,8 @@ import time
 from dataclasses import replace
 
 from tests.http.registry import SERVER
-from volstore.core.errors import ApiError
-from volstore.http.cluster_admin import LeadershipMoved, NewPeer, NodeView, Past, PeerView, Reach
+from volstore.api.operator.cluster_admin import LeadershipMoved, NewPeer, NodeView, Past, PeerView, Reach
+from volstore.core.store.errors import ApiError
 
 NODE = NodeView(
     name="server1",

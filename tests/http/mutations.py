@@ -3,7 +3,7 @@
     python -m tests.http.mutations [--requests 1000000] [--seed N]
 
 If a server interprets a request differently from the proxy before it, one client's request can pass for another's. The
-fast path (volstore/http/server/plain_requests.py) leaves unusual requests to aiohttp. So for each request that it
+fast path (volstore/http/wire/fast_path.py) leaves unusual requests to aiohttp. So for each request that it
 takes, aiohttp's parser must read the same method, target, headers and body, as one request, and go on after it.
 """
 
@@ -22,7 +22,7 @@ from aiohttp.http import HttpRequestParser
 from aiohttp.http_exceptions import HttpProcessingError
 
 from tests.bench.bodies import as_go_sends_it
-from volstore.http.server.plain_requests import PlainReader, PlainRequest
+from volstore.http.wire.fast_path import PlainReader, PlainRequest
 
 _BODY = as_go_sends_it("db")
 SENT = (

@@ -7,18 +7,18 @@ import math
 import time
 from dataclasses import replace
 
-from volstore.agent.heartbeats import Heartbeats, HeartbeatSettings
-from volstore.agent.leading import Leading, hear
-from volstore.agent.timekeeping import LogClock
+from volstore.api.events.buffer import EventBuffer
 from volstore.core.acl.commands import Caller
 from volstore.core.commands import Command
-from volstore.core.errors import NoLeader
 from volstore.core.fsm import Fsm
 from volstore.core.log_format import Idempotency, Outcome, Stamped, decode_outcome, encode
 from volstore.core.state import State
-from volstore.http.registry import ClusterView, Contact, Heard, ServerView
-from volstore.http.server.watch import MAX_WAITERS, Watch
-from volstore.http.stream.buffer import EventBuffer
+from volstore.core.store.errors import NoLeader
+from volstore.http.server.registry import ClusterView, Contact, Heard, ServerView
+from volstore.http.watch.waiters import MAX_WAITERS, Watch
+from volstore.server.leader.duties import Leading, hear
+from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings
+from volstore.server.leader.timekeeping import LogClock
 
 SERVER = ServerView(
     name="server1",

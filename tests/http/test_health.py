@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from volstore.http.cluster_admin import NodeView, PeerView
-from volstore.http.health import ClusterHealth, Report, judge
-from volstore.http.registry import ServerView
+from volstore.api.operator.cluster_admin import NodeView, PeerView
+from volstore.api.operator.health import ClusterHealth, Report, judge
+from volstore.http.server.registry import ServerView
 
 NAMES = ("s1", "s2", "s3")
 

@@ -8,11 +8,11 @@ import pytest
 
 from tests.core.attach.test_attachments import call, end, fleet, release, report, take
 from tests.core.machine import Machine, allocation, controller, fingerprint, node, volume
-from volstore.core.attach import troubles
-from volstore.core.attach.commands import FenceNode, PutManagedNode, ReportAttachments, TargetState, VolumeState
-from volstore.core.attach.rows import UnexpectedMount
+from volstore.api.attachments.health import LOSSES, MOST_SHOWN, WINDOW_SECONDS, Flapping, details, families, problems
+from volstore.core.attachments import problems as troubles
+from volstore.core.attachments.commands import FenceNode, PutManagedNode, ReportAttachments, TargetState, VolumeState
+from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.commands import DeleteNode, PutAllocations, PutNode, SetNodeStatus
-from volstore.http.host_health import LOSSES, MOST_SHOWN, WINDOW_SECONDS, Flapping, details, families, problems
 
 
 def figures(machine: Machine, flapping: Flapping) -> dict[str, float]:

@@ -8,7 +8,7 @@ import pytest
 
 from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, needs_root, until
-from volstore.node import mountinfo, syscalls
+from volstore.linux import mountinfo, syscalls
 
 pytestmark = needs_root
 

@@ -10,7 +10,7 @@ from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.events import StreamEnded
 
-from volstore.node.calls import CallFailed, Driver, shown
+from volstore.csi.calls import CallFailed, Driver, shown
 
 
 def goaway(code: int) -> bytes:

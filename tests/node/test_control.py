@@ -9,9 +9,9 @@ from typing import cast
 
 import pytest
 
-from volstore.node.control import Control
-from volstore.node.mounting import Mounting
-from volstore.node.sockets import make_room
+from volstore.csi.sockets import make_room
+from volstore.node.frontends.control import Control
+from volstore.node.frontends.mounting import Mounting
 
 
 async def test_a_client_that_stays_connected_does_not_keep_the_agent_from_stopping(tmp_path: Path) -> None:

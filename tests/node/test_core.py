@@ -10,11 +10,11 @@ from random import Random
 
 from msgspec.structs import replace
 
-from volstore.node.codes import DONE as CERTAIN
-from volstore.node.codes import FINAL, NOT_SENT, PENDING, UNKNOWN, WAITS
-from volstore.node.mountinfo import Mount
-from volstore.node.record import ABSENT, UNDOING, PluginView, Record, Seen
-from volstore.node.steps import (
+from volstore.csi.codes import DONE as CERTAIN
+from volstore.csi.codes import FINAL, NOT_SENT, PENDING, UNKNOWN, WAITS
+from volstore.linux.mountinfo import Mount
+from volstore.node.reconcile.record import ABSENT, UNDOING, PluginView, Record, Seen
+from volstore.node.reconcile.steps import (
     BIND,
     CLEAN_UP,
     FORGET,
@@ -30,7 +30,7 @@ from volstore.node.steps import (
     next_step,
     wanted,
 )
-from volstore.node.transitions import NOT_MOUNTED, Outcome, begin, bound, finish, loaded, rebuilt
+from volstore.node.reconcile.transitions import NOT_MOUNTED, Outcome, begin, bound, finish, loaded, rebuilt
 from volstore.node.work import Attachment, Claim
 
 ALLOCATIONS = ("a1", "a2", "a3")

@@ -9,7 +9,7 @@ from types import ModuleType
 import pytest
 
 from tests.node import test_core
-from volstore.node import steps, transitions
+from volstore.node.reconcile import steps, transitions
 
 MODULES = {"steps": steps, "transitions": transitions}
 RULES = {

@@ -12,8 +12,8 @@ import pytest
 
 from tests.csi.fleet import Fleet
 from tests.csi.world import needs_root, until
-from volstore.node.calls import CallFailed, Driver
-from volstore.node.plugins import Discovery, Plugins, PluginSettings
+from volstore.csi.calls import CallFailed, Driver
+from volstore.node.plugins.plugins import Discovery, Plugins, PluginSettings
 from volstore.node.settings import load
 
 

@@ -16,10 +16,11 @@ from msgspec.structs import replace
 from tests.csi.driver import Fault
 from tests.csi.world import PLUGIN, World, attachment, claim, loops_below, needs_root, until
 from tests.node.test_leaving import running
-from volstore.node import disks, syscalls
-from volstore.node.journal import Journal
-from volstore.node.mountinfo import MountTable
-from volstore.node.paths import VolumeKey
+from volstore.linux import syscalls
+from volstore.linux.mountinfo import MountTable
+from volstore.node.host import disks
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.reconcile.record_store import Journal
 
 pytestmark = needs_root
 

@@ -12,7 +12,7 @@ from grpclib.server import Server
 
 from tests.csi.driver import SECRET, Fault
 from tests.csi.world import World, attachment, claim, needs_root, until
-from volstore.node.calls import CODEC, CallFailed, Driver
+from volstore.csi.calls import CODEC, CallFailed, Driver
 
 pytestmark = needs_root
 
@@ -143,7 +143,7 @@ def test_a_mount_stacked_while_it_is_published_never_costs_the_data(world: World
     mount(world)
     world.published()
     world.kill_agent()
-    from volstore.node import syscalls
+    from volstore.linux import syscalls
 
     syscalls.bind(str(source), str(world.target()))
     release(world)

@@ -19,7 +19,8 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, needs_root, remove_tree, until
 from tests.node.test_leaving import _MAPS, container, mounted, release, running
-from volstore.node import mountinfo, namespaces, syscalls, users
+from volstore.linux import mountinfo, namespaces, syscalls
+from volstore.node.host import users
 
 pytestmark = needs_root
 _THREAD = """

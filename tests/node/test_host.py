@@ -15,10 +15,11 @@ import pytest
 
 from tests.csi.world import World, attachment, claim, needs_root, until
 from tests.node.test_leaving import share
-from volstore.node import daemon, mountinfo, syscalls
-from volstore.node.children import ask_child, in_child
-from volstore.node.host import Host, Refused
-from volstore.node.paths import BASE, Paths
+from volstore.linux import mountinfo, syscalls
+from volstore.linux.children import ask_child, in_child
+from volstore.node import daemon
+from volstore.node.host.host import Host, Refused
+from volstore.node.reconcile.paths import BASE, Paths
 
 
 async def test_a_staging_path_that_a_driver_linked_to_the_data_loses_no_directory(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ import pytest
 from tests.csi.fleet import Fleet, Host
 from tests.csi.world import needs_root, until
 from volstore.client import Connection, HttpError, SyncClient
-from volstore.node import syscalls
+from volstore.linux import syscalls
 
 pytestmark = needs_root
 

@@ -18,7 +18,7 @@ from tests.csi.driver import Fault
 from tests.csi.fleet import Host, fleet_of
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
 from tests.node.test_adoption import _snapshot
-from volstore.node import mountinfo, syscalls
+from volstore.linux import mountinfo, syscalls
 from volstore.node.work import Revoked
 
 pytestmark = needs_root

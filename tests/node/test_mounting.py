@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import World, attachment, claim, needs_root, until
-from volstore.node import mountinfo, syscalls
+from volstore.linux import mountinfo, syscalls
 from volstore.node.work import Revoked
 
 pytestmark = needs_root

@@ -12,14 +12,15 @@ from tests.csi.driver import SECRET, Fault
 from tests.csi.fleet import Fleet
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
 from tests.node.test_fleet import one_host
-from volstore.http.endpoints.node_report import FINGERPRINT
+from volstore.api.nodes.body import FINGERPRINT
+from volstore.csi.calls import CallFailed
 from volstore.http.server.settings import HttpSettings
-from volstore.node import registration, reporting
-from volstore.node.calls import CallFailed
-from volstore.node.fingerprint import BadDriver, take_fingerprint
-from volstore.node.mountinfo import MountTable
-from volstore.node.paths import Paths, VolumeKey
-from volstore.node.plugins import Plugin, PluginSettings
+from volstore.linux.mountinfo import MountTable
+from volstore.node import registration
+from volstore.node.plugins.fingerprint import BadDriver, take_fingerprint
+from volstore.node.plugins.plugins import Plugin, PluginSettings
+from volstore.node.reconcile import reporting
+from volstore.node.reconcile.paths import Paths, VolumeKey
 
 
 class Says:

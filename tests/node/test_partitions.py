@@ -14,7 +14,7 @@ from tests.csi.fleet import SERVER_FLAGS, Fleet, Host
 from tests.csi.world import needs_root, until
 from tests.forked import Program
 from tests.process.agents import agents
-from volstore.drill.namespaces import CLIENTS, Network, missing
+from volstore.drill.targets.namespaces import CLIENTS, Network, missing
 
 pytestmark = needs_root
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from volstore.linux.mountinfo import MountTable
 from volstore.node.daemon import _lock
+from volstore.node.host.state_dir import Place, WrongPlace, check
 from volstore.node.identity import load_identity
-from volstore.node.mountinfo import MountTable
-from volstore.node.place import Place, WrongPlace, check
 
 NOTHING = MountTable([])
 HERE = Place(machine="one", base_dir="/srv/csi")

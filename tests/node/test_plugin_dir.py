@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import needs_root
-from volstore.node import mountinfo, syscalls
-from volstore.plugin_dir import volumes
-from volstore.plugin_dir.plugin import TOPOLOGY_KEY, DirPlugin
-from volstore.plugin_dir.serving import Refusal
+from volstore.csi.dir_plugin import volumes
+from volstore.csi.dir_plugin.plugin import TOPOLOGY_KEY, DirPlugin
+from volstore.csi.dir_plugin.serving import Refusal
+from volstore.linux import mountinfo, syscalls
 
 WRITER = {"mode": "SINGLE_NODE_WRITER"}
 MOUNT, BLOCK = {"mount": {}, "access_mode": WRITER}, {"block": {}, "access_mode": WRITER}

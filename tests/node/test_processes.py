@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 
 from tests.csi.world import needs_root
-from volstore.node import processes, syscalls
+from volstore.linux import processes, syscalls
 
 pytestmark = needs_root
 _READ, _WRITE = mmap.PROT_READ, mmap.PROT_WRITE

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.node import csi
-from volstore.node.protobuf import BOOL, INT, MAP, STRING, Enum, Many, Message, WireError
+from volstore.csi import messages
+from volstore.csi.protobuf import BOOL, INT, MAP, STRING, Enum, Many, Message, WireError
 
 INNER = Message(text=(1, STRING))
 KIND = Enum("UNKNOWN", "FIRST", "SECOND")
@@ -53,7 +53,7 @@ def test_a_value_that_is_encoded_is_decoded(value: dict[str, Any]) -> None:
 
 @given(st.binary(max_size=200))
 def test_any_bytes_are_a_message_or_an_error(data: bytes) -> None:
-    for message in (EVERYTHING, csi.CALLS["CreateVolume"].response, csi.CALLS["ListVolumes"].response):
+    for message in (EVERYTHING, messages.CALLS["CreateVolume"].response, messages.CALLS["ListVolumes"].response):
         try:
             value = message.decode(data)
         except WireError:
@@ -111,7 +111,7 @@ def test_googles_bytes_and_ours_mean_the_same() -> None:
     assert len(lines) >= 40
     for line in lines:
         golden = json.loads(line)
-        call = csi.CALLS[golden["call"]]
+        call = messages.CALLS[golden["call"]]
         message = call.request if golden["part"] == "request" else call.response
         data = bytes.fromhex(golden["hex"])
         assert message.decode(data) == golden["value"]

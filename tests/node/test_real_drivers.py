@@ -13,12 +13,12 @@ import pytest
 from grpclib.server import Server
 
 from tests.replay import REFERENCE
-from volstore.node import csi
-from volstore.node.calls import CODEC, CallFailed, Driver, _secrets, shown
-from volstore.node.fingerprint import take_fingerprint
-from volstore.node.operations import _request
+from volstore.csi import messages
+from volstore.csi.calls import CODEC, CallFailed, Driver, _secrets, shown
+from volstore.csi.dir_plugin.serving import Answer, Refusal, Served, listen
+from volstore.node.plugins.fingerprint import take_fingerprint
+from volstore.node.reconcile.operations import _request
 from volstore.node.work import Operation
-from volstore.plugin_dir.serving import Answer, Refusal, Served, listen
 
 EXCHANGES = [json.loads(line) for line in (REFERENCE / "csi-exchanges.jsonl").read_text().splitlines()]
 
@@ -29,7 +29,7 @@ class Recorded:
     next: dict[str, Any]
 
     def answers(self) -> dict[str, Answer]:
-        return dict.fromkeys(csi.CALLS, self._answer)
+        return dict.fromkeys(messages.CALLS, self._answer)
 
     async def _answer(self, request: dict[str, Any]) -> dict[str, Any]:
         assert request == self.next["request"]

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import needs_root, until
-from volstore.node import mountinfo, syscalls
+from volstore.linux import mountinfo, syscalls
 from volstore.node.settings import SettingsError, load
 
 

@@ -19,8 +19,8 @@ from tests.csi.fleet import Fleet
 from tests.csi.world import World, attachment, claim, needs_root, until
 from tests.node.test_disks import disk, mount, release
 from tests.node.test_leaving import done, told
-from volstore.node import mountinfo, syscalls
-from volstore.node.host import Host
+from volstore.linux import mountinfo, syscalls
+from volstore.node.host.host import Host
 from volstore.node.work import Attachment
 
 pytestmark = needs_root

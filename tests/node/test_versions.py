@@ -5,10 +5,10 @@ from contextlib import closing
 
 import pytest
 
-from volstore.node.journal import Journal, JournalError
-from volstore.node.mountinfo import MountTable
-from volstore.node.place import Place, WrongPlace, check
-from volstore.node.record import Record
+from volstore.linux.mountinfo import MountTable
+from volstore.node.host.state_dir import Place, WrongPlace, check
+from volstore.node.reconcile.record import Record
+from volstore.node.reconcile.record_store import Journal, JournalError
 
 RECORD = Record(plugin_id="p", external_id="e", block=False, boot_id="b")
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from tests.csi.world import attachment, claim
-from volstore.node.agent import Volume
-from volstore.node.codes import FINAL
-from volstore.node.record import Progress, Record
-from volstore.node.steps import PUBLISH, STAGE, STAGING, TELL, UNSTAGE, Step, is_hurried
-from volstore.node.transitions import Outcome
+from volstore.csi.codes import FINAL
+from volstore.node.reconcile.reconciler import Volume
+from volstore.node.reconcile.record import Progress, Record
+from volstore.node.reconcile.steps import PUBLISH, STAGE, STAGING, TELL, UNSTAGE, Step, is_hurried
+from volstore.node.reconcile.transitions import Outcome
 
 
 def test_force_hurries_only_calls_that_undo() -> None:

@@ -16,8 +16,8 @@ import pytest
 from moto import settings
 
 from tests.places.storage import bucket
-from volstore.places import bucket as bucket_module
-from volstore.places.places import PlaceError, located, ours, place
+from volstore.backup import bucket as bucket_module
+from volstore.backup.destinations import PlaceError, located, ours, place
 
 OLD, NEW = "volstore-20260101-1767225600.snap", "volstore-20260102-1767312000.snap"
 
@@ -173,7 +173,7 @@ def test_no_error_contains_a_secret(s3: str, monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_half_a_backup_is_not_written(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "volstore.places.deposit", str(tmp_path), "--name", NEW, "--size", "5"]
+    command = [sys.executable, "-m", "volstore.backup.deposit", str(tmp_path), "--name", NEW, "--size", "5"]
     done = subprocess.run(command, input=b"half", capture_output=True, check=False)
     assert (done.returncode, done.stderr) == (1, b"4 bytes of a backup of 5 came: nothing is written")
     assert list(tmp_path.iterdir()) == []

@@ -10,8 +10,8 @@ import pytest
 
 from tests.places.test_places import address, s3
 from volstore.backup.archive import BackupMeta, pack
-from volstore.places.places import Place, new_name, place
-from volstore.places.pruning import Owner, prune, survey
+from volstore.backup.destinations import Place, new_name, place
+from volstore.backup.pruning import Owner, prune, survey
 
 __all__ = ["address", "s3"]
 

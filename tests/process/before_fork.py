@@ -1,7 +1,5 @@
 """What every server does before it reads its arguments. The process that servers are forked from imports this."""
 
-import volstore.agent.process
-import volstore.agent.tls
 import volstore.cli.agent  # noqa: F401  # the import is the purpose
 from volstore.core.state import State
 

@@ -12,17 +12,17 @@ from pathlib import Path
 import pytest
 
 from tests.releases.trees import check_out
-from volstore.core.levels import LEVEL
+from volstore.core.store.levels import LEVEL
 
 HERE = Path(__file__).parents[2]
 
 FIRST_RELEASE, LAST_RELEASE = "a31797f", "1db1853f"
 
-_OFTEN = {"cluster/node/applier.py": [("MARK_EVERY = 1024", "MARK_EVERY = 16")]}
+_OFTEN = {"cluster/member/applier.py": [("MARK_EVERY = 1024", "MARK_EVERY = 16")]}
 """Members compare their states every few entries: a difference between builds can't hide in a short test."""
 
 _NEXT = {
-    "volstore/core/levels.py": [(f"LEVEL = {LEVEL}\n", f"LEVEL = {LEVEL + 1}\n")],
+    "volstore/core/store/levels.py": [(f"LEVEL = {LEVEL}\n", f"LEVEL = {LEVEL + 1}\n")],
     "volstore/core/acl/commands.py": [
         (
             'class DeleteNamespace(Frozen, frozen=True, tag="delete-',
@@ -45,7 +45,7 @@ _NEXT = {
             "    DescribeNamespace: lambda state, it: _put_namespace(state, PutNamespace(it.name, it.description)),\n",
         ),
     ],
-    "volstore/http/endpoints/namespaces.py": [
+    "volstore/api/acl/namespaces.py": [
         ("import DeleteNamespace, ", "import DeleteNamespace, DescribeNamespace, "),
         (
             "    return command\n",

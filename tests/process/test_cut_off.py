@@ -8,7 +8,7 @@ import pytest
 
 from tests.http.stream.listening import STREAM, Listener
 from tests.process.agents import add_plugin, agents, formed, get, until, volume
-from volstore.agent import offline
+from volstore.server import offline
 
 
 async def test_they_outlast_an_election_and_end_without_a_majority(tmp_path):

@@ -29,12 +29,12 @@ from tests.process.agents import (
     until,
     volume,
 )
-from volstore.agent import offline
 from volstore.backup.archive import unpack
-from volstore.core.attach.rows import Loss
-from volstore.core.logtime import ORIGIN, Timer
-from volstore.core.snapshot import Reader
+from volstore.core.attachments.rows import Loss
 from volstore.core.state import State
+from volstore.core.store.logtime import ORIGIN, Timer
+from volstore.core.store.snapshot import Reader
+from volstore.server import offline
 
 
 @asynccontextmanager

@@ -23,10 +23,10 @@ from cluster.storage.disk import RealDisk
 from cluster.storage.identity import held
 from tests import chance
 from tests.process.agents import Agent, add_plugin, agents, formed, free_ports, get, leader, until, volume
-from volstore.agent.tls import TlsFiles, load_tls
-from volstore.certificates import Role, create_authority, create_certificate
-from volstore.revocation import revoke
-from volstore.revoked_peers import Revocations
+from volstore.server.config.tls import TlsFiles, load_tls
+from volstore.tls.certificates import Role, create_authority, create_certificate
+from volstore.tls.revocation import revoke
+from volstore.tls.revoked_peers import Revocations
 
 NOW = datetime.datetime.now(datetime.UTC)
 

@@ -15,8 +15,8 @@ from tests.process.agents import Agent, add_plugin, agents, formed, get, ready, 
 from tests.process.builds import FIRST_RELEASE, next_build, release, this_build
 from tests.process.test_operations import calm, joining, loaded, members, more, quiet, registered
 from volstore.backup.archive import unpack
-from volstore.core.levels import LEVEL
-from volstore.core.snapshot import level_of
+from volstore.core.store.levels import LEVEL
+from volstore.core.store.snapshot import level_of
 
 pytestmark = pytest.mark.xdist_group("builds")  # each process makes builds of its own
 

@@ -263,11 +263,11 @@ def replayed(machine, history):
 
 def node_files(directory):
     """Write a node agent's state directory, and print what is in it."""
+    from volstore.linux.mountinfo import MountTable
+    from volstore.node.host.state_dir import Place, check
     from volstore.node.identity import load_identity
-    from volstore.node.journal import Journal
-    from volstore.node.mountinfo import MountTable
-    from volstore.node.place import Place, check
-    from volstore.node.record import Progress, Record, Target
+    from volstore.node.reconcile.record import Progress, Record, Target
+    from volstore.node.reconcile.record_store import Journal
 
     check(Path(directory), Place(machine="m", base_dir="/base"), MountTable([]))
     identity = load_identity(Path(directory))

@@ -12,7 +12,7 @@ from tests.process.builds import FIRST_RELEASE, LAST_RELEASE, release, this_buil
 from tests.process.test_operations import calm, loaded, more, quiet, registered
 from tests.process.test_upgrade import cluster, started
 from tests.releases import trees
-from volstore.core.levels import LEVEL
+from volstore.core.store.levels import LEVEL
 
 NODE = "00000001-1111-2222-3333-000000000001"
 ALLOCATION = "a8198d79-cfdb-6593-a999-1e9adabcba2e"

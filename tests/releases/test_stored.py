@@ -7,13 +7,13 @@ import msgspec
 import pytest
 
 from tests.releases import trees
-from volstore.cli import contexts
+from volstore.cli.common import contexts
 from volstore.core import log_format
 from volstore.core.fsm import Fsm
-from volstore.node import place
+from volstore.linux.mountinfo import MountTable
+from volstore.node.host import state_dir as place
 from volstore.node.identity import load_identity
-from volstore.node.journal import Journal
-from volstore.node.mountinfo import MountTable
+from volstore.node.reconcile.record_store import Journal
 
 ARCHIVES = sorted(
     str(one.relative_to(trees.RECORDS)) for one in trees.RECORDS.glob("*/*.tar.xz") if one.name != "files.tar.xz"

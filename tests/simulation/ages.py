@@ -12,7 +12,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from cluster.node.node import Node
+    from cluster.member.member import Node
     from tests.simulation.server import Server
     from tests.simulation.world import World
 

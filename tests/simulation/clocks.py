@@ -16,13 +16,14 @@ from cluster.api import LogError, NoLeader
 from cluster.log import ReplicatedLog
 from tests.simulation.duties import NODE_GC_THRESHOLD
 from tests.simulation.server import Lost
-from volstore.agent import timekeeping
-from volstore.core import commands, idempotency, log_format, logtime
+from volstore.core import commands, log_format
 from volstore.core.acl.commands import PutAclToken
+from volstore.core.claims.holders import running_on
 from volstore.core.commands import Command, SetNodeStatus, SweepNode
-from volstore.core.errors import ApiError
-from volstore.core.holders import running_on
 from volstore.core.log_format import Stamped
+from volstore.core.store import idempotency, logtime
+from volstore.core.store.errors import ApiError
+from volstore.server.leader import timekeeping
 
 if TYPE_CHECKING:
     from tests.simulation.faults import Fault

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from cluster.node.sessions import Answer
+    from cluster.member.sessions import Answer
     from cluster.storage.snapshots import Incoming, SnapshotMeta
     from tests.simulation.faults import Fault
     from tests.simulation.server import Server

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, cast
 from cluster.api import Applied, ReadMode
 from cluster.api import NoLeader as LogHasNoLeader
 from cluster.log import ReplicatedLog
-from volstore.agent import leading as sweep
-from volstore.agent.cluster_admin import _server_view
-from volstore.agent.state_machine import WatchedFsm
-from volstore.agent.timekeeping import LogClock, Timekeeper
 from volstore.core import log_format
 from volstore.core.commands import Command
-from volstore.core.errors import NoLeader
 from volstore.core.log_format import Stamped
 from volstore.core.state import State
-from volstore.http.registry import ClusterView, Registry
+from volstore.core.store.errors import NoLeader
+from volstore.http.server.registry import ClusterView, Registry
+from volstore.server.cluster_admin import _server_view
+from volstore.server.leader import duties as sweep
+from volstore.server.leader.timekeeping import LogClock, Timekeeper
+from volstore.server.state_machine import WatchedFsm
 
 if TYPE_CHECKING:
     from tests.simulation.server import Server

@@ -16,21 +16,21 @@ from typing import TYPE_CHECKING, Any, cast
 
 from cluster import api as cluster
 from cluster.log import ReplicatedLog
-from volstore.agent.state_machine import WatchedFsm
-from volstore.core.errors import NoLeader
+from volstore.api.volumes.lists import VolumeLists
+from volstore.api.volumes.views import VolumeRenderer
 from volstore.core.state import State
-from volstore.http.endpoints.lists import VolumeLists
-from volstore.http.endpoints.volume_views import VolumeRenderer
+from volstore.core.store.errors import NoLeader
 from volstore.http.json.parameters import Query
 from volstore.http.json.replies import Reply
-from volstore.http.registry import Contact, Registry
+from volstore.http.limits.limits import WaitersOfCallers
+from volstore.http.limits.turns import Turns
 from volstore.http.server.call import Call, Service
 from volstore.http.server.declaration import Absent, Question, Read
-from volstore.http.server.limits import WaitersOfCallers
 from volstore.http.server.pipeline import Pipeline
+from volstore.http.server.registry import Contact, Registry
 from volstore.http.server.settings import HttpSettings
-from volstore.http.server.turns import Turns
-from volstore.http.server.watch_topics import Topic
+from volstore.http.watch.topics import Topic
+from volstore.server.state_machine import WatchedFsm
 
 if TYPE_CHECKING:
     from tests.simulation.server import Server

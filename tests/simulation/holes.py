@@ -13,17 +13,17 @@ from typing import Any
 
 import pytest
 
-from cluster.node import boot
-from cluster.node.applier import Applier
-from cluster.node.changes import Changes
-from cluster.node.host import Host
-from cluster.node.intake import Intake
-from cluster.node.node import Node
-from cluster.node.peers import Peers
-from cluster.node.persistence import Persistence
-from cluster.node.proposals import Pending, Proposals
-from cluster.node.sessions import Answer, ReplicatedState
-from cluster.node.transfer import Receiving
+from cluster.member import boot
+from cluster.member.applier import Applier
+from cluster.member.changes import Changes
+from cluster.member.context import Host
+from cluster.member.intake import Intake
+from cluster.member.member import Node
+from cluster.member.peers import Peers
+from cluster.member.persistence import Persistence
+from cluster.member.proposals import Pending, Proposals
+from cluster.member.sessions import Answer, ReplicatedState
+from cluster.member.snapshot_transfer import Receiving
 from cluster.raft import engine, leadership
 from cluster.raft.election import Election
 from cluster.raft.engine import Engine

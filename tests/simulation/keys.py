@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, cast
 import pytest
 
 from cluster.storage.sealing import KEY_BYTES, Keyring
-from volstore.agent import cluster_keys
-from volstore.agent.cluster_keys import KeySharing, opened
-from volstore.core.errors import ApiError
-from volstore.http.registry import Registry
-from volstore.quorum import majority
+from volstore.common.quorum import majority
+from volstore.core.store.errors import ApiError
+from volstore.http.server.registry import Registry
+from volstore.server.leader import cluster_keys
+from volstore.server.leader.cluster_keys import KeySharing, opened
 
 if TYPE_CHECKING:
     from tests.simulation.server import Server

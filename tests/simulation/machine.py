@@ -13,10 +13,9 @@ from msgspec.structs import replace
 
 from cluster.api import Captured, StateMachine
 from tests.core.machine import allocation, controller, fingerprint, node, volume
-from volstore.agent.state_machine import WatchedFsm
-from volstore.agent.timekeeping import LogClock
+from volstore.api.events.buffer import EventBuffer
 from volstore.core import commands, log_format
-from volstore.core.attach.commands import (
+from volstore.core.attachments.commands import (
     CloseAttempt,
     DrainNode,
     FenceHost,
@@ -30,7 +29,7 @@ from volstore.core.attach.commands import (
     TargetState,
     VolumeState,
 )
-from volstore.core.attach.rows import DETACH
+from volstore.core.attachments.rows import DETACH
 from volstore.core.commands import (
     ClaimVolume,
     DeleteNode,
@@ -50,8 +49,9 @@ from volstore.core.log_format import Idempotency, Stamped
 from volstore.core.model import Volume
 from volstore.core.nodes.commands import DescribeNode, UpdateDrainV2
 from volstore.core.nodes.rows import Drain, reported
-from volstore.http.server.watch import Watch
-from volstore.http.stream.buffer import EventBuffer
+from volstore.http.watch.waiters import Watch
+from volstore.server.leader.timekeeping import LogClock
+from volstore.server.state_machine import WatchedFsm
 
 EPOCH = 1_700_000_000 * 10**9
 _SHARED = {

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from cluster.raft.membership import majority
 
 if TYPE_CHECKING:
-    from cluster.node.node import Node
+    from cluster.member.member import Node
     from cluster.raft.membership import Configuration
     from cluster.raft.messages import Frame
     from cluster.storage.journal import Journal

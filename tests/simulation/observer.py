@@ -17,7 +17,7 @@ from tests.simulation.majorities import Majorities
 from tests.simulation.slow import Copies
 
 if TYPE_CHECKING:
-    from cluster.node.node import Node
+    from cluster.member.member import Node
     from cluster.raft.messages import Frame
     from tests.simulation.server import Server
     from tests.simulation.world import World

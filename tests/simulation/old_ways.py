@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from cluster.node.intake import Intake
-from cluster.node.lost_logs import LostLogs
-from cluster.node.sessions import Item, ReplicatedState
-from cluster.node.snapshotting import Snapshotting
-from cluster.node.transfer import Sending
+from cluster.member.intake import Intake
+from cluster.member.lost_logs import LostLogs
+from cluster.member.sessions import Item, ReplicatedState
+from cluster.member.snapshot_transfer import Sending
+from cluster.member.snapshots import Snapshotting
 from cluster.raft.progress import Progress
 from cluster.raft.rounds import RoundTimes
 from cluster.storage.journal import Journal

@@ -12,15 +12,16 @@ from typing import Any
 
 import pytest
 
-from cluster.node import applier
+from cluster.member import applier
 from cluster.raft import leadership, rounds
 from tests.simulation import operator
 from tests.simulation.faults import CLOCKS, CONNECTIONS, KINDS, MOVES, STAGED, Fault, draw_kinds, draw_schedule
 from tests.simulation.slow import Laggards
 from tests.simulation.workload import Workload
 from tests.simulation.world import Settings, World
-from volstore.agent import timekeeping
-from volstore.core import fsm, idempotency, logtime, state
+from volstore.core import fsm, state
+from volstore.core.store import idempotency, logtime
+from volstore.server.leader import timekeeping
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from cluster.api import LogError, Member, NoLeader
 from cluster.log import ReplicatedLog
-from cluster.node.node import Node
+from cluster.member.member import Node
 from tests.cluster.storage.memory_disk import MemoryDisk, PowerCut
 from tests.simulation.disk import SimulatedDisk, Speed
 from tests.simulation.duties import Duties, clock_of
@@ -18,8 +18,8 @@ from tests.simulation.loop import NodeLoop
 from tests.simulation.machine import EPOCH
 from tests.simulation.network import Host
 from tests.simulation.verdicts import verdict_on_end
-from volstore.agent.state_machine import WatchedFsm
-from volstore.core.errors import ApiError
+from volstore.core.store.errors import ApiError
+from volstore.server.state_machine import WatchedFsm
 
 if TYPE_CHECKING:
     from tests.simulation.world import World

@@ -16,7 +16,7 @@ from cluster.storage.snapshots import SnapshotMeta
 from tests.simulation.server import Lost
 
 if TYPE_CHECKING:
-    from cluster.node.node import Node
+    from cluster.member.member import Node
     from tests.simulation.faults import Fault
     from tests.simulation.server import Server
     from tests.simulation.world import World

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from cluster.api import LogError
-from cluster.node.lost_logs import WENT_BACK
+from cluster.member.lost_logs import WENT_BACK
 from tests.simulation import operator
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ import asyncio
 from random import Random
 from typing import TYPE_CHECKING
 
+from cluster.member import sessions
 from cluster.net.transport import Identity, Transport
-from cluster.node import sessions
 from tests.simulation.loop import NodeLoop
 from tests.simulation.network import Host
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from cluster.member.peers import OTHER_DISK, OutsidePeers, Peers
 from cluster.net import outsiders
-from cluster.node.peers import OTHER_DISK, OutsidePeers, Peers
 from tests.simulation.run import Plan, draw_plan, run
 
 STRANGERS = {"stranger": 10.0, "kill": 2.0, "partition": 3.0}

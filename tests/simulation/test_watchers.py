@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from cluster.node.reads import Freshness
+from cluster.member.reads import Freshness
 from tests.simulation.faults import Fault
 from tests.simulation.run import Plan, Result, draw_plan, run
 from volstore.core.events import Event, VolumeChanged
 from volstore.http.server.pipeline import Pipeline
-from volstore.http.server.watch import Deadlines, Watch
+from volstore.http.watch.waiters import Deadlines, Watch
 
 Faults = tuple[Fault, ...]
 
@@ -136,7 +136,7 @@ def _takes_an_earlier_barrier_for_its_own(patch: pytest.MonkeyPatch) -> None:
 
 
 def _keeps_lists_that_moved(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("volstore.http.endpoints.lists._moved", lambda *_: False)
+    patch.setattr("volstore.api.volumes.lists._moved", lambda *_: False)
 
 
 def _counts_a_new_leaders_state_as_fresh(patch: pytest.MonkeyPatch) -> None:

@@ -11,12 +11,15 @@ from cluster.api import LogError, NoLeader
 from cluster.log import ReplicatedLog
 from tests.simulation.front import SETTINGS, Asked, Front, Waiting
 from tests.simulation.server import Lost, Server
-from volstore.core.errors import ApiError
-from volstore.http.endpoints import allocations, nodes, plugins, volumes
+from volstore.api.claims import allocations
+from volstore.api.nodes import endpoints as nodes
+from volstore.api.nodes import plugins
+from volstore.api.volumes import endpoints as volumes
+from volstore.core.store.errors import ApiError
 from volstore.http.json.parameters import WAIT_JITTER, Query
 from volstore.http.json.replies import Reply
 from volstore.http.server.declaration import Read
-from volstore.http.server.watch import BUCKETS_PER_SECOND
+from volstore.http.watch.waiters import BUCKETS_PER_SECOND
 
 if TYPE_CHECKING:
     from tests.simulation.workload import Workload

@@ -1,7 +1,7 @@
 """A backup as one file: the gzipped tar that Nomad's `operator snapshot` commands read, made and checked here.
 
-It holds `meta.json`, `state.bin` and `SHA256SUMS`. `state.bin` has the state as `volstore.core.snapshot` writes it,
-secrets included, or that state encrypted by `volstore.backup.sealed`. Packing and unpacking hash and
+It holds `meta.json`, `state.bin` and `SHA256SUMS`. `state.bin` has the state as `volstore.core.store.snapshot` writes
+it, secrets included, or that state encrypted by `volstore.backup.sealed`. Packing and unpacking hash and
 compress the whole state: don't do it on the event loop.
 
 `Layout` in `meta.json` says how the state lies in `state.bin`. In layout 1 it is alone. In layout 2 it is the one row

@@ -8,12 +8,12 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
 
+from volstore.common.text import shortened
 from volstore.core.commands import RESTORE_PIECE_BYTES, BeginRestore, Command, RestorePiece, RestoreState
 from volstore.core.fsm import apply
 from volstore.core.log_format import Stamped
 from volstore.core.model import Volume
 from volstore.core.state import State
-from volstore.text import shortened
 
 ADDED, REMOVED, CHANGED, CLAIMED, RELEASED = "added", "removed", "changed", "claimed", "released"
 _MOVING = frozenset(("create_index", "modify_index", "touch_index", "modify_time", "create_time"))

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 import click
 from click.shell_completion import get_completion_class, shell_complete
 
-from volstore.cli.arguments import HELP_OPTIONS, LazyGroup, SingleDash
-from volstore.cli.output import CanNotPrint, complain, echo
+from volstore.cli.common.arguments import HELP_OPTIONS, LazyGroup, SingleDash
+from volstore.cli.common.output import CanNotPrint, complain, echo
 from volstore.client import ClientError
 
 PROGRAM = "volstore"
@@ -29,30 +29,30 @@ configuration, 130 interrupted.
 
 _COMMANDS = {
     "agent": "volstore.cli.agent:agent",
-    "volume": "volstore.cli.volume:volume",
-    "plugin": "volstore.cli.plugin:plugin",
-    "node": "volstore.cli.node:node",
-    "namespace": "volstore.cli.namespace:namespace",
-    "apply": "volstore.cli.apply:apply",
-    "import": "volstore.cli.import_nomad:imports",
-    "mount": "volstore.cli.mount:mount",
-    "unmount": "volstore.cli.mount:unmount",
-    "mounts": "volstore.cli.mount:mounts",
-    "status": "volstore.cli.server:status",
-    "server": "volstore.cli.server:server",
-    "agent-info": "volstore.cli.server:agent_info",
+    "volume": "volstore.cli.volumes.commands:volume",
+    "plugin": "volstore.cli.nodes.plugins:plugin",
+    "node": "volstore.cli.nodes.commands:node",
+    "namespace": "volstore.cli.acl.namespaces:namespace",
+    "apply": "volstore.cli.volumes.apply:apply",
+    "import": "volstore.cli.nomad.commands:imports",
+    "mount": "volstore.cli.attachments.mount:mount",
+    "unmount": "volstore.cli.attachments.mount:unmount",
+    "mounts": "volstore.cli.attachments.mount:mounts",
+    "status": "volstore.cli.operator.members:status",
+    "server": "volstore.cli.operator.members:server",
+    "agent-info": "volstore.cli.operator.members:agent_info",
     "events": "volstore.cli.events:events",
     "monitor": "volstore.cli.monitor:monitor",
     "ui": "volstore.cli.ui:ui",
-    "context": "volstore.cli.context_commands:context",
-    "login": "volstore.cli.login:login",
-    "acl": "volstore.cli.acl:acl",
-    "operator": "volstore.cli.operator:operator",
-    "init": "volstore.cli.init:init",
-    "tls": "volstore.cli.tls:tls",
-    "keys": "volstore.cli.keys:keys",
-    "audit": "volstore.cli.audit:audit",
-    "journal": "volstore.cli.journal:journal",
+    "context": "volstore.cli.contexts:context",
+    "login": "volstore.cli.acl.login:login",
+    "acl": "volstore.cli.acl.commands:acl",
+    "operator": "volstore.cli.operator.commands:operator",
+    "init": "volstore.cli.operator.init:init",
+    "tls": "volstore.cli.operator.tls:tls",
+    "keys": "volstore.cli.operator.keys:keys",
+    "audit": "volstore.cli.operator.audit:audit",
+    "journal": "volstore.cli.operator.journal:journal",
     "drill": "volstore.cli.drill:drill",
     "completion": "volstore.cli:completion",
     "version": "volstore.cli:version",

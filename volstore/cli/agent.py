@@ -10,11 +10,11 @@ from typing import Any
 
 import click
 
-from volstore.agent.config import AgentConfig, ConfigError, load
-from volstore.agent.settings import CONFIG_VARIABLE, DEV_DEFAULTS, SETTINGS
-from volstore.cli.arguments import SingleDash
-from volstore.cli.output import complain
-from volstore.lean import import_aiohttp_without_authorities, import_structlog_alone
+from volstore.cli.common.arguments import SingleDash
+from volstore.cli.common.output import complain
+from volstore.common.lean import import_aiohttp_without_authorities, import_structlog_alone
+from volstore.server.config.config import AgentConfig, ConfigError, load
+from volstore.server.config.settings import CONFIG_VARIABLE, DEV_DEFAULTS, SETTINGS
 
 
 class BadConfiguration(click.ClickException):
@@ -83,12 +83,12 @@ def agent(
     for warning in warnings:
         complain(f"Warning: {warning}")
     if config.dev:
-        from volstore.agent.offline import OfflineError, prepare_dev_directory
+        from volstore.server.offline import OfflineError, prepare_dev_directory
 
         try:
             prepare_dev_directory(config.data_dir, fresh=config.fresh)
         except OfflineError as error:
             raise BadConfiguration(str(error)) from None
-    from volstore.agent.process import run  # imported here, as it imports the whole server
+    from volstore.server.process import run  # imported here, as it imports the whole server
 
     return run(config, lambda: read()[0], with_node=with_node)

@@ -1,108 +1,146 @@
-"""Named clusters in a file of the user: their addresses and credentials."""
+"""`volstore context`: named clusters, which commands use without flags and variables."""
 
 from __future__ import annotations
 
-import json
 import os
-from collections.abc import Mapping
-from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
-from volstore.cli.output import Failed, write_private
-from volstore.client import Connection
+import click
+from click.shell_completion import CompletionItem
 
-FIELDS = tuple(Connection.__dataclass_fields__)
-VERSION = 1
-"""Of the file's layout. A file that names none is of version 1."""
-
-
-@dataclass(slots=True)
-class Contexts:
-    """The file's content: for each context, the set fields of a Connection."""
-
-    current: str = ""
-    named: dict[str, dict[str, str]] = field(default_factory=dict)
-    names_version: bool = True
-    """A file without a version stays so: the command line that wrote it may still be in use, and refuses the key."""
-
-    def find(self, name: str) -> dict[str, str]:
-        """Raises Failed."""
-        if name not in self.named:
-            known = f"there are {', '.join(sorted(self.named))}" if self.named else "none is set"
-            raise Failed(f'There is no context "{name}"; {known} (see volstore context --help)')
-        return self.named[name]
+from volstore.cli.common.arguments import Group, connection_options, output_options, polled, read_file
+from volstore.cli.common.contexts import Contexts, load, save
+from volstore.cli.common.output import Failed, Form, complain, echo, fields, table
+from volstore.cli.common.paging import Paging, choice_options
+from volstore.client import Connection, SyncClient
 
 
-def in_use(environ: Mapping[str, str], given: Mapping[str, str | None]) -> dict[str, str]:
-    """The context of VOLSTORE_CONTEXT, otherwise the current one. Raises Failed.
+@click.group(cls=Group)
+def context() -> None:
+    """Name clusters, and choose the one that commands use.
 
-    It applies only if no flag or variable names a server: its token is for its own cluster.
+    \b
+    A command takes each of address, token, namespace, … from the first of:
+      1. its flag, such as -token
+      2. the context that -context names
+      3. VOLSTORE_TOKEN, then NOMAD_TOKEN
+      4. the context in use: that of VOLSTORE_CONTEXT, or of `context use`
+
+    Where a flag or a variable names a server, the context in use doesn't count: its token goes to no other cluster.
+
+    Contexts are in ~/.config/volstore/contexts.json ($XDG_CONFIG_HOME), which only you can read.
     """
-    if given.get("address") or environ.get("VOLSTORE_ADDR") or environ.get("NOMAD_ADDR"):
-        return {}
+
+
+def _complete(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
+    try:
+        return [CompletionItem(name) for name in sorted(load().named) if name.startswith(incomplete)]
+    except Failed:  # an error message would end up in the middle of the user's command line
+        return []
+
+
+_NAME = click.argument("name", metavar="NAME", shell_complete=_complete)
+
+
+@context.command("list")
+@choice_options
+@output_options
+@polled
+def list_contexts(paging: Paging, form: Form) -> None:
+    """List contexts; a star marks the one in use."""
     contexts = load()
-    name = environ.get("VOLSTORE_CONTEXT") or contexts.current
-    return contexts.find(name) if name else {}
+    shown = paging.choose([_view(contexts, name) for name in sorted(contexts.named)])
+    if form.prints(shown):
+        return
+    if contexts.named:
+        rows = [["*" if one["InUse"] else " ", one["Name"], one["Address"], one["Namespace"]] for one in shown]
+        table(["", "Name", "Address", "Namespace"], rows)
+    else:
+        complain("No contexts; see volstore context set --help")
 
 
-def path() -> Path:
-    """The file's path, by the XDG Base Directory Specification."""
-    folder = os.environ.get("XDG_CONFIG_HOME", "")
-    return Path(folder if folder.startswith("/") else os.path.expanduser("~/.config"), "volstore", "contexts.json")  # noqa: PTH111  # a user may have no home
+@context.command()
+@click.argument("name", metavar="[NAME]", required=False, shell_complete=_complete)
+@output_options
+@polled
+def show(name: str | None, form: Form) -> None:
+    """Show a context, by default the one in use. Its token stays hidden."""
+    contexts = load()
+    if not name and not contexts.current:
+        raise Failed("No context is in use; see volstore context use --help")
+    shown = _view(contexts, name or contexts.current)
+    if not form.prints(shown):
+        fields(list(shown.items()))
 
 
-def load() -> Contexts:
-    """Raises Failed for an unreadable or invalid file."""
-    file = path()
-    try:
-        found = json.loads(file.read_bytes())
-    except (FileNotFoundError, NotADirectoryError):
-        return Contexts()
-    except OSError as error:
-        raise Failed(f"Can't read the contexts in {file}: {error.strerror}") from None
-    except ValueError as error:
-        raise Failed(f"{file} is not JSON: {error}; mend it, or remove it and set the contexts again") from None
-    version = found.get("version") if isinstance(found, dict) else None
-    if type(version) is int and version > VERSION:
-        raise Failed(
-            f"{file} is of version {version}, and this volstore reads up to version {VERSION}: a newer one wrote it; "
-            "upgrade this one"
-        )
-    if problem := _problem(found):
-        raise Failed(f"{file}: {problem}; mend it, or remove it and set the contexts again")
-    return Contexts(found["current"], found["contexts"], names_version="version" in found)
+def _view(contexts: Contexts, name: str) -> dict[str, Any]:
+    found = Connection(**contexts.find(name))
+    return {
+        "Name": name,
+        "InUse": name == contexts.current,
+        "Address": found.address,
+        "Token": "<hidden>" if found.token else "",
+        "Namespace": found.namespace,
+        "Region": found.region,
+        "CACert": found.cacert,
+        "CAPath": found.capath,
+        "ClientCert": found.client_cert,
+        "ClientKey": found.client_key,
+        "TLSServerName": found.tls_server_name,
+        "TLSSkipVerify": found.skip_verify,
+    }
 
 
-def _problem(found: Any) -> str:
-    if not isinstance(found, dict) or found.keys() - {"version"} != {"current", "contexts"}:
-        return 'it has to be an object of "current" and "contexts"'
-    if type(version := found.get("version", 1)) is not int or version < 1:
-        return '"version" has to be a whole number, from 1'
-    if not isinstance(found["current"], str) or not isinstance(found["contexts"], dict):
-        return '"current" has to be a name, and "contexts" an object'
-    for name, context in found["contexts"].items():
-        if not isinstance(context, dict):
-            return f'context "{name}" has to be an object'
-        for key, value in context.items():
-            if key not in FIELDS:
-                return f'context "{name}" has no "{key}"; there are {", ".join(FIELDS)}'
-            if not isinstance(value, str):
-                return f'"{key}" of context "{name}" has to be a string'
-        if not context.get("address"):
-            return f'context "{name}" has no "address"'
-    return ""
+@context.command("set")
+@_NAME
+@connection_options
+def set_context(name: str, **given: str | None) -> None:
+    """Create or change a context by the flags given. An empty one, such as -token=, removes what was there.
+
+    With `-token=-` the token comes from stdin, so that no list of processes shows it. The first context is in use at
+    once.
+    """
+    if not name:
+        raise click.UsageError("NAME is empty")
+    contexts = load()
+    changed = contexts.named.get(name, {}) | {key: value for key, value in given.items() if value is not None}
+    if given["token"] == "-":
+        changed["token"] = read_file("-")[0].strip()
+    for key in ("cacert", "capath", "client_cert", "client_key"):
+        if given[key]:
+            # Keep links: one may later point to a new certificate.
+            changed[key] = os.path.abspath(changed[key])  # noqa: PTH100
+    contexts.named[name] = {key: value for key, value in changed.items() if value}
+    if "address" not in contexts.named[name]:
+        raise click.UsageError("say where it is: -address URL")
+    SyncClient(Connection(**contexts.named[name]))  # refuses a bad address
+    contexts.current = contexts.current or name
+    save(contexts)
+    echo(f"Context {name} is set{' and in use' if contexts.current == name else ''}")
 
 
-def save(contexts: Contexts) -> None:
-    """Raises Failed."""
-    file = path()
-    try:
-        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    except OSError as error:
-        raise Failed(f"Error making {file.parent}: {error.strerror}") from None
-    version = {"version": VERSION} if contexts.names_version else {}
-    text = json.dumps(
-        {**version, "current": contexts.current, "contexts": contexts.named}, indent=4, ensure_ascii=False
-    )
-    write_private(file, f"{text}\n".encode())
+@context.command()
+@_NAME
+def use(name: str) -> None:
+    """Choose the context that commands use."""
+    contexts = load()
+    contexts.find(name)
+    contexts.current = name
+    save(contexts)
+    echo(f"Context {name} is in use")
+    for variable in ("VOLSTORE_CONTEXT", "VOLSTORE_ADDR", "NOMAD_ADDR"):
+        if os.environ.get(variable):
+            complain(f"Warning: {variable} is set, and takes precedence")
+
+
+@context.command()
+@_NAME
+def delete(name: str) -> None:
+    """Delete a context."""
+    contexts = load()
+    contexts.find(name)
+    del contexts.named[name]
+    if contexts.current == name:
+        contexts.current = ""
+    save(contexts)
+    echo(f"Context {name} is deleted")

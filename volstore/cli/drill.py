@@ -15,16 +15,16 @@ from typing import TYPE_CHECKING
 import click
 from click.shell_completion import CompletionItem
 
-from volstore.cli.arguments import SingleDash
-from volstore.cli.output import Failed, complain, echo, print_json, table
-from volstore.units import format_duration
+from volstore.cli.common.arguments import SingleDash
+from volstore.cli.common.output import Failed, complain, echo, print_json, table
+from volstore.common.units import format_duration
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from volstore.drill.record import Result
     from volstore.drill.scenario import Scenario, Step
-    from volstore.drill.target import Fault, Target
+    from volstore.drill.targets.target import Fault, Target
 
 DEFAULT_SCENARIO = "leader-kill"
 REPORTS = "volstore-drills"
@@ -87,10 +87,10 @@ def drill(
     Exit codes: 0 passed, 1 an objective was missed or a promise broken,
     2 wrong arguments, 130 interrupted (healed and stopped).
     """
-    from volstore.drill.packages import provide
+    from volstore.drill.faults.packages import provide
     from volstore.drill.scenario import ScenarioError, find
     from volstore.drill.selection import why_impossible
-    from volstore.drill.target import TargetError
+    from volstore.drill.targets.target import TargetError
 
     if listed:
         _list()
@@ -142,8 +142,8 @@ def _most(seconds: float | None) -> str:
 
 
 def _target(scenario: Scenario, cluster: Path | None, folder: Path) -> Target:
-    from volstore.drill.existing import ExistingTarget
-    from volstore.drill.local import LocalTarget
+    from volstore.drill.targets.existing import ExistingTarget
+    from volstore.drill.targets.local import LocalTarget
 
     if cluster is not None:
         return ExistingTarget(cluster, complain)
@@ -205,7 +205,7 @@ def _run(scenario: Scenario, target: Target, seed: int, minutes: float | None, f
     from volstore.drill.record import Recording
     from volstore.drill.report import html, markdown, summary
     from volstore.drill.run import rehearse
-    from volstore.drill.target import TargetError
+    from volstore.drill.targets.target import TargetError
 
     interrupts: list[signal.Signals] = []
 

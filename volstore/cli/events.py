@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from volstore.cli.arguments import SingleDash, connected
-from volstore.cli.output import complain, echo
+from volstore.cli.common.arguments import SingleDash, connected
+from volstore.cli.common.output import complain, echo
 from volstore.client import SyncClient
-from volstore.text import json_text, printable
-from volstore.topics import TOPICS
+from volstore.common.text import json_text, printable
+from volstore.common.topics import TOPICS
 
 _HELP = f"""Follow the changes in the registry, until you interrupt it.
 
@@ -29,7 +29,7 @@ When its server is lost or has no leader, it goes on at another member, and miss
 @click.option("--json", "as_json", is_flag=True, help="Print the API's lines of JSON.")
 @connected
 def events(client: SyncClient, topics: tuple[str, ...], index: int | None, as_json: bool) -> None:
-    from volstore.following import Follower
+    from volstore.client.event_stream import Follower
 
     for line in Follower(client, topics, index, lambda why: complain(f"# {why}")).lines():
         if as_json:

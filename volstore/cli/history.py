@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from volstore.cli.arguments import SingleDash, complete_volume, output_options, reading
-from volstore.cli.moment import MOMENT, read_moment
-from volstore.cli.output import Form, echo, failing
+from volstore.cli.common.arguments import SingleDash, complete_volume, output_options, reading
+from volstore.cli.common.moment import MOMENT, read_moment
+from volstore.cli.common.output import Form, echo, failing
 from volstore.client import HttpError, SyncClient, segment
-from volstore.text import printable
+from volstore.common.text import printable
 
 _ALL = "/v1/volumes/history"
 _PAGE = "2500"

@@ -8,12 +8,12 @@ from http.client import HTTPException
 
 import click
 
-from volstore.cli.arguments import SingleDash, connected
-from volstore.cli.output import Failed, echo, failing
+from volstore.cli.common.arguments import SingleDash, connected
+from volstore.cli.common.output import Failed, echo, failing
 from volstore.client import SyncClient
 from volstore.client.blocking import members_of
 from volstore.client.members import MEMBERS
-from volstore.text import join_address
+from volstore.common.text import join_address
 
 
 @click.command(cls=SingleDash)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from volstore.client.errors import BadAddress
-from volstore.text import join_address
+from volstore.common.text import join_address
 
 if TYPE_CHECKING:
     import ssl
@@ -103,7 +103,7 @@ def _ports(address: str) -> tuple[str, ...]:
 
 def tls_context(connection: Connection) -> ssl.SSLContext:
     """The TLS context for https. Raises BadAddress."""
-    from volstore.trust import pem_files, trusting, trusting_anybody  # imported here, as plain HTTP doesn't need it
+    from volstore.tls.trust import pem_files, trusting, trusting_anybody  # imported here, as plain HTTP doesn't need it
 
     used = connection.cacert or connection.capath
     try:

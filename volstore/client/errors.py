@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from volstore.reasons import reason_of
+from volstore.common.reasons import reason_of
 
 if TYPE_CHECKING:
     from volstore.client.exchange import Request

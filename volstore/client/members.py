@@ -16,7 +16,7 @@ from typing import Any
 from volstore.client.connection import Connection, ports_of, servers_of
 from volstore.client.errors import BadAddress, Unreachable
 from volstore.client.exchange import Answer, Request, Transport
-from volstore.text import join_address
+from volstore.common.text import join_address
 
 MEMBERS = "/v1/agent/members"
 ANSWERING = 15.0

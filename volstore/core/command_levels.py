@@ -25,7 +25,7 @@ from volstore.core.acl.commands import (
     StoreNamespace,
 )
 from volstore.core.acl.rights import level_of_rules
-from volstore.core.attach.commands import (
+from volstore.core.attachments.commands import (
     CancelOperation,
     CloseAttempt,
     ConfirmHosts,
@@ -94,7 +94,7 @@ from volstore.core.nodes.commands import (
     UpdateDrain,
     UpdateDrainV2,
 )
-from volstore.core.snapshot import level_of as level_of_state
+from volstore.core.store.snapshot import level_of as level_of_state
 
 CAME_AT: dict[type, int] = {
     RegisterVolumes: 1,

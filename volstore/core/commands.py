@@ -10,12 +10,12 @@ from __future__ import annotations
 from msgspec import field
 
 from volstore.core.acl.commands import AclCommand
-from volstore.core.attach.commands import AttachCommand
-from volstore.core.frozen import Frozen
+from volstore.core.attachments.commands import AttachCommand
 from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import HostVolumeCommand
 from volstore.core.model import Allocation, Key, Node, Volume
 from volstore.core.nodes.commands import NodeCommand
+from volstore.core.store.frozen import Frozen
 
 
 class RegisterVolumes(Frozen, frozen=True, tag="register-volumes"):
@@ -27,7 +27,7 @@ class RegisterVolumes(Frozen, frozen=True, tag="register-volumes"):
 
 class MergeVolumes(Frozen, frozen=True, tag="merge-volumes"):
     """Register all of `volumes` (unchecked, computed fields empty), each in its own namespace, or none. An existing
-    volume keeps the fields that aren't given (merging.py)."""
+    volume keeps the fields that aren't given (register.py)."""
 
     volumes: tuple[Volume, ...]
 
@@ -40,7 +40,7 @@ class UpdateVolumes(Frozen, frozen=True, tag="update-volumes"):
 
 class PutVolumes(MergeVolumes, frozen=True, tag="put-volumes"):
     """As MergeVolumes, or as UpdateVolumes with `keep_secrets`. A volume that is given with top-level modes shows them,
-    and while it is unused it takes every field that is given (merging.py).
+    and while it is unused it takes every field that is given (register.py).
 
     `if_exists`: the status that refuses an existing ID; 0: the volume is updated. `empty`: the names of the maps and
     lists that were given as empty ones, by namespace and ID.
@@ -114,7 +114,7 @@ class TakeClaim(Frozen, frozen=True, tag="take-claim"):
 
 
 class UseVolume(Frozen, frozen=True, tag="use-volume"):
-    """As TakeClaim, with a mode of use (modes_of_use.py). Empty `access_mode` and `attachment_mode`: any that fits."""
+    """As TakeClaim, with a mode of use (access_modes.py). Empty `access_mode` and `attachment_mode`: any that fits."""
 
     namespace: str
     id: str
@@ -291,7 +291,7 @@ class RestoreBackup(Frozen, frozen=True, tag="restore-backup"):
 
 
 class RestoreElsewhere(RestoreBackup, frozen=True, tag="restore-elsewhere"):
-    """As RestoreBackup, for another cluster's backup (attach/losses.py). `hosts_checked`: as ConfirmHosts."""
+    """As RestoreBackup, for another cluster's backup (backups/recovery.py). `hosts_checked`: as ConfirmHosts."""
 
     hosts_checked: bool = False
 

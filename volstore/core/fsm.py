@@ -13,12 +13,15 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from volstore.core import claims, command_levels, log_format, merging, rules
+from volstore.core import command_levels, log_format, rules
 from volstore.core.acl import apply as acl_tables
 from volstore.core.acl import grants, methods
 from volstore.core.acl.check import check_caller
-from volstore.core.attach import apply as attach
-from volstore.core.attach import calls, claiming, fences, losses, unlisted
+from volstore.core.attachments import apply as attach
+from volstore.core.attachments import claiming, fences, operations
+from volstore.core.backups import recovery, unlisted
+from volstore.core.backups.rebuilding import Rebuilding
+from volstore.core.claims import apply as claims
 from volstore.core.commands import (
     AbandonRestore,
     AdoptLevel,
@@ -42,17 +45,17 @@ from volstore.core.history import table as bounds
 from volstore.core.history.causes import CAUSES
 from volstore.core.history.changes import REQUEST
 from volstore.core.host_volumes import apply as host_volumes
-from volstore.core.idempotency import CAPACITY
-from volstore.core.levels import LEVEL
 from volstore.core.log_format import Idempotency, Outcome, Stamped
-from volstore.core.logtime import FORGOTTEN_BY_A_MOVE, MAX_STEP
 from volstore.core.model import NOTHING, Volume
 from volstore.core.nodes import apply as nodes
-from volstore.core.plugins import release_plugin
-from volstore.core.rebuilding import Rebuilding
+from volstore.core.nodes.plugins import release_plugin
 from volstore.core.rules import Refusal
-from volstore.core.snapshot import Captured
 from volstore.core.state import State
+from volstore.core.store.idempotency import CAPACITY
+from volstore.core.store.levels import LEVEL
+from volstore.core.store.logtime import FORGOTTEN_BY_A_MOVE, MAX_STEP
+from volstore.core.store.snapshot import Captured
+from volstore.core.volumes import register
 
 
 class Fsm:
@@ -214,7 +217,7 @@ def _advance_time(state: State, command: AdvanceTime) -> Refusal | None:
     state.outcomes.forget_expired(state.log_time, FORGOTTEN_BY_A_MOVE)
     state.access.remove_expired(state.log_time, state.index, FORGOTTEN_BY_A_MOVE)
     state.staging.forget_expired(state.log_time)
-    calls.follow_time(state)
+    operations.follow_time(state)
     return None
 
 
@@ -275,9 +278,9 @@ def _restore_backup(state: State, command: RestoreBackup, *, leaps: bool = False
             if after.attachments.host(host.id) is None and unlisted.may_have_any(state, host):
                 nodes.carry_over(state, after, host.id)
             unlisted.remember(state, after, host)
-        losses.keep(state, after)
+        recovery.keep(state, after)
         if isinstance(command, RestoreElsewhere):
-            losses.begin(after, recovered=False, checked=command.hosts_checked, leaps=leaps)
+            recovery.begin(after, recovered=False, checked=command.hosts_checked, leaps=leaps)
             state.index = after.index
     return refusal
 
@@ -337,7 +340,7 @@ _APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
     **nodes.APPLIERS,
     **host_volumes.APPLIERS,
     **claims.APPLIERS,
-    **merging.APPLIERS,
+    **register.APPLIERS,
     **attach.APPLIERS,
     **acl_tables.APPLIERS,
     **grants.APPLIERS,

@@ -7,8 +7,8 @@ import msgspec
 from volstore.core.acl.commands import Caller
 from volstore.core.command_levels import level_of
 from volstore.core.commands import Command
-from volstore.core.frozen import Frozen
-from volstore.core.levels import LEVEL
+from volstore.core.store.frozen import Frozen
+from volstore.core.store.levels import LEVEL
 
 
 class UnknownCommand(Exception):

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import field
 from msgspec.structs import astuple
 
-from volstore.core.frozen import Frozen
+from volstore.core.store.frozen import Frozen
 
 DEFAULT_NAMESPACE = "default"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from volstore.core.commands import Command, DetachVolume
-from volstore.core.frozen import Frozen
+from volstore.core.store.frozen import Frozen
 
 _ROWS = ("volumes", "allocations", "claims")
 _ROW = ("volume", "node", "pool")

@@ -14,8 +14,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from volstore.common.text import shortened
+from volstore.core.claims.holders import claims, holders, is_alive, running_on
 from volstore.core.commands import DeleteNode, DeregisterVolume, PutNode, RegisterVolumes, SetNodeStatus, SweepNode
-from volstore.core.holders import claims, holders, is_alive, running_on
 from volstore.core.log_format import Outcome
 from volstore.core.model import (
     ACCESS_MODES,
@@ -28,7 +29,6 @@ from volstore.core.model import (
     Volume,
 )
 from volstore.core.state import State
-from volstore.text import shortened
 
 ID_BYTES = 256
 _SHOWN = 256

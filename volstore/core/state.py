@@ -6,12 +6,11 @@ from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, 
 from contextlib import AbstractContextManager
 from hashlib import blake2b
 
-from volstore.core import departures, snapshot
 from volstore.core.acl.tables import Access
-from volstore.core.allocations import Allocations
-from volstore.core.attach.tables import Attachments
-from volstore.core.claim_counts import Job
-from volstore.core.departures import Departures
+from volstore.core.attachments.tables import Attachments
+from volstore.core.backups.upload import Staging
+from volstore.core.claims.allocations import Allocations
+from volstore.core.claims.counts import Job
 from volstore.core.events import (
     AllocationChanged,
     Event,
@@ -24,9 +23,6 @@ from volstore.core.events import (
 )
 from volstore.core.history.recorder import Recorder
 from volstore.core.host_volumes.tables import HostVolumes
-from volstore.core.idempotency import Outcomes
-from volstore.core.instances import Instances
-from volstore.core.logtime import MAX_STEP, Timers
 from volstore.core.model import (
     DEFAULT_NAMESPACE,
     Allocation,
@@ -40,12 +36,16 @@ from volstore.core.model import (
     Plugin,
     Volume,
 )
+from volstore.core.nodes.instances import Instances
 from volstore.core.nodes.rows import NodePool
 from volstore.core.nodes.tables import Draining, Nodes
-from volstore.core.queries import VolumeQuery
-from volstore.core.staging import Staging
-from volstore.core.tables import Framed, Table, grown
-from volstore.core.volumes import ChangedRows, Volumes
+from volstore.core.store import snapshot, tombstones
+from volstore.core.store.idempotency import Outcomes
+from volstore.core.store.logtime import MAX_STEP, Timers
+from volstore.core.store.tables import Framed, Table, grown
+from volstore.core.store.tombstones import Departures
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.tables import ChangedRows, Volumes
 
 # The tables of the registry's state, with their queries. `state.py` adds changes and snapshots.
 
@@ -304,10 +304,10 @@ class StateReads:
         plugin = self.plugin(id)
         if plugin is not None:
             return plugin.modify_index > index
-        return self.departures.last(departures.PLUGIN, id) > index
+        return self.departures.last(tombstones.PLUGIN, id) > index
 
     def plugins_moved_since(self, index: int) -> bool:
-        return self.departures.last_of(departures.PLUGIN) > index or any(
+        return self.departures.last_of(tombstones.PLUGIN) > index or any(
             row.modify_index > index for row in self._plugins if row.present
         )
 
@@ -324,22 +324,22 @@ class StateReads:
         return self._allocations.list_moved_since(prefix, namespace, index)
 
     def namespaces_moved_since(self, index: int) -> bool:
-        return self.departures.last_of(departures.NAMESPACE) > index or any(
+        return self.departures.last_of(tombstones.NAMESPACE) > index or any(
             row.modify_index > index for row in self._namespaces
         )
 
     def pools_moved_since(self, index: int) -> bool:
-        return self.departures.last_of(departures.POOL) > index or any(
+        return self.departures.last_of(tombstones.POOL) > index or any(
             row.modify_index > index for row in self.pools.all()
         )
 
     def pool_moved_since(self, name: str, index: int) -> bool:
         row = self.pools.get(name)
-        return (self.departures.last(departures.POOL, name) if row is None else row.modify_index) > index
+        return (self.departures.last(tombstones.POOL, name) if row is None else row.modify_index) > index
 
     def namespace_moved_since(self, name: str, index: int) -> bool:
         row = self._namespaces.get(name)
-        return (self.departures.last(departures.NAMESPACE, name) if row is None else row.modify_index) > index
+        return (self.departures.last(tombstones.NAMESPACE, name) if row is None else row.modify_index) > index
 
 
 # The registry's state: typed tables of frozen rows, with their changes and snapshots.
@@ -403,7 +403,7 @@ class State(StateReads):
     def put_plugin(self, plugin: Plugin) -> None:
         old = self._plugins.put(plugin)
         if old is not None and old.present and not plugin.present:
-            self.departures.record(self.index, departures.PLUGIN, plugin.id)
+            self.departures.record(self.index, tombstones.PLUGIN, plugin.id)
         self.recorder.plugin(self, old, plugin)
         self._events.append(PluginChanged(old, plugin))
 
@@ -412,7 +412,7 @@ class State(StateReads):
         old = self._plugins.remove(id)
         self.recorder.plugin(self, old, None)
         if old.present:
-            self.departures.record(self.index, departures.PLUGIN, id)
+            self.departures.record(self.index, tombstones.PLUGIN, id)
             self._events.append(PluginChanged(old, None))
 
     @property
@@ -439,7 +439,7 @@ class State(StateReads):
 
     def remove_namespace(self, name: str) -> None:
         removed = self._namespaces.remove(name)
-        self.departures.record(self.index, departures.NAMESPACE, name)
+        self.departures.record(self.index, tombstones.NAMESPACE, name)
         self.note(NamespacesChanged(removed))
 
     def put_pool(self, pool: NodePool) -> None:
@@ -448,7 +448,7 @@ class State(StateReads):
 
     def remove_pool(self, name: str) -> None:
         removed = self.pools.table.remove(name)
-        self.departures.record(self.index, departures.POOL, name)
+        self.departures.record(self.index, tombstones.POOL, name)
         self.note(PoolChanged(removed, None))
 
     def put_allocation(self, allocation: Allocation) -> None:

@@ -10,9 +10,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+from volstore.common.text import command_line, shortened
 from volstore.core.model import Node, Topology
 from volstore.core.state import State
-from volstore.text import command_line, shortened
 
 _SEGMENTS_SHOWN = 400
 _SHELL_WORD = r"""(?:[\w@%+=:,./-]+|'[^']*'(?:"'"'[^']*')*)"""

@@ -13,7 +13,7 @@ from volstore.client.errors import ClientError, Unreachable
 from volstore.client.exchange import Headers, Request
 from volstore.client.over_aiohttp import OverAiohttp
 from volstore.drill.record import Kind, Outcome
-from volstore.drill.target import Access
+from volstore.drill.targets.target import Access
 
 _NOT_APPLIED = "the write was not applied"
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from volstore.drill.exchange import Exchange
-from volstore.drill.target import TargetNode
+from volstore.drill.targets.target import TargetNode
 
 _LOOK_EVERY = 0.1
 _WITHIN = 2.0

@@ -17,9 +17,9 @@ from typing import Any
 
 import msgspec
 
-from volstore.drill.checks import operations_by_volume
-from volstore.drill.history import writes
-from volstore.drill.linearizability import Operation
+from volstore.drill.checks.history import writes
+from volstore.drill.checks.linearizability import Operation
+from volstore.drill.checks.promises import operations_by_volume
 from volstore.drill.record import Request
 
 _ABSENT = ":absent"

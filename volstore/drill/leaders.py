@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from volstore.drill.exchange import Exchange
 from volstore.drill.record import Event
-from volstore.drill.target import TargetNode
+from volstore.drill.targets.target import TargetNode
 
 _EVERY = 0.1
 _WITHIN = 0.5

@@ -13,7 +13,7 @@ from volstore.drill.exchange import Exchange, outcome_of
 from volstore.drill.leaders import Leaders, rest
 from volstore.drill.record import Absence, Event, Kind, Moment, Outcome, Rate, Request
 from volstore.drill.scenario import LoadSettings
-from volstore.drill.target import Access, TargetNode
+from volstore.drill.targets.target import Access, TargetNode
 from volstore.drill.volumes import NAMESPACE, VolumePool, prepare, value_of, volume_body
 
 WRITES_PER_SECOND = 140.0

@@ -9,8 +9,8 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from volstore.common.text import printable
 from volstore.drill.record import Event, Moment
-from volstore.text import printable
 
 _PLAIN_INTERVAL = 5.0
 """Seconds between two lines of rates when the output is no terminal."""

@@ -9,15 +9,15 @@ from dataclasses import replace
 from random import Random
 from typing import Any, Protocol, TypeVar
 
-from volstore.drill.conclusion import Recovery, conclude
+from volstore.drill.checks.conclusion import Recovery, conclude
+from volstore.drill.checks.final_state import Final, read_finals
 from volstore.drill.exchange import Exchange
-from volstore.drill.final_state import Final, read_finals
 from volstore.drill.health import wait_until_healthy
 from volstore.drill.load import Load
 from volstore.drill.record import Check, Event, Moment, Request, Result
 from volstore.drill.scenario import Gauntlet, Scenario, Step
 from volstore.drill.selection import chosen, draw, fault_of
-from volstore.drill.target import Fault, FaultKind, Target, TargetError
+from volstore.drill.targets.target import Fault, FaultKind, Target, TargetError
 
 LEADER_WITHIN = 30.0
 """Seconds to wait for a leader before the next fault."""

@@ -10,11 +10,11 @@ from importlib.resources.abc import Traversable
 from pathlib import Path
 from typing import Any
 
-from volstore.agent.settings import BY_NAME
+from volstore.common.text import did_you_mean
+from volstore.common.units import parse_duration
 from volstore.drill.record import Kind
-from volstore.drill.target import FaultKind
-from volstore.text import did_you_mean
-from volstore.units import parse_duration
+from volstore.drill.targets.target import FaultKind
+from volstore.server.config.settings import BY_NAME
 
 # A scenario as plain values: steps, load and objectives (scenario.py reads them from files).
 

@@ -9,9 +9,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from random import Random
 from typing import Any
 
+from volstore.common.quorum import in_restart_order, majority, may_fail
 from volstore.drill.scenario import CHOICES, Gauntlet, Scenario, Step
-from volstore.drill.target import Fault, FaultKind
-from volstore.quorum import in_restart_order, majority, may_fail
+from volstore.drill.targets.target import Fault, FaultKind
 
 LAG = 1000
 """Log entries that a voter may lack and still count; `operator health` calls it lagging beyond that."""

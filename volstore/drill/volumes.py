@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from volstore.drill.exchange import Answer, Exchange
-from volstore.drill.target import TargetNode
+from volstore.drill.targets.target import TargetNode
 
 NAMESPACE = "volstore-drill"
 PLUGIN = "volstore-drill"

@@ -9,8 +9,8 @@ import os
 import sys
 from typing import Any
 
-from volstore.lean import give_memory_back, import_structlog_alone
-from volstore.text import printable, with_commas
+from volstore.common.lean import give_memory_back, import_structlog_alone
+from volstore.common.text import printable, with_commas
 
 
 def main() -> int:

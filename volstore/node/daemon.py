@@ -15,27 +15,28 @@ from typing import Any
 
 import structlog
 
-from volstore.libraries import UnfitLibrary, check_node_agent
-from volstore.node import mountinfo, place, syscalls
-from volstore.node.agent import Agent
-from volstore.node.children import pidfd_open
-from volstore.node.control import Control
-from volstore.node.device_links import DeviceLinks
-from volstore.node.host import Host, Refused, read_boot_id
-from volstore.node.host_volumes import HostVolumePlugins, HostVolumes
+from volstore.common.libraries import UnfitLibrary, check_node_agent
+from volstore.csi.sockets import make_room
+from volstore.linux import mountinfo, syscalls
+from volstore.linux.children import pidfd_open
+from volstore.node.frontends.control import Control
+from volstore.node.frontends.mounting import Mounting
+from volstore.node.host import state_dir
+from volstore.node.host.device_links import DeviceLinks
+from volstore.node.host.host import Host, Refused, read_boot_id
+from volstore.node.host.state_dir import Place, WrongPlace, machine
 from volstore.node.identity import IdentityError, load_identity
-from volstore.node.journal import Journal, JournalError
-from volstore.node.mounting import Mounting
-from volstore.node.paths import Paths, VolumeKey
-from volstore.node.place import Place, WrongPlace, machine
-from volstore.node.plugins import Discovery, Plugins
+from volstore.node.plugins.host_volumes import HostVolumePlugins, HostVolumes
+from volstore.node.plugins.plugins import Discovery, Plugins
+from volstore.node.reconcile.paths import Paths, VolumeKey
+from volstore.node.reconcile.reconciler import Agent
+from volstore.node.reconcile.record_store import Journal, JournalError
+from volstore.node.reconcile.reporting import PUBLISHED
+from volstore.node.reconcile.steps import STAGING
 from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
-from volstore.node.reporting import PUBLISHED
 from volstore.node.settings import NodeSettings
-from volstore.node.sockets import make_room
-from volstore.node.steps import STAGING
-from volstore.trust import trusting
+from volstore.tls.trust import trusting
 
 _PR_SET_DUMPABLE = 4
 
@@ -55,7 +56,7 @@ async def run(settings: NodeSettings) -> None:
         host = Host(Paths(settings.base_dir))
         locks = [_lock(Path(settings.base_dir), "base_dir")]
         make_room(settings.socket)  # before this registers as another node
-        place.check(settings.state_dir, Place(machine=machine(), base_dir=settings.base_dir), mountinfo.read())
+        state_dir.check(settings.state_dir, Place(machine=machine(), base_dir=settings.base_dir), mountinfo.read())
         identity = load_identity(settings.state_dir)
         locks.append(_lock(settings.state_dir, "state_dir"))
         journal = Journal(settings.state_dir / "volumes")

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from volstore.private_files import replace_private
+from volstore.common.private_files import replace_private
 
 NODE_ID = "node-id"
 

@@ -13,12 +13,12 @@ from typing import Any
 
 import structlog
 
-from volstore.node.codes import Backoff
-from volstore.node.fingerprint import Fingerprint
-from volstore.node.plugins import Plugin
+from volstore.common.text import shortened
+from volstore.csi.codes import Backoff
+from volstore.node.plugins.fingerprint import Fingerprint
+from volstore.node.plugins.plugins import Plugin
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
-from volstore.text import shortened
 
 FIRST_LOOK_SECONDS = 3.0
 """Seconds for which a starting agent waits for its plugins' fingerprints: without them the plugins would seem to be

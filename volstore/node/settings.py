@@ -12,8 +12,8 @@ from typing import Any
 
 from volstore.client import BadAddress
 from volstore.client.connection import servers_of
-from volstore.node.paths import BASE
-from volstore.node.plugins import PluginChoices, PluginDirectory, PluginSettings
+from volstore.node.plugins.plugins import PluginChoices, PluginDirectory, PluginSettings
+from volstore.node.reconcile.paths import BASE
 
 DEFAULT_STATE = Path("/var/lib/volstore/node")
 DEFAULT_SOCKET = Path("/run/volstore/node.sock")

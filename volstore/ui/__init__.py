@@ -1,1 +1,1 @@
-"""The web console: static files, written by hand and served as they are (`volstore/http/endpoints/console.py`)."""
+"""The web console: static files, written by hand and served as they are (`volstore/api/console.py`)."""

@@ -1,1 +1,1 @@
-"""Tests of cluster.node."""
+"""Tests of cluster.member."""

@@ -9,9 +9,9 @@ import pytest
 
 from cluster.api import Applied, Unknown
 from cluster.log import ReplicatedLog
+from cluster.member.intake import MAX_ENTRY_BYTES
+from cluster.member.sessions import opening, proposal
 from cluster.net.frames import Frame, FrameError
-from cluster.node.intake import MAX_ENTRY_BYTES
-from cluster.node.sessions import opening, proposal
 from cluster.raft.engine import Timing
 from tests.cluster.node.group import Members
 from tests.process.agents import until

@@ -11,9 +11,9 @@ import msgpack
 import pytest
 
 from cluster.api import Applied, Barrier, LogError, Member, NoLeader, NotApplied, ReadMode, Role, Unknown
-from cluster.node.applier import MARK_EVERY, Applier, StateDiverged
-from cluster.node.intake import MAX_ENTRY_ITEMS
-from cluster.node.sessions import ReplicatedState
+from cluster.member.applier import MARK_EVERY, Applier, StateDiverged
+from cluster.member.intake import MAX_ENTRY_ITEMS
+from cluster.member.sessions import ReplicatedState
 from cluster.raft.engine import CONFIGURATION, Timing
 from cluster.raft.membership import Configuration
 from tests.cluster.node.group import Members, later, running

@@ -10,7 +10,7 @@ from typing import cast
 import pytest
 
 from cluster.api import Member
-from cluster.node.lost_logs import WENT_BACK, Extent, HandshakeMeta, LostLogs, read
+from cluster.member.lost_logs import WENT_BACK, Extent, HandshakeMeta, LostLogs, read
 from cluster.raft.engine import Engine
 from cluster.raft.log_matching import SafetyViolation
 from cluster.raft.membership import Configuration

@@ -8,8 +8,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from cluster.api import Role
-from cluster.node import persistence
-from cluster.node.node import Node
+from cluster.member import persistence
+from cluster.member.member import Node
 from cluster.raft.messages import Frame
 from tests.cluster.node.group import Members, running
 from tests.process.agents import until

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.api import Applied, NotApplied
-from cluster.node.sessions import Item, NewerEntry, ReplicatedState, encode_batch, opening, proposal
+from cluster.member.sessions import Item, NewerEntry, ReplicatedState, encode_batch, opening, proposal
 from tests.cluster.node.machines import Appends
 
 A, B = b"a" * 16, b"b" * 16

@@ -13,9 +13,9 @@ import pytest
 
 from cluster.api import Applied, ReadMode
 from cluster.log import ReplicatedLog
+from cluster.member.member import Node
+from cluster.member.snapshot_transfer import Sending
 from cluster.net.frames import Frame
-from cluster.node.node import Node
-from cluster.node.transfer import Sending
 from cluster.raft.engine import BATCH, Timing
 from cluster.raft.leadership import WINDOW
 from cluster.storage.snapshots import SnapshotMeta
@@ -297,7 +297,7 @@ async def test_each_try_waits_longer_for_an_answer_until_one_comes(
     lagging: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leader = await lagging.led()
-    monkeypatch.setattr("cluster.node.snapshotting.FIRST_PATIENCE", 0.05)
+    monkeypatch.setattr("cluster.member.snapshots.FIRST_PATIENCE", 0.05)
     answers = 0
     acknowledged = leader._node.snapshotting.acknowledged
     loop = asyncio.get_running_loop()

@@ -23,7 +23,7 @@ async def test_an_idle_member_tries_a_failed_snapshot_again(has_one: bool, monke
         with patch.object(SnapshotStore, "write", side_effect=OSError(errno.ENOSPC, "full")), pytest.raises(LogError):
             await snapshotting.compact()
         assert "full" in members["s1"].status().snapshot_fault
-        monkeypatch.setattr("cluster.node.snapshotting._WRITE_AGAIN", 0.01)
+        monkeypatch.setattr("cluster.member.snapshots._WRITE_AGAIN", 0.01)
         await until(lambda: not members["s1"].status().snapshot_fault)
         assert snapshotting.snapshot_index == members["s1"].status().applied_index
 

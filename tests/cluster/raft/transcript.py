@@ -17,7 +17,7 @@ fields by name (`messages.KINDS`), and each member whose role, term, leader or c
     read a               ask for a linearizable read's index
     transfer a b         hand leadership over
     compact a 5          a snapshot covers the log up to entry 5
-    install a b          bring b the snapshot of a, as `cluster.node.snapshotting` does
+    install a b          bring b the snapshot of a, as `cluster.member.snapshots` does
     learner a d          d starts, and a adds it as a learner / `voter a d` gives it its vote / `remove a d`
     status               each member's role, term, vote, commit index and log
     progress a           what the leader knows of its members

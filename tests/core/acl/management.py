@@ -19,7 +19,7 @@ from volstore.core.acl.commands import (
     PutNamespace,
     StoreNamespace,
 )
-from volstore.core.attach.commands import (
+from volstore.core.attachments.commands import (
     CancelOperation,
     ConfirmHosts,
     DrainNode,

@@ -38,7 +38,7 @@ from volstore.core.acl.commands import (
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import JobAcl, MethodConfig
 from volstore.core.acl.tables import POLICY, TOKEN
-from volstore.core.attach.commands import (
+from volstore.core.attachments.commands import (
     CancelOperation,
     CloseAttempt,
     ConfirmHosts,

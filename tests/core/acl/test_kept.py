@@ -8,8 +8,8 @@ from tests.core.machine import Machine, volume
 from volstore.core.acl.commands import GrantAclToken, OfferSession, PutAclPolicy, PutAclRole, PutAclToken, RoleName
 from volstore.core.acl.policy import parse_policy
 from volstore.core.commands import BeginRestore, ReplaceRegistry, RestorePiece
-from volstore.core.logtime import MAX_STEP
 from volstore.core.model import Node
+from volstore.core.store.logtime import MAX_STEP
 
 HOUR = 3600 * 10**9
 RULES = 'namespace "default" { policy = "read" }'

@@ -9,8 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, controller, fingerprint, node, volume
-from volstore.core.attach.calls import CALL_SECONDS, CONFIRM_AFTER, LEASE, SECOND
-from volstore.core.attach.commands import (
+from volstore.core.attachments.commands import (
     CancelOperation,
     DrainNode,
     EndAttempt,
@@ -22,8 +21,8 @@ from volstore.core.attach.commands import (
     TargetState,
     VolumeState,
 )
-from volstore.core.attach.late import LATE
-from volstore.core.attach.rows import (
+from volstore.core.attachments.operations import CALL_SECONDS, CONFIRM_AFTER, LEASE, SECOND
+from volstore.core.attachments.rows import (
     ASSIGNED,
     ATTACH,
     ATTACHED,
@@ -34,6 +33,7 @@ from volstore.core.attach.rows import (
     Attachment,
     ControllerCall,
 )
+from volstore.core.attachments.unanswered_attach import LATE
 from volstore.core.commands import (
     AdvanceTime,
     Command,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.core.attach.test_attachments import fleet, release, report, take, the
 from tests.core.machine import Machine, volume
-from volstore.core.attach.commands import DrainNode
-from volstore.core.attach.rows import ATTACHED
+from volstore.core.attachments.commands import DrainNode
+from volstore.core.attachments.rows import ATTACHED
 from volstore.core.commands import MergeVolumes, UseVolumeV2
 from volstore.core.model import READ, WRITE, Capability
 

@@ -6,12 +6,12 @@ import pytest
 
 from tests.core.attach.test_attachments import call, fleet, managed, release, report, row, take, the
 from tests.core.machine import Machine, volume
-from volstore.core.attach.commands import CancelOperation, CloseAttempt, FenceHost, FenceHostV2, FinishAttempt
-from volstore.core.attach.rows import ASSIGNED, ATTACHED, QUEUED
-from volstore.core.attach.troubles import UNMOUNT_STUCK, of_registry
+from volstore.api.attachments.endpoints import _attachment
+from volstore.core.attachments.commands import CancelOperation, CloseAttempt, FenceHost, FenceHostV2, FinishAttempt
+from volstore.core.attachments.problems import UNMOUNT_STUCK, of_registry
+from volstore.core.attachments.rows import ASSIGNED, ATTACHED, QUEUED
 from volstore.core.commands import UseVolume
 from volstore.core.model import WRITE
-from volstore.http.endpoints.node_agents import _attachment
 
 
 def answer(machine: Machine, code: str, kind: type[CloseAttempt] = FinishAttempt) -> None:

@@ -13,8 +13,9 @@ from tests.core.attach.test_unlisted import FENCE, MOUNT, tell
 from tests.core.machine import SECOND, Machine, fingerprint, node, volume
 from tests.core.test_levels import begin_restore
 from tests.simulation.machine import RegistryFlavour
-from volstore.core.attach import restored, troubles
-from volstore.core.attach.commands import ConfirmHosts, NoteRecovery, NoteRecoveryV2, PutManagedNode, ReportHost
+from volstore.core.attachments import problems
+from volstore.core.attachments.commands import ConfirmHosts, NoteRecovery, NoteRecoveryV2, PutManagedNode, ReportHost
+from volstore.core.backups import restored
 from volstore.core.command_levels import older_form
 from volstore.core.commands import (
     AdvanceTime,
@@ -64,7 +65,7 @@ def test_a_claim_waits_for_the_operator_and_for_each_known_host(lose: Lose) -> N
     machine = lose(fleet())
     assert machine.restored().fsm.digest() == machine.fsm.digest()
     assert "volstore node hosts-checked" in take(machine, "a2")[1]
-    assert "volstore node hosts-checked" in next(troubles.descriptions(machine.state))
+    assert "volstore node hosts-checked" in next(problems.descriptions(machine.state))
     machine.done(ConfirmHosts())
     assert "node n1 hasn't said yet" in take(machine, "a2")[1]
     tell(machine, "n1", MOUNT)
@@ -113,7 +114,7 @@ def test_a_restore_does_not_end_the_wait() -> None:
 def test_a_registry_without_agents_goes_on_as_before(lose: Lose) -> None:
     machine = lose(Machine().measured())
     assert machine.state.index < 10
-    assert not list(troubles.descriptions(machine.state))
+    assert not list(problems.descriptions(machine.state))
 
 
 @pytest.mark.parametrize("writes", [1, 100])

@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, fingerprint, node, volume
-from volstore.core.attach.claiming import listed_refusal
-from volstore.core.attach.commands import FenceNode, PutManagedNode, ReportAttachments, TargetState, VolumeState
-from volstore.core.attach.restored import set_up_waits
-from volstore.core.attach.rows import UnexpectedMount
+from volstore.core.attachments.claiming import listed_refusal
+from volstore.core.attachments.commands import FenceNode, PutManagedNode, ReportAttachments, TargetState, VolumeState
+from volstore.core.attachments.rows import UnexpectedMount
+from volstore.core.backups.restored import set_up_waits
 from volstore.core.commands import (
     BeginRestore,
     MergeVolumes,

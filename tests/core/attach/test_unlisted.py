@@ -8,13 +8,13 @@ from tests.core.attach.test_attachments import fleet, managed, release, row, tak
 from tests.core.attach.test_sharing import restored
 from tests.core.machine import Machine, fingerprint, node
 from tests.core.test_levels import begin_restore
-from volstore.agent import leading
-from volstore.core.attach.commands import CloseAttempt, FenceHost, PutManagedNode, ReportHost
-from volstore.core.attach.restored import waits
-from volstore.core.attach.rows import UnexpectedMount
+from volstore.core.attachments.commands import CloseAttempt, FenceHost, PutManagedNode, ReportHost
+from volstore.core.attachments.rows import UnexpectedMount
+from volstore.core.backups.restored import waits
 from volstore.core.commands import DeleteNode, RestoreBackup, SetNodeStatus, SweepNode
 from volstore.core.model import NodeInfo
-from volstore.node.paths import Paths, VolumeKey
+from volstore.node.reconcile.paths import Paths, VolumeKey
+from volstore.server.leader import duties
 
 MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")
 FENCE, LIFT = FenceHost("n1", True, force=True), FenceHost("n1", False)
@@ -82,9 +82,9 @@ def test_time_frees_no_unlisted_volume(reported: bool) -> None:
         tell(machine, "n1", MOUNT)
     machine.done(SetNodeStatus("n1", "down"))
     machine.pass_(300)
-    assert leading.abandoned(machine.state, 1, 10) == []
+    assert duties.abandoned(machine.state, 1, 10) == []
     machine.done(FENCE)
-    assert [type(command) for command in leading.abandoned(machine.state, 1, 10)] == [SweepNode]
+    assert [type(command) for command in duties.abandoned(machine.state, 1, 10)] == [SweepNode]
 
 
 def test_a_controller_that_does_not_know_a_node_leaves_the_call_to_that_node() -> None:

@@ -45,7 +45,7 @@ from volstore.core.history.recorder import Recorder
 from volstore.core.history.table import HistoryBounds
 from volstore.core.log_format import Stamped
 from volstore.core.model import Key, Volume
-from volstore.core.queries import VolumeQuery
+from volstore.core.volumes.queries import VolumeQuery
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, node
 from volstore.core.acl.commands import PutNamespace
-from volstore.core.attach.commands import PutManagedNode
+from volstore.core.attachments.commands import PutManagedNode
 from volstore.core.commands import DeleteNode, SetNodeStatus, StoreAllocations
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import PENDING, READY, UNAVAILABLE, HostVolume

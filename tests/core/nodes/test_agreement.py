@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import Machine, controller, fingerprint, node, volume
-from volstore.core.attach.calls import attaches, executor_of
+from volstore.core.attachments.operations import attaches, executor_of
 from volstore.core.commands import DeleteNode
 from volstore.core.model import ControllerInfo, Fingerprint
 from volstore.core.nodes.commands import DescribeNode

@@ -23,6 +23,9 @@ from tests.http.guarded import (
     served,
     with_token,
 )
+from volstore.api.operator.endpoints import operator_routes
+from volstore.api.operator.metrics import metrics_route
+from volstore.api.unsupported import EMPTY_LISTS
 from volstore.core.acl.commands import (
     OfferSession,
     PutAclPolicy,
@@ -33,12 +36,9 @@ from volstore.core.acl.commands import (
 )
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import MethodConfig
-from volstore.http.endpoints.metrics import metrics_route
-from volstore.http.endpoints.not_here import EMPTY_LISTS
-from volstore.http.endpoints.operator import operator_routes
+from volstore.http.auth.rights import management, nothing
 from volstore.http.server.declaration import Local, Operation, Read, Write
 from volstore.http.server.openapi import document_route, statuses
-from volstore.http.server.rights import management, nothing
 from volstore.http.server.router import API
 
 

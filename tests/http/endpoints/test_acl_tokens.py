@@ -15,7 +15,7 @@ from tests.http.conftest import SETTINGS, Api, serve
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.core.acl.commands import GrantAclToken
-from volstore.http.server.caller import hash_secret
+from volstore.http.auth.caller import hash_secret
 
 CHOSEN = "2b778dd9-f5f1-6f29-b4b4-9a5fa948757a"
 ACCESSOR = "5b78ea2c-0f4d-4f0c-8a55-0d6f3f0c5f41"

@@ -12,7 +12,7 @@ from tests.http.conftest import Api, stub
 from tests.process.agents import until
 from tests.replay import REFERENCE
 from volstore.core.acl.commands import PutNamespace
-from volstore.core.queries import VolumeQuery
+from volstore.core.volumes.queries import VolumeQuery
 
 EVENT = {
     "Type": "Started",

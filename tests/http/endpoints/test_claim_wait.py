@@ -12,10 +12,10 @@ from tests.http.conftest import Api
 from tests.http.endpoints import test_node_agents
 from tests.http.endpoints.test_node_agents import put, work
 from tests.http.guarded import MANAGEMENT, client, waiting, with_token
-from volstore.core.attach import tables
+from volstore.api.claims import endpoints as claims
+from volstore.core.attachments import tables
 from volstore.core.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.state import State
-from volstore.http.endpoints import claims
 
 fleet = test_node_agents.fleet
 VOLUME = "/v1/volume/csi/of-default"

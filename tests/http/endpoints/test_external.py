@@ -6,7 +6,7 @@ import pytest
 
 from tests.http.conftest import Api
 from tests.http.guarded import SEES_PROD, client, served, with_token
-from volstore.http.endpoints import external
+from volstore.api.volumes import external
 
 LIST = "/v1/volumes/external?plugin_id=plugin-id1"
 

@@ -15,13 +15,13 @@ from tests.http.conftest import SETTINGS, Api, serve, volume
 from tests.http.guarded import EVERYWHERE, MANAGEMENT, VOLUMES, client, served, with_token
 from tests.http.guarded import ids as ids_of
 from tests.process.agents import until
+from volstore.api.common import filters, paging
+from volstore.api.common.filter_schemas import LISTED_VOLUME, NODE, VOLUME
+from volstore.api.nodes.views import NodeView, node_view
+from volstore.api.volumes.views import VolumeItem, nobody, volume_item, volume_view
 from volstore.core.model import Capability, Claim, Node, Plugin, Topology, TopologyRequest, Volume
 from volstore.core.nodes.rows import FullFingerprint, ReportedNode
 from volstore.core.state import State
-from volstore.http.endpoints import filters, paging
-from volstore.http.endpoints.filter_shapes import LISTED_VOLUME, NODE, VOLUME
-from volstore.http.endpoints.node_views import NodeView, node_view
-from volstore.http.endpoints.volume_views import VolumeItem, nobody, volume_item, volume_view
 from volstore.http.json.parameters import NARROWING
 from volstore.http.server.openapi import document
 from volstore.http.server.router import API

@@ -9,10 +9,11 @@ import pytest
 
 from tests.http.conftest import Api
 from tests.http.guarded import MANAGEMENT, SEES_PROD, client, served, with_token
+from volstore.api import search
+from volstore.api.volumes import catalog
 from volstore.core.model import Allocation
-from volstore.core.queries import VolumeQuery
-from volstore.http.endpoints import search, volume_catalog
-from volstore.http.server.slices import next_slice
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.http.limits.slices import next_slice
 
 
 @pytest.fixture
@@ -58,8 +59,8 @@ async def test_the_strongest_match_comes_first(api: Api) -> None:
 
 
 async def test_of_many_the_first_are_told_and_that_there_are_more(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(volume_catalog, "BLOCK", 4)
-    monkeypatch.setattr(volume_catalog, "TURN_SECONDS", 0)
+    monkeypatch.setattr(catalog, "BLOCK", 4)
+    monkeypatch.setattr(catalog, "TURN_SECONDS", 0)
     await api.report_node()
     await api.register(*(f"volume-{number:02}" for number in range(30)))
     _, _, found = await api.do("PUT", "/v1/search/fuzzy", json={"Text": "-1", "Context": "volumes"})
@@ -69,8 +70,8 @@ async def test_of_many_the_first_are_told_and_that_there_are_more(api: Api, monk
 
 
 async def test_volumes_may_come_and_go_while_it_looks(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(volume_catalog, "BLOCK", 2)
-    monkeypatch.setattr(volume_catalog, "TURN_SECONDS", 0)
+    monkeypatch.setattr(catalog, "BLOCK", 2)
+    monkeypatch.setattr(catalog, "TURN_SECONDS", 0)
     await api.report_node()
     await api.register(*(f"volume-{number:02}" for number in range(30)))
     state, rest = api.registry.state, next_slice
@@ -80,7 +81,7 @@ async def test_volumes_may_come_and_go_while_it_looks(api: Api, monkeypatch: pyt
             state.remove_volume(volume.namespace, volume.id)
         await rest()
 
-    monkeypatch.setattr(volume_catalog, "next_slice", others_turn)
+    monkeypatch.setattr(catalog, "next_slice", others_turn)
     status, _, found = await api.do("PUT", "/v1/search/fuzzy", json={"Text": "volume-29", "Context": "volumes"})
     assert (status, found["Matches"]) == (200, {"volumes": [{"ID": "volume-29", "Scope": ["default"]}]})
 
@@ -108,7 +109,7 @@ async def test_allocations_are_read_a_few_in_each_turn_and_the_first_are_shown(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(search, "AT_ONCE", 4)
-    monkeypatch.setattr(volume_catalog, "TURN_SECONDS", 0)
+    monkeypatch.setattr(catalog, "TURN_SECONDS", 0)
     await api.report_node()
     ids = [f"alloc-{number:02}" for number in range(60)]
     await api.allocate(*ids[1::2], *ids[::2])
@@ -123,7 +124,7 @@ async def test_allocations_are_read_a_few_in_each_turn_and_the_first_are_shown(
         await rest()
 
     monkeypatch.setattr(Allocation, "namespace", property(namespace))
-    monkeypatch.setattr(volume_catalog, "next_slice", others_turn)
+    monkeypatch.setattr(catalog, "next_slice", others_turn)
     _, _, found = await api.do("PUT", "/v1/search/fuzzy", json={"Text": "alloc-", "Context": "allocs"})
     assert [one["Scope"][1] for one in found["Matches"]["allocs"]] == ids[:20]
     assert max(map(len, read[:-1])) == 4

@@ -13,10 +13,10 @@ import pytest
 from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from tests.process.agents import until
+from volstore.api import history
 from volstore.core.commands import BeginRestore, BoundHistory, ReplaceState, RestorePiece
 from volstore.core.history.table import HistoryBounds
-from volstore.http.endpoints import history
-from volstore.http.server.slices import next_slice
+from volstore.http.limits.slices import next_slice
 
 HISTORY = "/v1/volume/csi/db/history"
 

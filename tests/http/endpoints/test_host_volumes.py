@@ -11,7 +11,7 @@ import pytest
 from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, served, with_token
 from tests.http.stream.listening import listen
-from volstore.http.endpoints.host_volumes import found_in
+from volstore.api.host_volumes.endpoints import found_in
 
 CREATE, REGISTER = "/v1/volume/host/create", "/v1/volume/host/register"
 ATTRIBUTES = {"plugins.host_volume.mkdir.version": "0.0.1", "os.name": "debian"}

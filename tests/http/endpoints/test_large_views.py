@@ -11,10 +11,11 @@ import pytest
 
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import MANAGEMENT, client, served, with_token
-from volstore.core.attach.commands import PutManagedNode
+from volstore.api.common import large_views
+from volstore.api.volumes import views as volume_views
+from volstore.core.attachments.commands import PutManagedNode
 from volstore.core.model import Fingerprint, Node
-from volstore.http.endpoints import large_views, volume_views
-from volstore.http.server.slices import next_slice
+from volstore.http.limits.slices import next_slice
 
 SHARED = volume("v", AccessMode="multi-node-multi-writer")
 

@@ -14,6 +14,12 @@ from hypothesis import strategies as st
 
 from tests.http.registry import InProcessRegistry
 from tests.http.server.test_wakeups import BEGINNING, STEPS, VOLUMES, Restore
+from volstore.api.common import filters, paging
+from volstore.api.common.views import encode
+from volstore.api.volumes import lists
+from volstore.api.volumes import views as volume_views
+from volstore.api.volumes.lists import Page, VolumeLists
+from volstore.api.volumes.views import VolumeRenderer, volume_item, volume_view
 from volstore.core.acl.callers import UNRESTRICTED
 from volstore.core.acl.commands import PutNamespace
 from volstore.core.commands import (
@@ -25,14 +31,10 @@ from volstore.core.commands import (
     RegisterVolumes,
     SetNodeStatus,
 )
-from volstore.core.errors import ApiError
 from volstore.core.model import Fingerprint, Node, Volume
-from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
-from volstore.http.endpoints import filters, lists, paging, volume_views
-from volstore.http.endpoints.lists import Page, VolumeLists
-from volstore.http.endpoints.views import encode
-from volstore.http.endpoints.volume_views import VolumeRenderer, volume_item, volume_view
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.queries import VolumeQuery
 
 IDS = [f"v{number:02}" for number in range(20)]
 PAGES = [

@@ -10,11 +10,11 @@ import pytest
 from tests.http.conftest import Api
 from tests.http.guarded import client, with_token
 from tests.http.registry import InProcessRegistry
-from volstore.agent.logs import LogTails
+from volstore.api.operator.monitor import monitor_route
 from volstore.core.acl.commands import DeleteAclToken
-from volstore.http.endpoints.monitor import monitor_route
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
+from volstore.server.logs import LogTails
 
 MONITOR = "/v1/agent/monitor"
 TAILS = LogTails()

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 import pytest
 
 from tests.http.conftest import Api
-from volstore.http.endpoints.nodes import NO_NODES
+from volstore.api.nodes.endpoints import NO_NODES
 from volstore.http.server.router import API
 
 SECRET = "00000000-aaaa-bbbb-cccc-000000000000"

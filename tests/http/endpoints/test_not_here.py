@@ -9,7 +9,7 @@ import pytest
 
 from tests.http.conftest import Api
 from tests.process.agents import until
-from volstore.http.endpoints.not_here import EMPTY_LISTS
+from volstore.api.unsupported import EMPTY_LISTS
 
 
 @pytest.mark.parametrize("path", EMPTY_LISTS)

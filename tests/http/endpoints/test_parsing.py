@@ -6,8 +6,8 @@ from __future__ import annotations
 import pytest
 
 from tests.http.conftest import Api
-from volstore.core.queries import VolumeQuery
-from volstore.http.endpoints.parsing import LONGEST
+from volstore.api.volumes.parsing import LONGEST
+from volstore.core.volumes.queries import VolumeQuery
 
 PARSE = "/v1/volumes/parse"
 

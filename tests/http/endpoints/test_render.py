@@ -7,9 +7,9 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import asdict
 
+from volstore.api.volumes.views import ClaimView, claimed_volume_view, nobody, volume_view
 from volstore.core.model import Capability, Claim, DatedVolume, MountOptions, Plugin, Topology, TopologyRequest
 from volstore.core.state import State
-from volstore.http.endpoints.volume_views import ClaimView, claimed_volume_view, nobody, volume_view
 
 PLUGIN = Plugin(
     id="plugin",

@@ -11,13 +11,13 @@ import pytest
 from tests.http.cluster_admin import OneNode
 from tests.http.conftest import SETTINGS, Api, stub, volume
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, make_token, served, with_token
+from volstore.api.operator.endpoints import operator_routes
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
 from volstore.core.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
-from volstore.core.idempotency import TOO_MANY_OF_ONE
 from volstore.core.model import READ, Allocation, MountOptions, Node
 from volstore.core.model import Volume as Row
-from volstore.http.endpoints.operator import operator_routes
+from volstore.core.store.idempotency import TOO_MANY_OF_ONE
 from volstore.http.server.declaration import Write
 from volstore.http.server.router import API
 from volstore.http.server.server import HttpServer
@@ -315,7 +315,7 @@ async def test_the_anonymous_keep_no_keys(api: Api) -> None:
 
 
 async def test_nobody_takes_all_the_keys(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in ("volstore.core.idempotency", "volstore.core.fsm"):
+    for module in ("volstore.core.store.idempotency", "volstore.core.fsm"):
         monkeypatch.setattr(f"{module}.CAPACITY", 12)
 
     async def kept(secret: str, count: int) -> int:

@@ -7,13 +7,13 @@ from random import Random
 
 import pytest
 
+from volstore.api.volumes import catalog as volume_catalog
+from volstore.api.volumes.catalog import Turn, VolumeCatalog, searched_text
+from volstore.api.volumes.search import SORTS, Wanted, matching
 from volstore.core.model import Volume
-from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
-from volstore.http.endpoints import volume_catalog
-from volstore.http.endpoints.volume_catalog import Turn, VolumeCatalog, searched_text
-from volstore.http.endpoints.volume_search import SORTS, Wanted, matching
-from volstore.http.server.pace import Pace
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.http.limits.pace import Pace
 
 
 @pytest.fixture(autouse=True)

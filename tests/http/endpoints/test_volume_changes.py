@@ -15,19 +15,19 @@ from tests.http.conftest import Api
 from tests.http.guarded import EVERYWHERE, MANAGEMENT, SEES_PROD, make_token, served, with_token
 from tests.http.registry import InProcessRegistry
 from tests.http.server.test_wakeups import BEGINNING, STEPS, Restore
-from volstore.core import departures
+from volstore.api.volumes import changes as volume_changes
+from volstore.api.volumes.endpoints import LIST
+from volstore.api.volumes.lists import VolumeLists
+from volstore.api.volumes.views import VolumeRenderer
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
-from volstore.core.attach.commands import NoteRecovery, PutManagedNode
+from volstore.core.attachments.commands import NoteRecovery, PutManagedNode
 from volstore.core.commands import Command, SetNodeStatus
-from volstore.core.queries import VolumeQuery
-from volstore.http.endpoints import volume_changes
-from volstore.http.endpoints.lists import VolumeLists
-from volstore.http.endpoints.volume_views import VolumeRenderer
-from volstore.http.endpoints.volumes import LIST
+from volstore.core.store import tombstones
+from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.json.parameters import Query
+from volstore.http.limits.limits import WaitersOfCallers
 from volstore.http.server.call import Call, Service
-from volstore.http.server.limits import WaitersOfCallers
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.settings import HttpSettings
 
@@ -123,7 +123,7 @@ async def test_a_parameter_that_makes_no_sense_with_changes_is_refused(api: Api,
 
 
 async def test_an_index_that_is_forgotten_is_a_410(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(departures, "KEPT", 2)
+    monkeypatch.setattr(tombstones, "KEPT", 2)
     await api.report_node()
     index = await api.register(*"abcd")
     for id in "abc":

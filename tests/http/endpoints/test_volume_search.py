@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.http.conftest import Api
-from volstore.http.endpoints import volume_catalog
+from volstore.api.volumes import catalog
 
 FIND = "/v1/volumes/find"
 
@@ -86,7 +86,7 @@ async def test_a_row_says_who_holds_the_volume(api: Api) -> None:
 
 
 async def test_the_order_holds_across_slices(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(volume_catalog, "BLOCK", 2)
+    monkeypatch.setattr(catalog, "BLOCK", 2)
     await api.report_node()
     await api.register(*(f"v{n}" for n in range(9)))
     for reverse in ("", "&reverse=true"):

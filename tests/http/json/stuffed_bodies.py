@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from volstore.http.json.reader import PIECE_WEIGHT, weight_at_most
-from volstore.http.json.shape import MOST_MEMBERS
+from volstore.http.json.schema import MOST_MEMBERS
 
 Schema = dict[str, Any]
 

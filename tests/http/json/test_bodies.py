@@ -11,10 +11,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.http.conftest import Api, volume
-from volstore.core.errors import ApiError
+from volstore.api.nodes.body import read_node
+from volstore.api.volumes.body import read_volumes
 from volstore.core.model import Topology
-from volstore.http.endpoints.node_report import read_node
-from volstore.http.endpoints.volume_body import read_volumes
+from volstore.core.store.errors import ApiError
 
 PATH = "/v1/volume/csi/v"
 

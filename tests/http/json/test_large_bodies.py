@@ -20,9 +20,10 @@ from tests.http.conftest import SETTINGS, Api, serve, stub, volume
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, NOT_FOUND, make_token, served, with_token
 from tests.http.json.hostile_bodies import FULL, SHAPES, stored_batches
 from tests.process.agents import until
-from volstore.core.errors import ApiError
-from volstore.http.endpoints.allocation_body import MANY, read_allocation, read_allocations
-from volstore.http.endpoints.volume_body import REGISTER, read_volumes
+from volstore.api.claims.allocation_body import MANY, read_allocation, read_allocations
+from volstore.api.volumes.body import REGISTER, read_volumes
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.rights import management
 from volstore.http.json import reader as json_input
 from volstore.http.json.reader import (
     BODY_WEIGHT,
@@ -35,14 +36,13 @@ from volstore.http.json.reader import (
     read_batch,
     weight_at_most,
 )
-from volstore.http.json.shape import MOST_MEMBERS, Batch
-from volstore.http.server.bodies import MUCH, SMALL, Bodies
-from volstore.http.server.connection import Connection
+from volstore.http.json.schema import MOST_MEMBERS, Batch
+from volstore.http.limits.bodies import MUCH, SMALL, Bodies
+from volstore.http.limits.pace import Pace
+from volstore.http.limits.turns import Turns
 from volstore.http.server.declaration import Write
-from volstore.http.server.pace import Pace
-from volstore.http.server.rights import management
 from volstore.http.server.router import API
-from volstore.http.server.turns import Turns
+from volstore.http.wire.connection import Connection
 
 
 def outcome(body: bytes, kind: Batch[Any]) -> object:
@@ -551,7 +551,7 @@ async def test_large_pieces_of_many_connections_take_turns_of_the_loop_and_none_
         together.append(0)
 
     monkeypatch.setattr(Connection, "_take", slow)
-    monkeypatch.setattr("volstore.http.server.turns.LEAST_SHARE", 0)  # The clients keep this loop busy.
+    monkeypatch.setattr("volstore.http.limits.turns.LEAST_SHARE", 0)  # The clients keep this loop busy.
     monkeypatch.setattr(Turns, "_end", turn)
     body = b'{"Volumes":[]}' + b" " * (512 * 1024)
     request = b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body
@@ -584,7 +584,7 @@ async def test_connections_with_large_bodies_are_handed_to_aiohttp_in_turns_too(
         turns(self)
 
     monkeypatch.setattr(Connection, "connection_made", slow)
-    monkeypatch.setattr("volstore.http.server.turns.LEAST_SHARE", 0)  # The clients keep this loop busy.
+    monkeypatch.setattr("volstore.http.limits.turns.LEAST_SHARE", 0)  # The clients keep this loop busy.
     monkeypatch.setattr(Turns, "_end", turn)
     body = b'{"Volumes":[]}' + b" " * (512 * 1024)
     request = b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from tests.http.server.test_every_route import ALL_OPERATIONS, BODIES
+from volstore.api.claims.allocation_body import MANY
+from volstore.api.claims.endpoints import REQUEST
+from volstore.api.nodes.body import REPORT
+from volstore.api.volumes.body import REGISTER, read_volumes
 from volstore.core.model import MountOptions
-from volstore.http.endpoints.allocation_body import MANY
-from volstore.http.endpoints.claims import REQUEST
-from volstore.http.endpoints.node_report import REPORT
-from volstore.http.endpoints.volume_body import REGISTER, read_volumes
 from volstore.http.json.reader import InvalidBody, read_batch, read_json
-from volstore.http.json.shape import Kind
+from volstore.http.json.schema import Kind
 
 BODIES_WITH_RIGHTS: dict[str, Any] = {
     **BODIES,

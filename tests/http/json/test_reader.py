@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from volstore.http.json import reader as json_input
 from volstore.http.json.reader import InvalidBody, read_json
-from volstore.http.json.shape import Misshapen
+from volstore.http.json.schema import Misshapen
 
 
 class Anything:

@@ -12,9 +12,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tests.bench.bodies import as_go_sends_it
-from volstore.http.endpoints.volume_body import _SENT, REGISTER, _typed
+from volstore.api.volumes.body import _SENT, REGISTER, _typed
 from volstore.http.json.reader import InvalidBody, read_json
-from volstore.http.json.shape import Object, Text
+from volstore.http.json.schema import Object, Text
 from volstore.http.json.typed import Typed, Untypable
 
 NAMES = [*_SENT, "id", "Other", "Name ", "Segments", "Required", "FSType"]

@@ -8,9 +8,9 @@ import pytest
 
 from tests.core.acl.test_access import put_policy
 from tests.core.machine import Machine
+from volstore.api.login.binding import Bound, bind, check_template, known_of, selector, token_name
 from volstore.core.acl.commands import PutAclRole, PutAuthMethod, PutBindingRule
 from volstore.core.acl.rows import MethodConfig
-from volstore.http.login.binding import Bound, bind, check_template, known_of, selector, token_name
 
 CONFIG = MethodConfig(
     public_keys=("k",),

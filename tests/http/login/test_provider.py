@@ -13,13 +13,13 @@ import trustme
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from volstore.http.login.provider import ProviderError, ask, proxy_for
+from volstore.api.login.provider import ProviderError, ask, proxy_for
 
 
 async def test_the_systems_authorities_arent_read_for_each_login(monkeypatch: pytest.MonkeyPatch) -> None:
     readers: list[int] = []
     monkeypatch.setattr(ssl.SSLContext, "load_default_certs", lambda *_: readers.append(threading.get_ident()))
-    monkeypatch.setattr("volstore.http.login.provider._default_context", cache(ssl.create_default_context))
+    monkeypatch.setattr("volstore.api.login.provider._default_context", cache(ssl.create_default_context))
 
     async def log_in() -> None:
         with pytest.raises(ProviderError, match="can't be asked"):

@@ -12,9 +12,9 @@ import pytest
 from joserfc import jwk, jws, jwt
 from msgspec.structs import replace
 
+from volstore.api.login.provider import Providers
+from volstore.api.login.signed import ALGORITHMS, LONGEST, Unverified, public_key, verified
 from volstore.core.acl.rows import MethodConfig
-from volstore.http.login.provider import Providers
-from volstore.http.login.signed import ALGORITHMS, LONGEST, Unverified, public_key, verified
 
 NOW = 1_800_000_000
 OWN, OTHER = (jwk.RSAKey.generate_key(2048, {"kid": name}) for name in ("own", "other"))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from volstore.http.server.addresses import client_of
-from volstore.http.server.admission import FEW, Admission, Ticket, TurnedAway
+from volstore.http.limits.addresses import client_of
+from volstore.http.limits.admission import FEW, Admission, Ticket, TurnedAway
 
 
 @pytest.mark.parametrize(

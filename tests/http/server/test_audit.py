@@ -16,8 +16,8 @@ import pytest
 from tests.http.conftest import Api, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
 from tests.process.agents import until
-from volstore.http.server import audit
-from volstore.http.server.audit import LONGEST_NAME, AuditEntry, AuditFailed, AuditLog
+from volstore.http.auth import audit
+from volstore.http.auth.audit import LONGEST_NAME, AuditEntry, AuditFailed, AuditLog
 
 
 @pytest.fixture

@@ -11,10 +11,10 @@ import pytest
 from aiohttp import web
 
 from tests.process.agents import until
-from volstore.http.server.admission import Admission, Ticket
-from volstore.http.server.connection import Connection
-from volstore.http.server.pace import Pace
+from volstore.http.limits.admission import Admission, Ticket
+from volstore.http.limits.pace import Pace
 from volstore.http.server.settings import HttpSettings
+from volstore.http.wire.connection import Connection
 
 
 async def test_a_name_that_is_private_in_aiohttp_means_what_it_did() -> None:

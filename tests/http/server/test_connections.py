@@ -15,7 +15,7 @@ from tests.http.cluster_admin import ONE_NODE
 from tests.http.conftest import SETTINGS, Api, serve
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
-from volstore.http.server.admission import CLIENT_DEFAULT, Admission, Ticket, TurnedAway
+from volstore.http.limits.admission import CLIENT_DEFAULT, Admission, Ticket, TurnedAway
 from volstore.http.server.metrics import Figures, as_text, families
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings

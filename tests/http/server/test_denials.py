@@ -10,10 +10,10 @@ import pytest
 from tests.http.cluster_admin import ONE_NODE
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import client, served, with_token
-from volstore.http.endpoints.metrics import metrics_route
-from volstore.http.endpoints.operator import operator_routes
-from volstore.http.server import denials
-from volstore.http.server.rights import Need, management, nothing
+from volstore.api.operator.endpoints import operator_routes
+from volstore.api.operator.metrics import metrics_route
+from volstore.http.auth import denials
+from volstore.http.auth.rights import Need, management, nothing
 from volstore.http.server.router import API
 
 NODES = 'node { policy = "write" }, or the secret of the node'

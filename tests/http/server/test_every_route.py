@@ -294,7 +294,7 @@ def test_every_endpoint_is_of_a_kind_that_has_a_pipeline() -> None:
 
 
 async def test_the_document_is_indented_once_for_all_who_ask(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr("volstore.http.server.answers.indented")  # It would indent each answer by itself.
+    monkeypatch.delattr("volstore.http.wire.answers.indented")  # It would indent each answer by itself.
     for _ in range(2):
         async with api.request("GET", f"{DOCUMENT}?pretty") as response:
             assert (await response.text()).startswith('{\n    "')

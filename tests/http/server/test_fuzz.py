@@ -19,7 +19,7 @@ from tests.http.conftest import SETTINGS, stub, volume
 from tests.http.fuzzer import fuzz
 from tests.http.json.hostile_bodies import SHAPES, bodies
 from tests.http.registry import InProcessRegistry
-from volstore.core.queries import VolumeQuery
+from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.server.openapi import document
 from volstore.http.server.router import API, Route
 from volstore.http.server.server import HttpServer

@@ -14,7 +14,7 @@ import uvloop
 from tests.http.registry import InProcessRegistry
 from tests.http.server.test_connections import GET, answer, close, contexts
 from tests.process.agents import until
-from volstore.http.server import handshakes
+from volstore.http.limits import handshakes
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 

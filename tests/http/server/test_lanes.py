@@ -12,11 +12,11 @@ import pytest
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
 from tests.process.agents import until
-from volstore.core.errors import ApiError, NoLeader
 from volstore.core.log_format import Outcome
-from volstore.http.server.caller import hash_secret
-from volstore.http.server.lanes import AT_ONCE, Lanes
-from volstore.http.server.limits import WRITTEN_A_SECOND
+from volstore.core.store.errors import ApiError, NoLeader
+from volstore.http.auth.caller import hash_secret
+from volstore.http.limits.lanes import AT_ONCE, Lanes
+from volstore.http.limits.limits import WRITTEN_A_SECOND
 
 WRITES = 'namespace "*" { policy = "write" }\nplugin { policy = "read" }'
 LARGE = {f"k{key}": "x" * 60 for key in range(900)}

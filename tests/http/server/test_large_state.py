@@ -11,15 +11,15 @@ from msgspec.structs import replace
 from tests.http.conftest import Api, volume
 from tests.http.stream.listening import listen
 from tests.process.agents import until
-from volstore.agent import leading
-from volstore.core import queries
+from volstore.api.common import paging, views
+from volstore.api.events import lines
+from volstore.api.volumes.views import nobody, volume_view
 from volstore.core.events import VolumeChanged
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.model import READ, Allocation, Claim, Topology, Volume
-from volstore.http.endpoints import paging, views
-from volstore.http.endpoints.volume_views import nobody, volume_view
-from volstore.http.server.watch import ByPrefixes
-from volstore.http.stream import lines
+from volstore.core.volumes import queries
+from volstore.http.watch.waiters import ByPrefixes
+from volstore.server.leader import duties
 
 
 @pytest.fixture
@@ -56,7 +56,7 @@ async def test_a_few_large_volumes_are_not_rendered_at_once(api: Api, slices: li
 
 
 async def test_the_state_may_change_during_a_sweep(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leading, "SLICE", -1)
+    monkeypatch.setattr(duties, "SLICE", -1)
     volumes = api.registry.state.host_volumes
     for id in "abc":
         volumes.put(HostVolume(id=id, name=id))

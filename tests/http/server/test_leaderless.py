@@ -6,7 +6,7 @@ import pytest
 
 from tests.http.stream.listening import STREAM, listen
 from tests.process.agents import until
-from volstore.http.server import leaderless
+from volstore.http.watch import leaderless
 
 VOLUMES = "/v1/volumes?type=csi"
 

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.core.errors import ApiError, Overloaded
-from volstore.http.server import limits
-from volstore.http.server.limits import BURST_SECONDS, RequestRate, WaitersOfCallers
+from volstore.core.store.errors import ApiError, Overloaded
+from volstore.http.limits import limits
+from volstore.http.limits.limits import BURST_SECONDS, RequestRate, WaitersOfCallers
 
 
 class Clock:

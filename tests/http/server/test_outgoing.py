@@ -14,14 +14,14 @@ import structlog
 from tests.http.conftest import SETTINGS, Api
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
+from volstore.http.auth.rights import nothing
 from volstore.http.json.replies import Json, Reply
-from volstore.http.server import outgoing as module
-from volstore.http.server.answers import answer_to
+from volstore.http.limits import outgoing as module
+from volstore.http.limits.outgoing import Outgoing
 from volstore.http.server.declaration import Local
-from volstore.http.server.outgoing import Outgoing
-from volstore.http.server.rights import nothing
 from volstore.http.server.router import Route
 from volstore.http.server.server import HttpServer
+from volstore.http.wire.answers import answer_to
 
 SIZE = 16 * 1024 * 1024
 """More than the kernel takes for a client that reads nothing."""

@@ -10,7 +10,7 @@ from tests.http.conftest import Api
 from tests.http.server.test_blocking import LIST, READ, waiting
 from tests.process.agents import until
 from volstore.core.commands import SetNodeStatus
-from volstore.http.server import pacing
+from volstore.http.limits import pacing
 
 
 @pytest.fixture

@@ -15,9 +15,9 @@ from tests.http.conftest import SETTINGS, Api, serve, volume
 from tests.http.mutations import Aiohttp, differences
 from tests.http.server.test_connections import all_of, answer, connect
 from tests.process.agents import until
-from volstore.http.server import plain_requests
-from volstore.http.server.answers import Answer, encode_head
-from volstore.http.server.plain_requests import PlainReader
+from volstore.http.wire import fast_path
+from volstore.http.wire.answers import Answer, encode_head
+from volstore.http.wire.fast_path import PlainReader
 
 HOST = b"Host: x\r\n"
 BODY = json.dumps({"Volumes": [volume("v")]}).encode()
@@ -267,7 +267,7 @@ async def test_a_connection_that_waits_is_not_idle(impatient: Api) -> None:
 
 
 async def test_a_fault_in_the_answer_itself_ends_the_connection(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("volstore.http.server.answers._unpacked", lambda _reply: Answer(200, {"X": "a\nb"}, b""))
+    monkeypatch.setattr("volstore.http.wire.answers._unpacked", lambda _reply: Answer(200, {"X": "a\nb"}, b""))
     faults: list[dict[str, object]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _loop, context: faults.append(context))
     assert await all_of(await connect(api), request("GET", "/v1/regions")) == b""
@@ -288,7 +288,7 @@ async def test_a_client_that_sends_head_and_body_apart_stays_on_the_fast_path(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As Python's `requests` does."""
-    monkeypatch.setattr(plain_requests, "_BODY_FOLLOWS", 600.0)
+    monkeypatch.setattr(fast_path, "_BODY_FOLLOWS", 600.0)
     await api.report_node()
     connected = await connect(api)
     for _ in range(2):
@@ -299,7 +299,7 @@ async def test_a_client_that_sends_head_and_body_apart_stays_on_the_fast_path(
 
 
 async def test_a_body_that_trickles_in_is_left_to_aiohttp(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plain_requests, "_BODY_FOLLOWS", 600.0)
+    monkeypatch.setattr(fast_path, "_BODY_FOLLOWS", 600.0)
     await api.report_node()
     connected = await connect(api)
     connected[1].write(REGISTER[:-2])

@@ -12,11 +12,12 @@ import pytest
 
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
-from volstore.core import claim_counts, room
+from volstore.core import quota
+from volstore.core.claims import counts
 from volstore.core.commands import StoreAllocations
-from volstore.core.effort import LEAST_REWRITTEN
+from volstore.core.cost import LEAST_REWRITTEN
 from volstore.core.state import State
-from volstore.core.tables import AT_MOST_LATER
+from volstore.core.store.tables import AT_MOST_LATER
 
 WRITES = 'namespace "*" { policy = "write"\ncapabilities = ["host-volume-register"] }\nplugin { policy = "read" }'
 MUCH = {"a": "x" * 2000}
@@ -74,7 +75,7 @@ async def test_host_volumes_have_the_bound_too(api: Api) -> None:
 async def test_a_short_batch_cannot_have_many_large_volumes_rewritten(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(room, "REWRITTEN_BYTES", 5000)
+    monkeypatch.setattr(quota, "REWRITTEN_BYTES", 5000)
     writer = client(api, 1, WRITES)
     assert await put(api, writer, "volumes", {"Volumes": [volume(id, Context=MUCH) for id in "abc"]}) == 200
     for caller in (writer, MANAGEMENT):
@@ -91,7 +92,7 @@ async def test_a_large_allocation_can_end_but_not_grow_by_ending_again(api: Api)
         ended = stub("a", NodeID="n1", Other=MUCH, ClientStatus="complete", Last="x" * more)
         assert await put(api, NODE_SECRET, "allocation/a", ended) == status
     assert running is not None
-    assert room.room_refusal(2000, state, StoreAllocations((running,))) is not None
+    assert quota.room_refusal(2000, state, StoreAllocations((running,))) is not None
 
 
 async def test_a_host_volume_in_a_full_namespace_can_change_unless_it_grows(api: Api) -> None:
@@ -160,7 +161,7 @@ async def test_nobody_can_send_a_batch_that_holds_every_member(
 
 
 async def test_long_histories_count_in_what_a_batch_rewrites(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(room, "REWRITTEN_BYTES", 2000)
+    monkeypatch.setattr(quota, "REWRITTEN_BYTES", 2000)
     batch = {"Volumes": [volume(id) for id in "ab"]}
     for _ in range(2):
         assert await put(api, MANAGEMENT, "volumes", batch) == 200
@@ -170,13 +171,13 @@ async def test_long_histories_count_in_what_a_batch_rewrites(api: Api, monkeypat
 
 
 async def test_a_short_report_cannot_have_many_volumes_rewritten(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(room, "VOLUMES_OF_ONE", 2)
+    monkeypatch.setattr(quota, "VOLUMES_OF_ONE", 2)
     writer, claim, running = client(api, 1, WRITES), {"AllocationID": "a", "Mode": "write"}, stub("a", NodeID="n1")
     assert await put(api, MANAGEMENT, "allocation/a", running) == 200
     assert await put(api, MANAGEMENT, "volumes", {"Volumes": [volume(id) for id in "xyz"]}) == 200
     assert [await put(api, writer, f"volume/csi/{id}/claim", claim) for id in "xyzy"] == [200, 200, 413, 200]
     assert await put(api, NODE_SECRET, "allocation/a", running) == 200
-    monkeypatch.setattr(room, "REWRITTEN_BYTES", LEAST_REWRITTEN)
+    monkeypatch.setattr(quota, "REWRITTEN_BYTES", LEAST_REWRITTEN)
     for path, body in ("allocation/a", running), ("allocations", {"Allocations": [running]}):
         assert [await put(api, caller, path, body) for caller in (NODE_SECRET, MANAGEMENT)] == [413, 200]
     assert await put(api, NODE_SECRET, "allocation/a", {**running, "ClientStatus": "complete"}) == 200
@@ -186,7 +187,7 @@ async def test_a_short_report_cannot_have_many_volumes_rewritten(api: Api, monke
 async def test_an_allocation_with_too_many_volumes_keeps_no_other_from_ending(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(room, "REWRITTEN_BYTES", 2 * LEAST_REWRITTEN)
+    monkeypatch.setattr(quota, "REWRITTEN_BYTES", 2 * LEAST_REWRITTEN)
     assert await put(api, MANAGEMENT, "volumes", {"Volumes": [volume(id) for id in "xyz"]}) == 200
     for id, namespace in (*zip("xyz", ["default"] * 3, strict=True), ("of-prod", "prod")):
         claim = {"AllocationID": f"alloc-{namespace}", "Mode": "write"}
@@ -204,7 +205,7 @@ async def test_an_allocation_with_too_many_volumes_keeps_no_other_from_ending(
 async def test_running_allocations_with_few_large_volumes_keep_no_other_from_ending(
     api: Api, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
-    monkeypatch.setattr(room, "REWRITTEN_BYTES", 2 * LEAST_REWRITTEN)
+    monkeypatch.setattr(quota, "REWRITTEN_BYTES", 2 * LEAST_REWRITTEN)
     running, idle, ending = (stub(id, NodeID="n1") for id in ("running", "idle", "ending"))
     assert await put(api, MANAGEMENT, "allocations", {"Allocations": [running, idle, ending]}) == 200
     for id, length, claimer in (("x", 3000, "running"), ("y", size, "ending"), ("z", size, "ending")):
@@ -219,8 +220,8 @@ async def test_running_allocations_with_few_large_volumes_keep_no_other_from_end
 
 async def test_only_few_crowded_volumes_are_cheap_to_rewrite(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """The table puts off the encoding of so many rows, and of no more."""
-    monkeypatch.setattr(claim_counts, "MANY", 0)
-    monkeypatch.setattr(room, "REWRITTEN_BYTES", 20 * LEAST_REWRITTEN)
+    monkeypatch.setattr(counts, "MANY", 0)
+    monkeypatch.setattr(quota, "REWRITTEN_BYTES", 20 * LEAST_REWRITTEN)
     claim, running = {"AllocationID": "alloc-default", "Mode": "write"}, stub("alloc-default", NodeID="n1")
     for number in range(AT_MOST_LATER + 1):
         assert await put(api, NODE_SECRET, "allocation/alloc-default", running) == 200

@@ -13,7 +13,7 @@ import pytest
 import structlog
 
 from tests.http.conftest import Api, serve, volume
-from volstore.core.errors import NoLeader
+from volstore.core.store.errors import NoLeader
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 

@@ -15,12 +15,12 @@ import pytest
 from tests.http.conftest import Api, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, make_token, served, waiting, with_token
 from tests.process.agents import until
+from volstore.api.volumes import lists
 from volstore.core.state import State
-from volstore.http.endpoints import lists
-from volstore.http.server import slices, turns
-from volstore.http.server.bodies import FEW, PIECE_SECONDS, apart
-from volstore.http.server.pace import FREE_SECONDS, LIGHT, Pace
-from volstore.http.server.slices import next_slice
+from volstore.http.limits import slices, turns
+from volstore.http.limits.bodies import FEW, PIECE_SECONDS, apart
+from volstore.http.limits.pace import FREE_SECONDS, LIGHT, Pace
+from volstore.http.limits.slices import next_slice
 
 GREEDY = "44444444-4444-4444-4444-444444444444"
 
@@ -196,7 +196,7 @@ async def test_woken_readers_and_streams_take_turns_in_a_crowd(guarded: Api, mon
 
 
 async def test_each_turn_of_the_loop_has_its_own_part_for_light_requests(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("volstore.http.server.pace.time", clock := Clock())
+    monkeypatch.setattr("volstore.http.limits.pace.time", clock := Clock())
     paced = Pace()
     for _ in range(2):
         assert (paced.is_used_up(), paced.is_used_up()) == (False, False)

@@ -10,6 +10,12 @@ from hypothesis import strategies as st
 
 from tests.http.registry import InProcessRegistry
 from tests.simulation.front import NoTurns
+from volstore.api.claims import allocations
+from volstore.api.nodes import endpoints as nodes
+from volstore.api.nodes import plugins
+from volstore.api.volumes import endpoints as volumes
+from volstore.api.volumes.lists import VolumeLists
+from volstore.api.volumes.views import VolumeRenderer
 from volstore.core.commands import (
     ClaimVolume,
     Command,
@@ -23,14 +29,11 @@ from volstore.core.commands import (
     SetNodeStatus,
 )
 from volstore.core.model import Allocation, Fingerprint, Node, Volume
-from volstore.http.endpoints import allocations, nodes, plugins, volumes
-from volstore.http.endpoints.lists import VolumeLists
-from volstore.http.endpoints.volume_views import VolumeRenderer
 from volstore.http.json.parameters import Query
 from volstore.http.json.replies import Reply
+from volstore.http.limits.limits import WaitersOfCallers
 from volstore.http.server.call import Call, Service
 from volstore.http.server.declaration import Endpoint
-from volstore.http.server.limits import WaitersOfCallers
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.settings import HttpSettings
 

@@ -9,12 +9,11 @@ from typing import Any
 import pytest
 
 from volstore.core.acl.tables import POLICY, TOKEN
-from volstore.core.errors import Overloaded
 from volstore.core.events import AccessChanged, AllocationChanged, Event, NodeChanged, PluginChanged, VolumeChanged
 from volstore.core.model import Allocation, Claim, Node, Plugin, Volume
-from volstore.core.queries import VolumeQuery
-from volstore.http.server.watch import Watch
-from volstore.http.server.watch_topics import (
+from volstore.core.store.errors import Overloaded
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.http.watch.topics import (
     ALL_PLUGINS,
     AllocationsTopic,
     NamespacesTopic,
@@ -24,6 +23,7 @@ from volstore.http.server.watch_topics import (
     Topic,
     VolumeTopic,
 )
+from volstore.http.watch.waiters import Watch
 
 CLAIM = Claim(allocation_id="a", node_id="n1", mode=0)
 PLAIN = Volume(id="v", plugin_id="p1")

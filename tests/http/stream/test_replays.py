@@ -11,11 +11,11 @@ import pytest
 
 from tests.http.conftest import Api
 from tests.http.stream.listening import caught_up
-from volstore.http.server.caller import ANYBODY
-from volstore.http.stream import reading
-from volstore.http.stream.buffer import Entry
-from volstore.http.stream.reading import EventStream
-from volstore.http.stream.topics import Topics
+from volstore.api.events import stream as reading
+from volstore.api.events.buffer import Entry
+from volstore.api.events.stream import EventStream
+from volstore.api.events.topics import Topics
+from volstore.http.auth.caller import ANYBODY
 
 
 async def at_once() -> None:

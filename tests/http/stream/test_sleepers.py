@@ -9,7 +9,7 @@ import pytest
 from tests.http.conftest import Api
 from tests.http.stream.listening import listen
 from tests.process.agents import until
-from volstore.http.stream.topics import Topics
+from volstore.api.events.topics import Topics
 
 
 async def test_changes_for_others_cost_a_stream_nothing_also_after_they_left_the_buffer(api: Api) -> None:

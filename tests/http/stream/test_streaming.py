@@ -15,12 +15,13 @@ from structlog.testing import capture_logs
 from tests.http.conftest import SETTINGS, Api, serve
 from tests.http.stream.listening import STREAM, caught_up, listen
 from tests.process.agents import until
+from volstore.api.events import buffer
+from volstore.api.events import stream as reading
+from volstore.api.events.stream import EventStream
+from volstore.api.events.topics import Topics
 from volstore.core.commands import BeginRestore, DeleteAllocation, ReplaceState, RestorePiece
-from volstore.http.server.caller import ANYBODY
-from volstore.http.server.pace import Pace
-from volstore.http.stream import buffer, reading
-from volstore.http.stream.reading import EventStream
-from volstore.http.stream.topics import Topics
+from volstore.http.auth.caller import ANYBODY
+from volstore.http.limits.pace import Pace
 
 
 async def test_a_stream_begins_with_an_empty_line_and_follows_what_changes(api: Api) -> None:

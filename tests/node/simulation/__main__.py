@@ -9,7 +9,7 @@ from functools import partial
 
 from tests.node.simulation.mistakes import MISTAKES, made
 from tests.node.simulation.world import World
-from volstore.core.levels import LEVEL
+from volstore.core.store.levels import LEVEL
 
 
 def main() -> int:

@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from tests.simulation.loop import NodeLoop
-from volstore.node.calls import CallFailed, _secrets, shown
-from volstore.node.codes import NOT_SENT
-from volstore.node.fingerprint import Fingerprint
-from volstore.node.mountinfo import Mount, MountTable
-from volstore.node.paths import Paths, VolumeKey
-from volstore.node.plugins import PluginSettings
-from volstore.node.record import Disk, PluginView, Record
+from volstore.csi.calls import CallFailed, _secrets, shown
+from volstore.csi.codes import NOT_SENT
+from volstore.linux.mountinfo import Mount, MountTable
+from volstore.node.plugins.fingerprint import Fingerprint
+from volstore.node.plugins.plugins import PluginSettings
+from volstore.node.reconcile.paths import Paths, VolumeKey
+from volstore.node.reconcile.record import Disk, PluginView, Record
 
 if TYPE_CHECKING:
     from tests.node.simulation.world import World
@@ -119,7 +119,7 @@ class Computer:
 
 
 class Driver:
-    """A plugin's process on a host; as `volstore.node.plugins.Plugin` to the agent there."""
+    """A plugin's process on a host; as `volstore.node.plugins.plugins.Plugin` to the agent there."""
 
     def __init__(self, computer: Computer, plugin_id: str) -> None:
         self.computer = computer
@@ -172,7 +172,7 @@ class Driver:
             self.computer.loop.call_soon(self.on_change, self.id)
 
     async def ended(self) -> bool:
-        """As `volstore.node.calls.Driver.ended`."""
+        """As `volstore.csi.calls.Driver.ended`."""
         return not self.up or self.process != self.asked
 
     async def call(
@@ -247,7 +247,7 @@ def _settle(future: asyncio.Future[str], code: str) -> None:
 
 
 class Drivers:
-    """As `volstore.node.plugins.Plugins`."""
+    """As `volstore.node.plugins.plugins.Plugins`."""
 
     def __init__(self, computer: Computer, on_change: Callable[[str], None]) -> None:
         self._drivers = computer.drivers
@@ -269,7 +269,7 @@ class Drivers:
 
 
 class HostSide:
-    """As `volstore.node.host.Host`. No claim here has a path of the user's."""
+    """As `volstore.node.host.host.Host`. No claim here has a path of the user's."""
 
     paths = PATHS
 
@@ -336,7 +336,7 @@ class HostSide:
 
 
 class Memory:
-    """As `volstore.node.journal.Journal`; it outlives the agent."""
+    """As `volstore.node.reconcile.record_store.Journal`; it outlives the agent."""
 
     def __init__(self, computer: Computer) -> None:
         self._files = computer.journal

@@ -8,10 +8,11 @@ import textwrap
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
-from volstore.core.attach import calls, claiming, fences, reports
-from volstore.http.endpoints import node_agents
-from volstore.node import calls as driver_calls
-from volstore.node import operations, reporting, transitions
+from volstore.api.attachments import endpoints as node_agents
+from volstore.core.attachments import claiming, fences, reports
+from volstore.core.attachments import operations as calls
+from volstore.csi import calls as driver_calls
+from volstore.node.reconcile import operations, reporting, transitions
 
 
 class Mistake(NamedTuple):

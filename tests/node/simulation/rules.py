@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from tests.node.simulation.computers import ATTACHING, PATHS, SECRET, Computer
-from volstore.core.attach.rows import Attachment
+from volstore.core.attachments.rows import Attachment
 from volstore.core.model import READ
-from volstore.node.paths import VolumeKey
+from volstore.node.reconcile.paths import VolumeKey
 
 if TYPE_CHECKING:
     from tests.node.simulation.world import World

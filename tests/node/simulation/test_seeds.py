@@ -6,7 +6,7 @@ import pytest
 
 from tests.node.simulation.mistakes import MISTAKES, made
 from tests.node.simulation.world import World
-from volstore.core.levels import LEVEL
+from volstore.core.store.levels import LEVEL
 
 FAULTY_SECONDS = 1200.0
 FOUND_AT = 6

@@ -19,8 +19,7 @@ from tests.node.simulation.computers import ATTACHING, PLAIN, SECRET, Computer, 
 from tests.node.simulation.registry import Link
 from tests.node.simulation.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
-from volstore.core.attach.calls import LEASE
-from volstore.core.attach.commands import (
+from volstore.core.attachments.commands import (
     CancelOperation,
     CloseAttempt,
     ConfirmHosts,
@@ -35,6 +34,8 @@ from volstore.core.attach.commands import (
     ReportAttachments,
     ReportHost,
 )
+from volstore.core.attachments.operations import LEASE
+from volstore.core.claims.holders import claims
 from volstore.core.command_levels import level_of, older_form
 from volstore.core.commands import (
     AdvanceTime,
@@ -57,16 +58,15 @@ from volstore.core.commands import (
     UseVolume,
     UseVolumeV2,
 )
-from volstore.core.holders import claims
-from volstore.core.levels import LEVEL
 from volstore.core.log_format import Outcome
-from volstore.core.logtime import MAX_STEP
 from volstore.core.model import READ, UNPUBLISHING, WRITE, Capability, Node, NodeInfo, Volume
 from volstore.core.nodes.commands import DescribeNode, ReportNode
-from volstore.core.queries import VolumeQuery
 from volstore.core.state import State
-from volstore.node import agent as node_agent
-from volstore.node.paths import VolumeKey
+from volstore.core.store.levels import LEVEL
+from volstore.core.store.logtime import MAX_STEP
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.node.reconcile import reconciler
+from volstore.node.reconcile.paths import VolumeKey
 
 NAMES = ("h1", "h2", "h3")
 TTL_SECONDS = 30.0
@@ -227,7 +227,7 @@ class World:
         link = self.links[computer.name]
 
         async def run() -> None:
-            agent = node_agent.Agent(
+            agent = reconciler.Agent(
                 HostSide(computer),  # type: ignore[arg-type]  # these play the parts of real ones
                 Memory(computer),  # type: ignore[arg-type]
                 lambda on_change: Drivers(computer, on_change),  # type: ignore[arg-type, return-value]
@@ -296,7 +296,7 @@ class World:
     def run(self, seconds: float) -> str:
         """The rule that was broken, "" if none was."""
         structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
-        with mock.patch.object(node_agent, "MountWatch", _NoWatch), mock.patch("sys.unraisablehook", _quietly):
+        with mock.patch.object(reconciler, "MountWatch", _NoWatch), mock.patch("sys.unraisablehook", _quietly):
             for computer in self.computers.values():
                 self.start_agent(computer)
             self._hear()

@@ -30,9 +30,9 @@ from volstore.core.acl.rows import (
     JobPolicy,
 )
 from volstore.core.model import DEFAULT_NAMESPACE, FullNamespace, Namespace
-from volstore.core.queries import VolumeQuery
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
+from volstore.core.volumes.queries import VolumeQuery
 
 LONGEST_DESCRIPTION = 256
 LONGEST_TOKEN_NAME = 256

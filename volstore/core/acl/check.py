@@ -24,7 +24,7 @@ from volstore.core.acl.commands import (
     OfferSession,
     OpenSession,
 )
-from volstore.core.attach.commands import (
+from volstore.core.attachments.commands import (
     CloseAttempt,
     EndAttempt,
     FinishAttempt,
@@ -34,6 +34,7 @@ from volstore.core.attach.commands import (
     ReportOutcome,
     SettleAttempt,
 )
+from volstore.core.claims.holders import claims_of
 from volstore.core.commands import (
     AbandonRestore,
     BeginRestore,
@@ -60,9 +61,7 @@ from volstore.core.commands import (
     UseVolume,
     UseVolumeV2,
 )
-from volstore.core.holders import claims_of
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
-from volstore.core.merging import moves_kept_secrets
 from volstore.core.model import Allocation
 from volstore.core.nodes.commands import (
     DescribeNode,
@@ -73,6 +72,7 @@ from volstore.core.nodes.commands import (
 )
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.volumes.register import moves_kept_secrets
 
 TOKEN_NOT_FOUND = Refusal(403, "ACL token not found")
 PERMISSION_DENIED = Refusal(403, "Permission denied")

@@ -10,8 +10,8 @@ from msgspec import field
 
 from volstore.core.acl.rights import Rules
 from volstore.core.acl.rows import JobAcl, KeyHolder, MethodConfig
-from volstore.core.frozen import Frozen
 from volstore.core.model import Choice, TaskRules
+from volstore.core.store.frozen import Frozen
 
 
 class Caller(Frozen, frozen=True):

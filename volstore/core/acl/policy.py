@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from volstore.common.text import shortened
 from volstore.core.acl.rights import (
     AREAS,
     CAPABILITIES,
@@ -27,9 +28,8 @@ from volstore.core.acl.rights import (
     NamedRule,
     Rules,
 )
-from volstore.hcl import json_form, parser
-from volstore.hcl.tree import HclError, Item, Items, Value
-from volstore.text import shortened
+from volstore.formats.hcl import json_form, parser
+from volstore.formats.hcl.tree import HclError, Item, Items, Value
 
 LONGEST_RULES = 64 * 1024
 """Maximum bytes of a policy's text. Every member stores it."""

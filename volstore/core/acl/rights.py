@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from volstore.core.acl.globs import Globs
-from volstore.core.frozen import Frozen
+from volstore.core.store.frozen import Frozen
 
 DENY, LIST, READ, WRITE, SCALE = "deny", "list", "read", "write", "scale"
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 from msgspec import field
 
 from volstore.core.acl.rights import Rules
-from volstore.core.frozen import Frozen
+from volstore.core.store.frozen import Frozen
 
 CLIENT_TYPE, MANAGEMENT_TYPE = "client", "management"
 TOKEN_TYPES = (CLIENT_TYPE, MANAGEMENT_TYPE)
@@ -200,8 +200,8 @@ class KeyHolder(Frozen, frozen=True):
 
 
 class ClusterKeys(Frozen, frozen=True, kw_only=True):
-    """The keys under which tokens' secrets are kept (`agent/cluster_keys.py`). `current`: the ID of the one that seals.
-    Of several holders with one name, the last is the member's present one."""
+    """The keys under which tokens' secrets are kept (`server/leader/cluster_keys.py`). `current`: the ID of the one
+    that seals. Of several holders with one name, the last is the member's present one."""
 
     holders: tuple[KeyHolder, ...] = ()
     current: int = 0

@@ -22,11 +22,11 @@ from volstore.core.acl.rows import (
     JobPolicy,
     OneTimeToken,
 )
-from volstore.core.departures import Departures
 from volstore.core.events import AccessChanged, Event
-from volstore.core.logtime import Timers
 from volstore.core.model import Node
-from volstore.core.tables import Ordered, Table, grown
+from volstore.core.store.logtime import Timers
+from volstore.core.store.tables import Ordered, Table, grown
+from volstore.core.store.tombstones import Departures
 
 # The tables that identify a caller: tokens, one-time tokens and nodes' secrets. They know nothing of rights.
 #

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from volstore.core.attach.commands import (
+from volstore.core.attachments.commands import (
     CancelOperation,
     DrainNode,
     FenceHost,

@@ -15,8 +15,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import astuple, replace
 
-from volstore.core.frozen import Frozen
 from volstore.core.model import NOTHING, Claim, DatedVolume, StatedVolume, Volume, dated
+from volstore.core.store.frozen import Frozen
 
 MOST_BYTES = 8 * 1024
 MOST_CLAIMS = 32

@@ -17,10 +17,10 @@ from struct import Struct
 
 import msgspec
 
-from volstore.core.frozen import Frozen
 from volstore.core.history.changes import Change, decode
 from volstore.core.model import Key
-from volstore.core.tables import Table
+from volstore.core.store.frozen import Frozen
+from volstore.core.store.tables import Table
 
 # The bounds of histories, and the table that stores them once an operator has set them.
 

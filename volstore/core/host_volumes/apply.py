@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from volstore.core.attach.claiming import path_error
+from volstore.core.attachments.claiming import path_error
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import (
     ACCESS_MODES,

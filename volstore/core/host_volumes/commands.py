@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from volstore.core.frozen import Frozen
 from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.store.frozen import Frozen
 
 
 class PutHostVolume(Frozen, frozen=True, tag="put-host-volume"):

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from volstore.core import departures
-from volstore.core.departures import Departures
 from volstore.core.events import Event, GroupClaimChanged, HostVolumeChanged
 from volstore.core.host_volumes.rows import GroupClaim, HostVolume
 from volstore.core.model import Allocation
-from volstore.core.queries import Keys
-from volstore.core.tables import Sizes, Table
+from volstore.core.store import tombstones
+from volstore.core.store.tables import Sizes, Table
+from volstore.core.store.tombstones import Departures
+from volstore.core.volumes.queries import Keys
 
 
 class HostVolumes:
@@ -79,13 +79,13 @@ class HostVolumes:
 
     def moved_since(self, id: str, index: int) -> bool:
         row = self.volumes.get(id)
-        return (self._departures.last(departures.HOST_VOLUME, id) if row is None else row.modify_index) > index
+        return (self._departures.last(tombstones.HOST_VOLUME, id) if row is None else row.modify_index) > index
 
     def list_moved_since(self, index: int) -> bool:
-        return max(self._departures.last_of(departures.HOST_VOLUME), self._touched) > index
+        return max(self._departures.last_of(tombstones.HOST_VOLUME), self._touched) > index
 
     def claims_moved_since(self, index: int) -> bool:
-        return max(self._departures.last_of(departures.GROUP_CLAIM), self._claims_touched) > index
+        return max(self._departures.last_of(tombstones.GROUP_CLAIM), self._claims_touched) > index
 
     # Changes. Rows carry the present index as their `modify_index`.
 
@@ -98,7 +98,7 @@ class HostVolumes:
         """Remove the volume and the claims on it."""
         old = self.volumes.remove(id)
         self._index(old, None)
-        self._departures.record(index, departures.HOST_VOLUME, id)
+        self._departures.record(index, tombstones.HOST_VOLUME, id)
         self._note(HostVolumeChanged(old, None))
         for claim in sorted(self._claims_of.get(id, ())):
             self.remove_claim(claim, index)
@@ -114,7 +114,7 @@ class HostVolumes:
         claims.discard(id)
         if not claims:
             del self._claims_of[old.volume_id]
-        self._departures.record(index, departures.GROUP_CLAIM, id)
+        self._departures.record(index, tombstones.GROUP_CLAIM, id)
         self._note(GroupClaimChanged(old, None))
 
     def follow_allocation(self, old: Allocation | None, new: Allocation | None) -> None:

@@ -8,13 +8,13 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from volstore.core import claims, rules
-from volstore.core.attach import apply as attach
-from volstore.core.attach import calls, fences
-from volstore.core.attach.commands import DrainNode, PutManagedNode
+from volstore.core import rules
+from volstore.core.attachments import apply as attach
+from volstore.core.attachments import fences, operations
+from volstore.core.attachments.commands import DrainNode, PutManagedNode
+from volstore.core.claims import apply as claims
 from volstore.core.commands import DeleteNode, PutNode, SetNodeStatus, SweepNode
 from volstore.core.host_volumes import apply as host_volumes
-from volstore.core.instances import provider_of, requires_controller
 from volstore.core.model import Fingerprint, Node, Plugin
 from volstore.core.nodes.commands import (
     DeleteNodePool,
@@ -26,8 +26,9 @@ from volstore.core.nodes.commands import (
     UpdateDrain,
     UpdateDrainV2,
 )
+from volstore.core.nodes.instances import provider_of, requires_controller
+from volstore.core.nodes.plugins import Agreed, follow_node
 from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, LastDrain, NodePool, ReportedNode, reported
-from volstore.core.plugins import Agreed, follow_node
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 
@@ -157,7 +158,7 @@ def _move_node(state: State, old: Node | None, new: Node, agreed: dict[str, Agre
             state.timers.node_up(new.id)
     state.put_node(moved)
     follow_node(state, old, moved, agreed)
-    calls.follow_node(state, moved.id)
+    operations.follow_node(state, moved.id)
 
 
 def _put_managed_node(state: State, command: PutManagedNode) -> Refusal | None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec import field
 
-from volstore.core.frozen import Frozen
 from volstore.core.nodes.rows import Drain, NodePool, ReportedNode
+from volstore.core.store.frozen import Frozen
 
 
 class ReportNode(Frozen, frozen=True, tag="report-node"):

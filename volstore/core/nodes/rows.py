@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 from msgspec import field
 
-from volstore.core.frozen import Frozen
 from volstore.core.model import ControllerInfo, Fingerprint, Node, NodeInfo
+from volstore.core.store.frozen import Frozen
 
 DEFAULT_POOL, ALL_NODES = "default", "all"
 """The built-in node pools: the one for nodes that name none, and the one of all nodes."""

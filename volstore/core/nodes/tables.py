@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from volstore.core import departures
-from volstore.core.departures import Departures
-from volstore.core.instances import Instances
 from volstore.core.model import Node
+from volstore.core.nodes.instances import Instances
 from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, NodePool, ReportedNode
-from volstore.core.tables import Ordered, Table, grown, with_prefix
+from volstore.core.store import tombstones
+from volstore.core.store.tables import Ordered, Table, grown, with_prefix
+from volstore.core.store.tombstones import Departures
 
 
 class NodePools:
@@ -113,7 +113,7 @@ class Nodes:
         self._draining.follow(None, id)
         self.pools.follow(old, None)
         self.instances.replace(old, None)
-        self._departures.record(index, departures.NODE, id)
+        self._departures.record(index, tombstones.NODE, id)
         return old
 
     def load(self, encoded: bytes) -> Node:
@@ -138,13 +138,13 @@ class Nodes:
         node = self.table.get(id)
         if node is not None:
             return node.modify_index > index
-        return self._departures.last(departures.NODE, id) > index
+        return self._departures.last(tombstones.NODE, id) > index
 
     def list_moved_since(self, prefix: str, index: int) -> bool:
         if self._departures.floor > index:
             return True
-        if max(self._touched, self._departures.last_of(departures.NODE)) <= index:
+        if max(self._touched, self._departures.last_of(tombstones.NODE)) <= index:
             return False
         return any(node.modify_index > index for node in self.matching(prefix)) or any(
-            gone.kind == departures.NODE and gone.id.startswith(prefix) for gone in self._departures.since(index)
+            gone.kind == tombstones.NODE and gone.id.startswith(prefix) for gone in self._departures.since(index)
         )

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+from volstore.common.text import printable, shortened
 from volstore.drill.record import Check, Outage, Result
 from volstore.drill.report.figures import by_fault, longest, started
 from volstore.drill.report.wording import duration, headline, moment
-from volstore.text import printable, shortened
 
 _ROWS = 20
 _LINES = 25

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from html import escape
 
-from volstore.text import printable
+from volstore.common.text import printable
 
 _EMPTY = frozenset({"br", "circle", "col", "line", "link", "meta", "path", "rect"})
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from volstore.drill.outage import READS, WRITES
+from volstore.drill.checks.outage import READS, WRITES
 from volstore.drill.record import Outage, Outcome, Result
 from volstore.drill.report.figures import affects, faults, leaderships, span
 from volstore.drill.report.markup import Markup, Scale, bands, clock_ticks, columns, join, label, tag

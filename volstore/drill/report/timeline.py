@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from volstore.drill.outage import READS, WRITES
+from volstore.drill.checks.outage import READS, WRITES
 from volstore.drill.record import Result
 from volstore.drill.report.figures import Series, Span, affects, faults, leaderships, series, span
 from volstore.drill.report.markup import Markup, Scale, area, bands, clock_ticks, columns, join, label, line, tag

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from volstore.http.json.misshapen import Misshapen
+from volstore.http.json.errors import Misshapen
 from volstore.http.json.unknown import LENIENCE, NearMisses
 
 

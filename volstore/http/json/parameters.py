@@ -8,11 +8,11 @@ from urllib.parse import parse_qsl
 
 from msgspec import Struct
 
-from volstore.bexpr.literals import Unconvertible, parse_bool
-from volstore.core.errors import ApiError
+from volstore.common.units import parse_duration
 from volstore.core.model import DEFAULT_NAMESPACE
-from volstore.http.json.shape import printable
-from volstore.units import parse_duration
+from volstore.core.store.errors import ApiError
+from volstore.formats.filter.literals import Unconvertible, parse_bool
+from volstore.http.json.schema import printable
 
 WAIT_DEFAULT = 300.0
 WAIT_LONGEST = 600.0

@@ -10,11 +10,11 @@ from typing import Any, NoReturn, TypeVar
 
 import msgspec
 
-from volstore.core.errors import ApiError
-from volstore.http.json.misshapen import TooLarge
-from volstore.http.json.shape import INT64_MAX, INT64_MIN, Batch, Kind, Misshapen, printable, too_many
+from volstore.common.text import shortened
+from volstore.core.store.errors import ApiError
+from volstore.http.json.errors import TooLarge
+from volstore.http.json.schema import INT64_MAX, INT64_MIN, Batch, Kind, Misshapen, printable, too_many
 from volstore.http.json.typed import has_repeated_keys
-from volstore.text import shortened
 
 # Scans a JSON document before it is decoded: its depth, its number of values, and the places of a list's members.
 #

@@ -10,9 +10,9 @@ from typing import Protocol
 import msgspec
 from msgspec import Struct
 
-from volstore.core.errors import ApiError
+from volstore.common.text import printable
+from volstore.core.store.errors import ApiError
 from volstore.http.json.reader import without_texts
-from volstore.text import printable
 
 JSON = "application/json"
 TEXT = "text/plain; charset=utf-8"

@@ -14,8 +14,8 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import astuple
 
-from volstore.core.alike import remembering
-from volstore.http.json.shape import Boolean, Integer, Kind, ListOf, MapOf, Misshapen, Nullable, Object, Text
+from volstore.core.store.interning import remembering
+from volstore.http.json.schema import Boolean, Integer, Kind, ListOf, MapOf, Misshapen, Nullable, Object, Text
 
 T = TypeVar("T")
 

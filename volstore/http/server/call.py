@@ -11,20 +11,20 @@ from typing import Any
 import msgspec
 import structlog
 
-from volstore.core.errors import ApiError
+from volstore.api.common.large_views import LargeViews, Moved, Render
+from volstore.api.volumes.catalog import VolumeCatalog
+from volstore.api.volumes.lists import VolumeLists
+from volstore.api.volumes.views import VolumeRenderer
 from volstore.core.state import State
-from volstore.http.endpoints.large_views import LargeViews, Moved, Render
-from volstore.http.endpoints.lists import VolumeLists
-from volstore.http.endpoints.volume_catalog import VolumeCatalog
-from volstore.http.endpoints.volume_views import VolumeRenderer
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest
+from volstore.http.auth.caller import ANYBODY, HttpCaller
 from volstore.http.json.parameters import Query
 from volstore.http.json.replies import Reply
-from volstore.http.json.shape import printable
-from volstore.http.registry import Registry
-from volstore.http.server.audit import NOT_AUDITED, AuditedRequest
-from volstore.http.server.caller import ANYBODY, HttpCaller
-from volstore.http.server.limits import WARNINGS_A_SECOND, RequestRate
-from volstore.http.server.pace import Pace
+from volstore.http.json.schema import printable
+from volstore.http.limits.limits import WARNINGS_A_SECOND, RequestRate
+from volstore.http.limits.pace import Pace
+from volstore.http.server.registry import Registry
 from volstore.http.server.settings import HttpSettings
 
 _log = structlog.get_logger("volstore.http")

@@ -7,19 +7,19 @@ from dataclasses import dataclass, field
 from typing import Any, ClassVar, Protocol
 
 from volstore.core.commands import Command
-from volstore.core.errors import ApiError
 from volstore.core.log_format import Outcome
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.rights import Rule, management
 from volstore.http.json.parameters import EVERYWHERE, READS, WRITING
 from volstore.http.json.reader import PIECE_BYTES
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.shape import Batch, Kind
-from volstore.http.registry import Contact
+from volstore.http.json.schema import Batch, Kind
 from volstore.http.server.call import Call
 from volstore.http.server.pieces import Pieces
-from volstore.http.server.rights import Rule, management
-from volstore.http.server.watch_topics import Topic
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import Topic
 
 
 class Absent(ApiError):

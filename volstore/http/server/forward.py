@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from volstore.core.errors import ApiError
-from volstore.http.cluster_admin import LeadershipMoved
+from volstore.api.operator.cluster_admin import LeadershipMoved
+from volstore.core.store.errors import ApiError
 from volstore.http.json.replies import WARNING, Reply
-from volstore.http.registry import ServerView
 from volstore.http.server.call import Call
 from volstore.http.server.members import MemberUnreachable
+from volstore.http.server.registry import ServerView
 
 HOPS_HEADER = "X-Volstore-Hops"
 """Header with the number of nodes that forwarded the request."""

@@ -9,12 +9,12 @@ from typing import Any
 
 import msgspec
 
-from volstore.core.errors import ApiError
-from volstore.http.json.misshapen import Misshapen, printable
+from volstore.core.store.errors import ApiError
+from volstore.http.json.errors import Misshapen, printable
 from volstore.http.json.parameters import BLOCKING, LISTING, NARROWING, WRITING, Query
 from volstore.http.json.reader import AS_IT_IS, InvalidBody, read_json
 from volstore.http.json.replies import WARNING, Json, Reply
-from volstore.http.json.shape import Text
+from volstore.http.json.schema import Text
 from volstore.http.json.unknown import MOST_UNKNOWN, NearMisses, is_condition, plain
 from volstore.http.server.call import path_disagrees
 from volstore.http.server.declaration import Endpoint, Read, Streaming

@@ -8,11 +8,11 @@ from typing import Any
 
 import msgspec
 
+from volstore.http.auth.rights import nothing
 from volstore.http.json.parameters import PARAMETERS
 from volstore.http.json.replies import JSON, Json, Reply, indented
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Endpoint, Operation, Read, Write
-from volstore.http.server.rights import nothing
 from volstore.http.server.router import Route
 
 _REASONS = {

@@ -10,10 +10,10 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from volstore.core.commands import Command
-from volstore.core.errors import ApiError
 from volstore.core.log_format import Idempotency, Outcome
+from volstore.core.store.errors import ApiError
+from volstore.http.limits.shares import is_repeated
 from volstore.http.server.call import Call
-from volstore.http.server.shares import is_repeated
 
 T = TypeVar("T")
 

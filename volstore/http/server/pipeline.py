@@ -10,30 +10,30 @@ from functools import partial
 
 from volstore.core.acl.check import may
 from volstore.core.commands import Command
-from volstore.core.effort import effort_of
-from volstore.core.errors import ApiError, NoLeader, Overloaded
+from volstore.core.cost import effort_of
 from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.named import named_in
-from volstore.core.room import REWRITTEN_BYTES, room_refusal
+from volstore.core.quota import REWRITTEN_BYTES, room_refusal
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.store.errors import ApiError, NoLeader, Overloaded
 from volstore.core.wording import for_people
+from volstore.http.auth.authorize import admit, authorize
+from volstore.http.auth.caller import Denied, permission_denied
+from volstore.http.auth.rights import prepare_rights
 from volstore.http.json.parameters import WAIT_JITTER
 from volstore.http.json.replies import Reply, refusal
-from volstore.http.registry import Contact
-from volstore.http.server.answers import indent
-from volstore.http.server.authorize import admit, authorize
-from volstore.http.server.bodies import QUICK, apart
+from volstore.http.limits.bodies import QUICK, apart
+from volstore.http.limits.lanes import Lanes
+from volstore.http.limits.limits import WRITTEN_A_SECOND, RequestRate, WaitersOfCallers
+from volstore.http.limits.pace import LIGHT
+from volstore.http.limits.shares import has_quota, is_repeated, key_of
 from volstore.http.server.call import Call
-from volstore.http.server.caller import Denied, permission_denied
 from volstore.http.server.declaration import Absent, Endpoint, Local, Operation, Question, Read, Streaming, Write
 from volstore.http.server.forward import on_leader
-from volstore.http.server.lanes import Lanes
-from volstore.http.server.limits import WRITTEN_A_SECOND, RequestRate, WaitersOfCallers
-from volstore.http.server.pace import LIGHT
 from volstore.http.server.pieces import Pieces
-from volstore.http.server.rights import prepare_rights
-from volstore.http.server.shares import has_quota, is_repeated, key_of
+from volstore.http.server.registry import Contact
+from volstore.http.wire.answers import indent
 
 Foresee = Callable[[State, Command], Refusal | None]
 

@@ -6,35 +6,23 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from urllib.parse import unquote_to_bytes
 
-from volstore.core.errors import ApiError
-from volstore.http.endpoints import (
-    acl_binding_rules,
-    acl_login,
-    acl_methods,
-    acl_policies,
-    acl_roles,
-    acl_tokens,
-    acl_why,
-    allocations,
-    claims,
-    cluster,
-    events,
-    external,
-    group_claims,
-    history,
-    host_volumes,
-    namespaces,
-    node_agents,
-    node_pools,
-    nodes,
-    not_here,
-    parsing,
-    plugins,
-    problems,
-    search,
-    volume_search,
-    volumes,
-)
+from volstore.api import history, search, unsupported
+from volstore.api.acl import auth_methods, binding_rules, namespaces, policies, roles, tokens, why
+from volstore.api.attachments import endpoints as node_agents
+from volstore.api.attachments import problems
+from volstore.api.claims import allocations
+from volstore.api.claims import endpoints as claims
+from volstore.api.events import endpoints as events
+from volstore.api.host_volumes import endpoints as host_volumes
+from volstore.api.host_volumes import group_claims
+from volstore.api.login import endpoints as acl_login
+from volstore.api.nodes import endpoints as nodes
+from volstore.api.nodes import plugins, pools
+from volstore.api.operator import cluster
+from volstore.api.volumes import endpoints as volumes
+from volstore.api.volumes import external, parsing
+from volstore.api.volumes import search as volume_search
+from volstore.core.store.errors import ApiError
 from volstore.http.server.declaration import Endpoint
 
 VARIABLE = "{id}"
@@ -64,7 +52,7 @@ class UnknownPath(ApiError):
     """An unknown path. `known`: its beginning is a known path."""
 
     def __init__(self, path: str, *, known: bool) -> None:
-        super().__init__(404, not_here.why_not(path, known=known))
+        super().__init__(404, unsupported.why_not(path, known=known))
 
 
 API: tuple[Route, ...] = (
@@ -121,12 +109,12 @@ API: tuple[Route, ...] = (
     Route("/v1/node/{id}/eligibility", {"PUT": nodes.ELIGIBILITY, "POST": nodes.ELIGIBILITY}),
     Route("/v1/node/{id}/purge", {"PUT": nodes.PURGE, "POST": nodes.PURGE}),
     Route("/v1/node/{id}/allocations", {"GET": nodes.ALLOCATIONS}),
-    Route("/v1/node/pools", {"GET": node_pools.LIST, "PUT": node_pools.PUT_UNNAMED, "POST": node_pools.PUT_UNNAMED}),
+    Route("/v1/node/pools", {"GET": pools.LIST, "PUT": pools.PUT_UNNAMED, "POST": pools.PUT_UNNAMED}),
     Route(
         "/v1/node/pool/{id}",
-        {"GET": node_pools.READ, "PUT": node_pools.PUT, "POST": node_pools.PUT, "DELETE": node_pools.DELETE},
+        {"GET": pools.READ, "PUT": pools.PUT, "POST": pools.PUT, "DELETE": pools.DELETE},
     ),
-    Route("/v1/node/pool/{id}/nodes", {"GET": node_pools.NODES}),
+    Route("/v1/node/pool/{id}/nodes", {"GET": pools.NODES}),
     Route("/v1/operations", {"GET": node_agents.LIST}),
     Route("/v1/operator/hosts-checked", {"PUT": node_agents.CONFIRM, "POST": node_agents.CONFIRM}),
     Route("/v1/operation/{id}", {"DELETE": node_agents.CANCEL}),
@@ -157,58 +145,58 @@ API: tuple[Route, ...] = (
         "/v1/namespace/{id}",
         {"GET": namespaces.READ, "PUT": namespaces.PUT, "POST": namespaces.PUT, "DELETE": namespaces.DELETE},
     ),
-    Route("/v1/acl/bootstrap", {"PUT": acl_tokens.BOOTSTRAP, "POST": acl_tokens.BOOTSTRAP}),
-    Route("/v1/acl/policies", {"GET": acl_policies.LIST}),
+    Route("/v1/acl/bootstrap", {"PUT": tokens.BOOTSTRAP, "POST": tokens.BOOTSTRAP}),
+    Route("/v1/acl/policies", {"GET": policies.LIST}),
     Route(
         "/v1/acl/policy/{id}",
-        {"GET": acl_policies.READ, "PUT": acl_policies.PUT, "POST": acl_policies.PUT, "DELETE": acl_policies.DELETE},
+        {"GET": policies.READ, "PUT": policies.PUT, "POST": policies.PUT, "DELETE": policies.DELETE},
     ),
-    Route("/v1/acl/policy/self", {"GET": acl_policies.LIST_OWN}),
-    Route("/v1/acl/roles", {"GET": acl_roles.LIST}),
-    Route("/v1/acl/role", {"PUT": acl_roles.MAKE, "POST": acl_roles.MAKE}),
-    Route("/v1/acl/role/name/{id}", {"GET": acl_roles.READ_NAMED}),
+    Route("/v1/acl/policy/self", {"GET": policies.LIST_OWN}),
+    Route("/v1/acl/roles", {"GET": roles.LIST}),
+    Route("/v1/acl/role", {"PUT": roles.MAKE, "POST": roles.MAKE}),
+    Route("/v1/acl/role/name/{id}", {"GET": roles.READ_NAMED}),
     Route(
         "/v1/acl/role/{id}",
-        {"GET": acl_roles.READ, "PUT": acl_roles.CHANGE, "POST": acl_roles.CHANGE, "DELETE": acl_roles.DELETE},
+        {"GET": roles.READ, "PUT": roles.CHANGE, "POST": roles.CHANGE, "DELETE": roles.DELETE},
     ),
-    Route("/v1/acl/auth-methods", {"GET": acl_methods.LIST}),
-    Route("/v1/acl/auth-method", {"PUT": acl_methods.MAKE, "POST": acl_methods.MAKE}),
+    Route("/v1/acl/auth-methods", {"GET": auth_methods.LIST}),
+    Route("/v1/acl/auth-method", {"PUT": auth_methods.MAKE, "POST": auth_methods.MAKE}),
     Route(
         "/v1/acl/auth-method/{id}",
         {
-            "GET": acl_methods.READ,
-            "PUT": acl_methods.CHANGE,
-            "POST": acl_methods.CHANGE,
-            "DELETE": acl_methods.DELETE,
+            "GET": auth_methods.READ,
+            "PUT": auth_methods.CHANGE,
+            "POST": auth_methods.CHANGE,
+            "DELETE": auth_methods.DELETE,
         },
     ),
-    Route("/v1/acl/binding-rules", {"GET": acl_binding_rules.LIST}),
-    Route("/v1/acl/binding-rule", {"PUT": acl_binding_rules.MAKE, "POST": acl_binding_rules.MAKE}),
+    Route("/v1/acl/binding-rules", {"GET": binding_rules.LIST}),
+    Route("/v1/acl/binding-rule", {"PUT": binding_rules.MAKE, "POST": binding_rules.MAKE}),
     Route(
         "/v1/acl/binding-rule/{id}",
         {
-            "GET": acl_binding_rules.READ,
-            "PUT": acl_binding_rules.CHANGE,
-            "POST": acl_binding_rules.CHANGE,
-            "DELETE": acl_binding_rules.DELETE,
+            "GET": binding_rules.READ,
+            "PUT": binding_rules.CHANGE,
+            "POST": binding_rules.CHANGE,
+            "DELETE": binding_rules.DELETE,
         },
     ),
     Route("/v1/acl/login", {"PUT": acl_login.LOGIN, "POST": acl_login.LOGIN}),
     Route("/v1/acl/oidc/auth-url", {"PUT": acl_login.BEGIN, "POST": acl_login.BEGIN}),
     Route("/v1/acl/oidc/complete-auth", {"PUT": acl_login.COMPLETE, "POST": acl_login.COMPLETE}),
-    Route("/v1/acl/why", {"GET": acl_why.WHY}),
-    Route("/v1/acl/tokens", {"GET": acl_tokens.LIST}),
-    Route("/v1/acl/token", {"PUT": acl_tokens.MAKE, "POST": acl_tokens.MAKE}),
-    Route("/v1/acl/token/self", {"GET": acl_tokens.READ_OWN}),
-    Route("/v1/acl/token/onetime", {"PUT": acl_tokens.OFFER, "POST": acl_tokens.OFFER}),
-    Route("/v1/acl/token/onetime/exchange", {"PUT": acl_tokens.OPEN, "POST": acl_tokens.OPEN}),
+    Route("/v1/acl/why", {"GET": why.WHY}),
+    Route("/v1/acl/tokens", {"GET": tokens.LIST}),
+    Route("/v1/acl/token", {"PUT": tokens.MAKE, "POST": tokens.MAKE}),
+    Route("/v1/acl/token/self", {"GET": tokens.READ_OWN}),
+    Route("/v1/acl/token/onetime", {"PUT": tokens.OFFER, "POST": tokens.OFFER}),
+    Route("/v1/acl/token/onetime/exchange", {"PUT": tokens.OPEN, "POST": tokens.OPEN}),
     Route(
         "/v1/acl/token/{id}",
-        {"GET": acl_tokens.READ, "PUT": acl_tokens.CHANGE, "POST": acl_tokens.CHANGE, "DELETE": acl_tokens.DELETE},
+        {"GET": tokens.READ, "PUT": tokens.CHANGE, "POST": tokens.CHANGE, "DELETE": tokens.DELETE},
     ),
     Route("/v1/search", {"PUT": search.SEARCH, "POST": search.SEARCH}),
     Route("/v1/search/fuzzy", {"PUT": search.FUZZY, "POST": search.FUZZY}),
-    *(Route(path, {"GET": endpoint}) for path, endpoint in not_here.EMPTY_LISTS.items()),
+    *(Route(path, {"GET": endpoint}) for path, endpoint in unsupported.EMPTY_LISTS.items()),
 )
 
 ENDLESS: tuple[Route, ...] = (Route("/v1/event/stream", {"GET": events.STREAM}),)

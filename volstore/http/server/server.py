@@ -18,29 +18,42 @@ import structlog
 from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
-from volstore.core.errors import ApiError
-from volstore.http.endpoints.console import CONSOLE
-from volstore.http.endpoints.lists import VolumeLists
-from volstore.http.endpoints.volume_views import VolumeRenderer
+from volstore.api.console import CONSOLE
+from volstore.api.volumes.lists import VolumeLists
+from volstore.api.volumes.views import VolumeRenderer
+from volstore.common.text import join_address
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest, AuditLog
+from volstore.http.auth.caller import HttpCaller, secret_of
+from volstore.http.auth.cors import shared_with
+from volstore.http.auth.csrf import BOOTSTRAP, refuse_strangers
+from volstore.http.auth.denials import never_as_gone, text_of
+from volstore.http.auth.rights import nothing
 from volstore.http.json.parameters import Query
 from volstore.http.json.reader import PIECE_BYTES, is_small_batch, read_batch
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.json.unknown import LENIENCE
-from volstore.http.registry import Registry
-from volstore.http.server.addresses import client_of
-from volstore.http.server.admission import Admission, Ticket
-from volstore.http.server.answers import Answer, answer_to, indent
-from volstore.http.server.audit import NOT_AUDITED, AuditedRequest, AuditLog
-from volstore.http.server.bodies import MUCH, Bodies, Share
-from volstore.http.server.browsers import BOOTSTRAP, refuse_strangers
+from volstore.http.limits.addresses import client_of
+from volstore.http.limits.admission import Admission, Ticket
+from volstore.http.limits.bodies import MUCH, Bodies, Share
+from volstore.http.limits.crowds import HEALTH, has_costly_head, waits_first
+from volstore.http.limits.limits import RequestRate, WaitersOfCallers
+from volstore.http.limits.outgoing import Outgoing
+from volstore.http.limits.pace import LIGHT, LIGHT_QUERY
 from volstore.http.server.call import NO_ORIGIN, Call, Service
-from volstore.http.server.caller import HttpCaller, secret_of
-from volstore.http.server.connection import Connection
-from volstore.http.server.crowds import HEALTH, has_costly_head, waits_first
 from volstore.http.server.declaration import Read, Write, is_noted
-from volstore.http.server.denials import never_as_gone, text_of
 from volstore.http.server.ignored import Ignored
-from volstore.http.server.incoming import (
+from volstore.http.server.openapi import document_route
+from volstore.http.server.pipeline import Pipeline
+from volstore.http.server.registry import Registry
+from volstore.http.server.request_metrics import RequestFigures
+from volstore.http.server.router import API, ENDLESS, Route, Router
+from volstore.http.server.settings import HttpSettings
+from volstore.http.watch.leaderless import watch_for_leader
+from volstore.http.wire.answers import Answer, answer_to, indent
+from volstore.http.wire.connection import Connection
+from volstore.http.wire.fast_path import PlainConnection, PlainConnections, PlainRequest
+from volstore.http.wire.incoming import (
     Incoming,
     check_head,
     has_body,
@@ -52,21 +65,8 @@ from volstore.http.server.incoming import (
     too_large,
     wants_absence,
 )
-from volstore.http.server.leaderless import watch_for_leader
-from volstore.http.server.limits import RequestRate, WaitersOfCallers
-from volstore.http.server.listener import HttpListener, listen, room_for
-from volstore.http.server.openapi import document_route
-from volstore.http.server.origins import shared_with
-from volstore.http.server.outgoing import Outgoing
-from volstore.http.server.over_aiohttp import ConnectionLog, respond
-from volstore.http.server.pace import LIGHT, LIGHT_QUERY
-from volstore.http.server.pipeline import Pipeline
-from volstore.http.server.plain_requests import PlainConnection, PlainConnections, PlainRequest
-from volstore.http.server.request_metrics import RequestFigures
-from volstore.http.server.rights import nothing
-from volstore.http.server.router import API, ENDLESS, Route, Router
-from volstore.http.server.settings import HttpSettings
-from volstore.text import join_address
+from volstore.http.wire.listener import HttpListener, listen, room_for
+from volstore.http.wire.over_aiohttp import ConnectionLog, respond
 
 _log = structlog.get_logger("volstore.http")
 

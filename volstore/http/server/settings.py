@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from volstore.api.login.provider import Providers
 from volstore.backup.token_secrets import TokenSecrets
-from volstore.http.login.provider import Providers
 from volstore.http.server.members import MembersClient
 
 
@@ -55,7 +55,7 @@ class HttpSettings:
     requests_per_second: float = 0.0
     waiters_per_token: int = 0
     namespace_bytes: int = 0
-    """The bound of core/room.py while access control is on; 0: none."""
+    """The bound of core/quota.py while access control is on; 0: none."""
     members: MembersClient = field(default_factory=MembersClient)
     providers: Providers = field(default_factory=Providers)
     token_secrets: TokenSecrets | None = None

@@ -1,0 +1,136 @@
+"""Membership changes and leadership transfer, for the operator. One change at a time; new members start as learners."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from cluster.api import LogError, Member
+from cluster.member.applier import Applier
+from cluster.member.conditions import Conditions
+from cluster.member.context import Host
+from cluster.member.intake import Intake
+from cluster.member.peers import Peers
+from cluster.raft.engine import CONFIGURATION
+from cluster.raft.membership import Configuration
+from cluster.storage.journal import Journal
+
+CAUGHT_UP = 64
+"""Entries that a learner may lack when it gets its vote, or a member when it takes over leadership: less than one
+message holds."""
+
+
+class Changes:
+    """All methods raise LogError with the reason; `deadline` is in the loop's time."""
+
+    def __init__(
+        self, host: Host, conditions: Conditions, intake: Intake, applier: Applier, peers: Peers, journal: Journal
+    ) -> None:
+        self._host = host
+        self._until = conditions.until
+        self._intake = intake
+        self._applier = applier
+        self._peers = peers
+        self._journal = journal
+
+    def _must_lead(self) -> None:
+        engine = self._host.engine
+        if not engine.leads:
+            leader = engine.leader
+            raise LogError(f"this node doesn't lead; ask {leader!r}" if leader else "No cluster leader")
+
+    async def transfer(self, to: str | None, deadline: float) -> str:
+        """Hand leadership to `to`. By default: to the voter connected for longest among those that lack hardly any
+        entries, as one that has just started may not be connected to the others yet. Returns the new leader's name."""
+        self._must_lead()
+        host, engine = self._host, self._host.engine
+        others = [v for v in engine.configuration.voters if v != host.options.name and v in engine.connected]
+        if to is None:
+            if not others:
+                raise LogError("no other voter is connected")
+            others = self._answering(others)
+            enough = max(map(engine.match_index, others)) - CAUGHT_UP
+            to = min(
+                (name for name in others if engine.match_index(name) >= enough),
+                key=lambda name: (self._peers.connected_since(name), name),
+            )
+        elif to not in others:
+            raise LogError(f"{to!r} is not a connected voter; these are: {', '.join(sorted(others)) or 'none'}")
+        target = to
+        host.step(lambda: engine.transfer(host.loop.time(), target))
+        await self._until(
+            # For a moment there is no leader.
+            lambda: host.engine.transfer_to is None if host.engine.leads else host.engine.leader is not None,
+            deadline,
+            f"{target!r} did not take over",
+        )
+        leader = host.engine.leader
+        if host.engine.leads or leader is None:
+            raise LogError(f"{target!r} did not take over")
+        return leader
+
+    def _answering(self, names: list[str]) -> list[str]:
+        """The members that answered this leader lately. A machine without power stays connected for seconds."""
+        engine = self._host.engine
+        heard = [name for name in names if engine.match_index(name) > 0] or names
+        since = max(engine.progress[name].contact for name in heard) - self._host.options.timing.election_min
+        return [name for name in heard if engine.progress[name].contact >= since]
+
+    async def add_member(self, member: Member, deadline: float) -> None:
+        """Add a member as a learner; make it a voter once it has caught up."""
+        present = self._host.engine.configuration.member(member.name)
+        if present is None or present.voter or present.address != member.address:
+            await self._change(lambda configuration: configuration.with_learner(member), deadline)
+        incarnation = await self._caught_up(member.name, deadline)
+        await self._change(lambda configuration: configuration.with_voter(member.name, incarnation), deadline)
+
+    async def remove_member(self, name: str, deadline: float) -> str | None:
+        """Remove `name`; returns None. A leader can't remove itself: it hands leadership over and returns the new
+        leader's name. Ask that member again."""
+        self._must_lead()
+        if name == self._host.options.name:
+            self._host.engine.configuration.without(name)  # Raises LogError if `name` can't be removed.
+            return await self.transfer(None, deadline)
+        await self._change(lambda configuration: configuration.without(name), deadline)
+        return None
+
+    async def move_member(self, name: str, address: str, deadline: float) -> None:
+        """Change the address of `name`, which keeps its disk."""
+        await self._change(lambda configuration: self._peers.moves.made(configuration, name, address), deadline)
+
+    async def _change(self, make: Callable[[Configuration], Configuration], deadline: float) -> None:
+        """Append a configuration and wait for its commit. The one before must be committed (dissertation §4.1)."""
+        self._must_lead()
+        host, intake, applier = self._host, self._intake, self._applier
+        await self._until(lambda: not host.engine.leads or intake.takes, deadline, "the last change was not committed")
+        self._must_lead()
+        changed = make(host.engine.configuration)
+        term = host.engine.term
+        host.step(self._append, changed)
+        if not host.running:
+            raise LogError("this node stops")  # It took no step: the index below would be that of an earlier change.
+        index = host.engine.configuration.index
+        # Leadership may end meanwhile. The next leader then keeps this entry or replaces it.
+        await self._until(lambda: applier.index >= index, deadline, "the change was not committed (it may still be)")
+        kept = self._journal.term_at(index)
+        if kept != term and (kept is not None or host.engine.configurations.at(index).index != index):
+            raise LogError("leadership changed meanwhile: look at the members and try again")
+
+    def _append(self, configuration: Configuration) -> None:
+        host = self._host
+        host.engine.append(host.loop.time(), bytes([CONFIGURATION]) + configuration.encode())
+
+    async def _caught_up(self, name: str, deadline: float) -> bytes:
+        """Wait until learner `name` has caught up. Returns the incarnation of its disk (hole 12)."""
+        await self._until(
+            lambda: not self._host.engine.leads or self._has_caught_up(name),
+            deadline,
+            f"{name!r} did not catch up; it stays a learner: add it again to go on, or remove it",
+        )
+        return self._peers.incarnation_of(name)
+
+    def _has_caught_up(self, name: str) -> bool:
+        """Whether `name` is connected and has confirmed nearly all entries; at least one, as the log may be shorter
+        than the tolerance."""
+        engine = self._host.engine
+        match = engine.match_index(name)
+        return name in engine.connected and match > 0 and self._journal.last_index - match <= CAUGHT_UP

@@ -1,0 +1,374 @@
+"""One running member: wires Raft's engine to the journal, the transport and the state machine.
+
+Everything happens in steps on one event loop: a message, a tick or a sync moves the engine, and `FollowUp` does what
+follows from it. An exception in any step is a defect and ends the node (`fail`): acting on would risk the data.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from random import Random as PseudoRandom
+from typing import Any
+
+from cluster.api import LogError, StateMachine
+from cluster.member.applier import Applier
+from cluster.member.boot import Booted, boot
+from cluster.member.changes import Changes
+from cluster.member.conditions import Conditions
+from cluster.member.follow_up import FollowUp
+from cluster.member.inbox import Inbox
+from cluster.member.intake import Intake
+from cluster.member.lost_logs import Extent, HandshakeMeta
+from cluster.member.peers import Peers
+from cluster.member.persistence import Persistence
+from cluster.member.reads import Answer, Freshness, LeaderQuestions, LinearizableReads
+from cluster.member.sessions import ReplicatedState
+from cluster.member.snapshot_transfer import Receiving
+from cluster.member.snapshots import LogStart, Snapshotting
+from cluster.net.rate_limit import Logger, RateLimitedLog
+from cluster.net.transport import Identity, Transport
+from cluster.options import Options
+from cluster.ports import Disk, Network, Random
+from cluster.raft import messages
+from cluster.raft.engine import Engine
+from cluster.raft.membership import Configurations
+from cluster.raft.messages import Frame
+from cluster.storage.identity import Refusal, note_refusal
+from cluster.storage.journal import JournalFailed
+
+_AT_ONCE = frozenset(messages.RAFT) | {"read?", "read"}
+"""Kinds of messages that somebody waits for and that arrive one at a time. Many messages of the other kinds may arrive
+in one turn of the loop."""
+
+
+class Node:
+    # Set by `start`, from the disk.
+    engine: Engine
+    applier: Applier
+    transport: Transport
+    incarnation: bytes
+    _receiving: Receiving
+
+    def __init__(
+        self,
+        options: Options,
+        machine: StateMachine,
+        disk: Disk,
+        snapshot_disk: Disk,
+        network: Network,
+        random: Random,
+        log: Logger,
+    ) -> None:
+        self.options = options
+        self.log = log
+        self.limited = RateLimitedLog(log)
+        self.conditions = Conditions()
+        self.state = ReplicatedState(machine)
+        self.running = False
+        self.leadership_listeners: list[Callable[[], None]] = []
+        self.answer: Answer | None = None
+        self._disk = disk
+        self._snapshot_disk = snapshot_disk
+        self._network = network
+        self.random = random
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._timer: asyncio.TimerHandle | None = None
+        self._stepping = False
+
+    # Start and stop.
+
+    async def start(self) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.failed: asyncio.Future[None] = self.loop.create_future()
+        booted = await boot(self.options, self.state, self._disk, self._snapshot_disk, self.random)
+        try:
+            await self._begin(booted)
+        except BaseException:
+            # After any error the directory must be free for the next start in this process.
+            with suppress(JournalFailed):
+                await booted.journal.close()
+            self._disk.unlock()
+            raise
+        self.running = True
+        self.spawn(self._receiving.run)
+        self.persistence.start()
+        self._tick()
+        if self.engine.configuration.voters == (self.options.name,):
+            self.step(lambda: self.engine.campaign_now(self.loop.time()))
+
+    async def _begin(self, booted: Booted) -> None:
+        """Create the parts of this node, and listen."""
+        self.incarnation = booted.identity.incarnation
+        self.journal = booted.journal
+        if self.journal.recovered_bytes_cut:
+            reason = "the last write was incomplete, as after a loss of power"
+            self.log.warning("journal_tail_cut", bytes=self.journal.recovered_bytes_cut, reason=reason)
+        self.store = booted.store
+        self.intake = Intake(self, self.state, lambda: self.applier.index, self.random.randbytes(16))
+        self.applier = Applier(self.state, booted.applied, self.intake.answered)
+        self.peers = Peers(self, booted.refusal)
+        try:
+            self.engine = self._make_engine(booted.configurations)
+        except ValueError as error:  # An entry of the log that this version can't read.
+            raise LogError(f"the data directory can't be used: {error}") from error
+        self.reads = LinearizableReads(self)
+        self.leader_questions = LeaderQuestions(self, self.answer)
+        self.snapshotting = Snapshotting(self, self.applier, self.journal, self.store, self.random)
+        self._log_start = LogStart(
+            self, self.applier, self.journal, self.store, self._snapshot_disk, self.snapshotting, self.intake
+        )
+        self.persistence = Persistence(self, self.journal, self._log_start.let_go)
+        self.changes = Changes(self, self.conditions, self.intake, self.applier, self.peers, self.journal)
+        self._receiving = Receiving(self, self.applier, self.store, self._log_start.install)
+        self.freshness = Freshness(self.loop.time(), self.options.timing.heartbeat)
+        self._inbox = Inbox(
+            self,
+            peers=self.peers,
+            applier=self.applier,
+            intake=self.intake,
+            reads=self.reads,
+            questions=self.leader_questions,
+            snapshotting=self.snapshotting,
+            receiving=self._receiving,
+            freshness=self.freshness,
+            has_this_term=lambda: self._has_this_term,
+        )
+        self._follow_up = FollowUp(
+            self,
+            journal=self.journal,
+            applier=self.applier,
+            persistence=self.persistence,
+            intake=self.intake,
+            peers=self.peers,
+            reads=self.reads,
+            questions=self.leader_questions,
+            snapshotting=self.snapshotting,
+            freshness=self.freshness,
+            conditions=self.conditions,
+            has_this_term=lambda: self._has_this_term,
+            leadership_changed=self._leadership_changed,
+        )
+        self.transport = Transport(
+            network=self._network,
+            random=self.random,
+            me=Identity(
+                self.options.name,
+                self.incarnation,
+                self.options.cluster_id,
+                HandshakeMeta(self.peers.card, lambda: Extent(self.engine.term, self.journal.last_index)),
+            ),
+            bind=self.options.bind,
+            log=self.log,
+            admission=self.peers.admission,
+            on_message=self._on_message,
+            on_peer=self.peers.on_peer,
+            on_failure=self.fail,
+            on_refused=self.peers.on_refused,
+            on_absent=lambda peer: self.step(lambda: self.engine.process_ended(self.loop.time(), peer)),
+            limits=self.options.limits,
+        )
+        for member in self.options.members:  # if all members have moved, only the settings have their addresses
+            if member.name != self.options.name:
+                self.transport.also_at(member.name, (member.address,))
+        self.address = await self.transport.start()
+
+    async def stop(self) -> None:
+        self.running = False
+        self.conditions.end()
+        if self._timer is not None:
+            self._timer.cancel()
+        self._follow_up.stop()
+        await self.snapshotting.stop()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*list(self._tasks), return_exceptions=True)
+        await self.transport.stop()
+        try:
+            self.journal.note_committed(self.engine.commit_index)
+            await self.journal.close()
+        except JournalFailed as error:
+            # Everything acknowledged was synced before. The next start reads what is on the disk.
+            self.log.error("journal_not_synced_at_stop", reason=str(error))
+        self._disk.unlock()
+
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        async def watched() -> None:
+            try:
+                await work()
+            except Exception as error:
+                self.fail(error)
+
+        task = self.loop.create_task(watched())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def note_refusal(self, refusal: Refusal | None) -> None:
+        """Store on the disk that it went back in time, or that a leader accepted it again (None)."""
+
+        async def write() -> None:
+            try:
+                await self._disk.run(lambda: note_refusal(self._disk, refusal))
+            except OSError as error:  # The node still knows it until it stops.
+                self.log.error("refusal_not_written", reason=str(error))
+
+        self.spawn(write)
+
+    def fail(self, error: BaseException) -> None:
+        """Stop acting at once. The user of the log sees `failed` and ends the process."""
+        if self.failed.done():
+            return
+        # Do this first: even logging may fail.
+        self.running = False
+        self.conditions.end()
+        self.failed.set_exception(error)
+        said_all = isinstance(error, LogError) and error.__cause__ is None  # a removal, for example, is no defect
+        self.log.error("node_failed", reason=str(error), **({} if said_all else {"exc_info": error}))
+
+    def soon(self, work: Callable[[], None]) -> None:
+        """Run `work` in the next turn of the loop, outside of a step. An exception in it ends the node, too."""
+        self.loop.call_soon(self._guarded, work)
+
+    def later(self, seconds: float, work: Callable[[], None]) -> None:
+        """Run `work` after so many seconds, outside of a step. An exception in it ends the node, too."""
+        self.loop.call_later(seconds, self._guarded, work)
+
+    def _guarded(self, work: Callable[[], None]) -> None:
+        try:
+            work()
+        except Exception as error:
+            self.fail(error)
+
+    def step(self, work: Callable[..., None], *arguments: Any) -> None:
+        """Run `work` on the engine, then all phases of `FollowUp`."""
+        if not self.running:
+            return
+        outermost, self._stepping = not self._stepping, True
+        try:
+            work(*arguments)
+            self._follow_up.run()
+        except Exception as error:
+            if not outermost:
+                raise  # Raise, as the step around this one must not continue with a half-changed state.
+            self._step_failed(error)
+        finally:
+            if outermost:
+                self._stepping = False
+
+    def _step_failed(self, error: Exception) -> None:
+        """A defect: acting on would risk the data (hole 16)."""
+        self.fail(error)
+
+    def _make_engine(self, configurations: Configurations) -> Engine:
+        engine = Engine(
+            self.loop.time(),
+            name=self.options.name,
+            journal=self.journal,
+            configurations=configurations,
+            applied=self.applier.index,
+            timing=self.options.timing,
+            # Not the random source of nonces: it costs a system call, and each append_entries draws a time-out.
+            draw=PseudoRandom(self.random.randbytes(16)).random,
+        )
+        engine.mark = self.applier.mark
+        engine.recognised = self.peers.recognised
+        engine.votes_only_for = self.peers.lost_log.by if self.peers.lost_log is not None else None
+        return engine
+
+    def restart_engine(self) -> None:
+        """The journal was read again after a disk failure. Begin again from the synced state."""
+        connected = self.engine.connected
+        self._log_start.reread()
+        self.engine = self._make_engine(Configurations(self.engine.configurations.at(self.applier.index)))
+        self.engine.may_have_led()
+        self.step(lambda: self.engine.peers_changed(self.loop.time(), connected))
+
+    def _tick(self) -> None:
+        if self.running:
+            # Most of an idle node's work is its ticks. A node alone sends no heartbeats, so it ticks rarely.
+            ticks = 0.5 if len(self.engine.configuration.members) == 1 else 3
+            self._timer = self.loop.call_later(self.options.timing.heartbeat / ticks, self._tick)
+            self.step(self._on_tick)
+
+    def _on_tick(self) -> None:
+        now = self.loop.time()
+        self.persistence.judge(now)
+        self.engine.tick(now)
+        self.persistence.note_commit(now)
+        self.intake.resend(now)
+        self.reads.repeat()
+        self.leader_questions.repeat()
+        if self.engine.leads:
+            self.intake.end_removed_sessions()
+        self.snapshotting.consider()
+
+    # Callbacks of its parts.
+
+    def _leadership_changed(self) -> None:
+        for notify in self.leadership_listeners:
+            notify()
+
+    def connection_lost(self, peer: str) -> None:
+        self.snapshotting.lost(peer)
+
+    def leader_reconnected(self) -> None:
+        self.intake.lost()
+        self.reads.lost()
+        self.leader_questions.lost()
+
+    # Messages.
+
+    def send(self, peer: str, frame: Frame) -> bool:
+        return self.transport.send(peer, frame, at_once=frame[0] in _AT_ONCE)
+
+    def _on_message(self, peer: str, frame: Frame) -> None:
+        if (flaw := messages.flaw(frame)) is not None:
+            self.limited.warning(self.loop.time(), (peer, flaw), "message_refused", peer=peer, reason=flaw)
+            return
+        if peer not in self.peers.inside and not self.peers.listens(peer, frame[0]):
+            reason = f"{frame[0]!r} from one that this node doesn't know as a member"
+            self.limited.warning(self.loop.time(), (peer, frame[0]), "message_refused", peer=peer, reason=reason)
+            return
+        self.step(self._take, peer, frame)
+
+    def _take(self, peer: str, frame: Frame) -> None:
+        self._inbox.take(peer, frame)
+
+    def last_contact(self) -> float:
+        """Seconds since this node's state matched the leader's commit index; 0 on the leader."""
+        now = self.loop.time()
+        if not self.has_all:
+            return self.freshness.age(now)
+        # If this process was paused, the others may have elected a new leader. The next tick finds that out.
+        late = now - self._timer.when() if self._timer is not None else 0.0
+        return late if late > self.options.timing.election_min else 0.0
+
+    @property
+    def has_all(self) -> bool:
+        """Whether this node leads and has applied all committed entries. False while it stops."""
+        return self.running and self.engine.leads and self._has_this_term
+
+    @property
+    def _has_this_term(self) -> bool:
+        """Whether an entry of the current term is applied. Then all entries that earlier leaders committed are, too."""
+        return self.journal.term_at(self.applier.index) == self.engine.term
+
+    @property
+    def fault(self) -> str | None:
+        """Why this node acknowledges nothing at present."""
+        return self.persistence.fault or (self.peers.lost_log[1] if self.peers.lost_log is not None else None)
+
+    @property
+    def snapshot_fault(self) -> str:
+        return self._receiving.fault(self.loop.time()) or self.snapshotting.fault
+
+    @property
+    def caught_up(self) -> bool:
+        """Whether this node has caught up with the leader since it started, and isn't receiving a snapshot."""
+        return (self.has_all or self.freshness.known) and not self._receiving.busy(self.loop.time())
+
+    @property
+    def knows_its_age(self) -> bool:
+        """Whether there is a leader, and this node has caught up with it since it started."""
+        return self.has_all or (self.engine.leader is not None and self.freshness.known)

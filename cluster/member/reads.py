@@ -1,0 +1,272 @@
+"""Requests of a member to its leader: read indexes for linearizable reads, and questions of the application. Also the
+age of the member's own state, for stale reads.
+
+Both are sent again when the leader or the connection to it changes, and after `REPEAT_AFTER`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from cluster.api import NoLeader
+from cluster.member.context import Host
+from cluster.member.peers import ECHOES, Peers
+from cluster.raft.messages import Frame
+from cluster.raft.rounds import RoundTimes
+
+REPEAT_AFTER = 5.0
+"""Seconds after which an unanswered question is sent again over the same connection: a full queue may have dropped it.
+Longer than a slow link needs for an answer, since answers to earlier tries are dropped."""
+_AGAIN_AFTER = 0.05
+"""Seconds after which a question is sent again if the answer was None."""
+_EXPIRE_EVERY = 0.02
+"""The least seconds between two looks at the deadlines of all reads."""
+
+Answer = Callable[[bytes], bytes | None]
+"""Callback on the leader. Returns None for "not yet: retry". Takes any bytes: an exception ends the leader."""
+
+
+def _ask_leader(host: Host, frame: Frame, here: Callable[[], None]) -> bool:
+    """Send `frame` to the leader, or call `here` if this node leads. False if neither is possible now."""
+    leader = host.engine.leader
+    if not host.running or leader is None:
+        return False
+    if host.engine.leads:
+        here()
+        return True
+    return host.send(leader, frame)
+
+
+class LinearizableReads:
+    """Linearizable reads: asks the leader for a read index; waiting reads share one request."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self.confirmed = (-math.inf, 0)
+        """When the last answered question left, and its read index. It holds for all reads that began earlier."""
+        self._waiting: dict[asyncio.Future[int], float] = {}
+        """Reads that wait for the next question, with their deadlines."""
+        self._asked: dict[asyncio.Future[int], float] = {}
+        self._question = 0
+        self._asked_at: float | None = None
+        self._expiry: asyncio.TimerHandle | None = None
+        """One timer for all reads: a timer is among the costliest parts of a read."""
+        self._expires_at = math.inf
+
+    def ask(self, deadline: float) -> asyncio.Future[int]:
+        """The read index for a read that starts now. Fails with TimeoutError soon after `deadline` (loop time)."""
+        future: asyncio.Future[int] = self._host.loop.create_future()
+        self._waiting[future] = deadline
+        self._put()
+        if deadline < self._expires_at and not future.done():
+            self._expire_at(deadline)
+        return future
+
+    def _expire_at(self, moment: float) -> None:
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._expires_at, self._expiry = moment, self._host.loop.call_at(moment, self._expire)
+
+    def _expire(self) -> None:
+        now = max(self._host.loop.time(), self._expires_at)  # A timer may fire a little early.
+        self._expires_at, self._expiry = math.inf, None
+        later = []
+        for future, deadline in (self._asked | self._waiting).items():
+            if deadline > now:
+                later.append(deadline)
+            elif not future.done():
+                future.set_exception(TimeoutError())
+        if later:
+            self._expire_at(max(min(later), now + _EXPIRE_EVERY))
+
+    def _put(self) -> None:
+        """Send one question at a time. It proves leadership for reads that joined before it left, not for later
+        ones."""
+        host = self._host
+        if self._asked_at is not None or not self._waiting or host.engine.leader is None or not host.running:
+            return
+        self._asked, self._waiting = self._waiting, {}
+        self._question += 1
+        question = self._question
+        self._asked_at = host.loop.time()
+
+        def read() -> None:
+            host.engine.read(host.loop.time(), lambda index: self.answered(question, index))
+
+        if not _ask_leader(host, ["read?", question], lambda: host.step(read)):
+            self.lost()
+
+    def answered(self, question: int, index: int | None) -> None:
+        """`index` is None if the other member doesn't lead (any more); the question is then sent again."""
+        if question != self._question or self._asked_at is None:
+            return
+        if index is None:
+            self.lost()
+            return
+        self.confirmed = self._asked_at, index
+        asked, self._asked, self._asked_at = self._asked, {}, None
+        for future in asked:
+            if not future.done():
+                future.set_result(index)
+        if self._waiting:
+            self._host.soon(self._put)
+
+    def lost(self) -> None:
+        """The answer won't come. The reads that shared the question wait for the next one."""
+        self._waiting = self._asked | self._waiting
+        self._asked, self._asked_at = {}, None
+
+    def repeat(self) -> None:
+        """Send questions that wait or are long unanswered, and forget cancelled reads. Called often."""
+        # Do this here, not in each read: thousands of waiting reads would each look at all the others.
+        self._waiting = {future: deadline for future, deadline in self._waiting.items() if not future.done()}
+        if self._asked_at is not None and self._host.loop.time() - self._asked_at >= REPEAT_AFTER:
+            self.lost()
+        self._put()
+
+
+@dataclass(slots=True)
+class _Asked:
+    question: bytes
+    answer: asyncio.Future[bytes]
+    again_at: float = 0.0
+
+
+class LeaderQuestions:
+    """Questions of a member's application to the leader's application: bytes there and bytes back, outside of the log.
+
+    Answers are not replicated, durable or linearizable. The answerer believes that it leads; it may be wrong. Questions
+    are sent again, so they must be idempotent.
+    """
+
+    def __init__(self, host: Host, answer: Answer | None) -> None:
+        self._host = host
+        self._answer = answer
+        self._asked: dict[int, _Asked] = {}
+        self._number = 0
+
+    async def ask(self, question: bytes, deadline: float) -> bytes:
+        """Ask the leader, which may be this node. `deadline` is in the loop's time. Raises NoLeader past it."""
+        self._number += 1
+        number, asked = self._number, _Asked(question, self._host.loop.create_future())
+        self._asked[number] = asked
+        self._put(number, asked)
+        try:
+            async with asyncio.timeout_at(deadline):
+                return await asked.answer
+        except TimeoutError:
+            raise NoLeader("no leader answered before the deadline") from None
+        finally:
+            del self._asked[number]
+
+    def answer_here(self, question: bytes) -> bytes | None:
+        """Answer a question that arrived here."""
+        if self._answer is None or not self._host.engine.leads:
+            return None
+        return self._answer(question)
+
+    def answered(self, number: int, answer: bytes | None) -> None:
+        asked = self._asked.get(number)
+        if asked is None or asked.answer.done():
+            return
+        if answer is None:
+            asked.again_at = self._host.loop.time() + _AGAIN_AFTER
+        else:
+            asked.answer.set_result(answer)
+
+    def lost(self) -> None:
+        """The leader or the connection to it changed."""
+        for asked in self._asked.values():
+            asked.again_at = 0.0
+
+    def repeat(self) -> None:
+        """Resend questions that are long unanswered. Called often."""
+        now = self._host.loop.time()
+        for number, asked in list(self._asked.items()):
+            if asked.again_at <= now and not asked.answer.done():
+                self._put(number, asked)
+
+    def _put(self, number: int, asked: _Asked) -> None:
+        asked.again_at = self._host.loop.time() + REPEAT_AFTER
+        frame = ["ask", number, asked.question]
+        if not _ask_leader(self._host, frame, lambda: self.answered(number, self.answer_here(asked.question))):
+            asked.again_at = 0.0
+
+
+# The age of a follower's state, as stale reads report it.
+#
+# The time when a leader's message *arrives* proves nothing: a slow connection, a pause or much work may have delayed
+# it. So the leader returns the number of a round that this member has answered ("seen"). It sent this message after the
+# answer, and the answer was sent after the round had arrived. So the state is at most as old as that arrival.
+
+
+class Freshness:
+    """The age of this member's state: the time since it had all that its leader had committed.
+
+    Contact alone isn't enough: a member that is catching up hears its leader all the time. A new leader doesn't know of
+    all committed entries until one of its own term is committed (Raft §6.4). So its messages count only for a state
+    that has such an entry applied: `same_term`. Times in seconds of one clock; indexes are the log's. `known` is False
+    until the node has caught up once: before that, the age of its state is unknown.
+    """
+
+    def __init__(self, now: float, heartbeat: float) -> None:
+        self.known = False
+        self._since = now
+        self._awaited: tuple[int, float] | None = None
+        self._rounds = RoundTimes(heartbeat / 16)
+
+    def waits_for(self, index: int) -> bool:
+        """Whether `index` covers the leader's commit index, and didn't at the last call of `applied`."""
+        return self._awaited is not None and index >= self._awaited[0]
+
+    def round_came(self, round_: int, now: float) -> None:
+        """The leader's `round_` has arrived; this member answers it now or later."""
+        self._rounds.sent(round_, now)
+
+    def seen(self, round_: int, commit_index: int, applied: int, same_term: bool) -> None:
+        """The leader had the answer to `round_` when it reported `commit_index`."""
+        since = self._rounds.of(round_)
+        if since > -math.inf:
+            self.heard(since, commit_index, applied, same_term)
+
+    def heard(self, since: float, commit_index: int, applied: int, same_term: bool) -> None:
+        """The leader's commit index was `commit_index` at `since` or later."""
+        if self._awaited is None or (applied >= commit_index and same_term):
+            # Otherwise wait for the present index first: with each newer index the state would only look older.
+            self._awaited = (commit_index, since)
+        self.applied(applied, same_term)
+
+    def applied(self, index: int, same_term: bool) -> None:
+        if self._awaited is not None and index >= self._awaited[0] and same_term:
+            self.known = True
+            self._since = max(self._since, self._awaited[1])
+            self._awaited = None
+
+    def leader_changed(self) -> None:
+        """Forget the former leader's messages: the new leader may have committed more."""
+        self._awaited = None
+        self._rounds.clear()
+
+    def age(self, now: float) -> float:
+        return now - self._since
+
+
+class Echoes:
+    """Tells members which of their answers this leader has received, each at most once in half a heartbeat."""
+
+    def __init__(self, host: Host, peers: Peers) -> None:
+        self._host = host
+        self._peers = peers
+        self._next: dict[str, float] = {}
+
+    def answered(self, peer: str, term: int, round_: int) -> None:
+        """`peer` has answered `round_` of `term`."""
+        host, engine, now = self._host, self._host.engine, self._host.loop.time()
+        if not engine.leads or term != engine.term or now < self._next.get(peer, 0.0):
+            return
+        if ECHOES in self._peers.last_meta(peer):
+            self._next[peer] = now + host.options.timing.heartbeat / 2
+            host.send(peer, ["seen", term, round_, engine.commit_index])

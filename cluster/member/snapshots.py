@@ -1,0 +1,330 @@
+"""Writes snapshots in the background, drops the log that they cover, and sends them to members that are far behind."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+
+from cluster.api import LogError
+from cluster.member.applier import Applier
+from cluster.member.context import Host
+from cluster.member.intake import Intake
+from cluster.member.snapshot_transfer import FIRST_PATIENCE, MOST_PATIENCE, Sending
+from cluster.net.dial import Backoff
+from cluster.ports import Disk, Random
+from cluster.raft.log_matching import SafetyViolation
+from cluster.raft.membership import Configuration, Configurations
+from cluster.storage.journal import Journal, JournalError
+from cluster.storage.snapshots import SnapshotMeta, SnapshotStore
+
+_RETRY_MIN, _RETRY_MAX = 0.1, 5.0
+"""Backoff in seconds between tries to send a snapshot."""
+_WRITE_AGAIN = 60.0
+"""Seconds after which a snapshot that the disk didn't take is tried again, also without new entries."""
+
+
+class Snapshotting:
+    def __init__(self, host: Host, applier: Applier, journal: Journal, store: SnapshotStore, random: Random) -> None:
+        self.snapshot_index = self._counted_from = applier.index
+        """`snapshot_index`: the last entry that the newest snapshot covers. The log may be dropped up to there.
+        `_counted_from`: the entry from which the next snapshot's interval counts. It moves even if a snapshot couldn't
+        be written."""
+        self.fault = ""
+        """Why the disk didn't take the last snapshot."""
+        self.unsent: dict[str, str] = {}
+        """Why the snapshot for each connected member couldn't be read or sent."""
+        self._host = host
+        self._applier = applier
+        self._journal = journal
+        self._store = store
+        self._random = random
+        self._bytes_then = 0
+        self._tried_at = 0.0
+        self._size = self._newest_size()
+        self._writing: asyncio.Task[int] | None = None
+        self._sending: dict[str, tuple[Sending, asyncio.Task[None]]] = {}
+        self._kept_for_others = False
+        self._retries: dict[str, Backoff] = {}
+        self._not_before: dict[str, float] = {}
+        self._patience: dict[str, float] = {}
+
+    def consider(self) -> None:
+        """Start a snapshot or a transfer if one is due.
+
+        Call this after applying entries, and often besides."""
+        host = self._host
+        # After a disk failure the log may lack applied entries until the leader has sent them again.
+        if self._writing is None and self._due() and self._applier.index <= self._journal.last_index:
+            self._start_writing(again=bool(self.fault))
+        engine = host.engine
+        if self._kept_for_others and self._needed_from() >= self._trail(self.snapshot_index):
+            self._drop_log()
+        for peer, (sending, _task) in self._sending.items():
+            if not engine.leads or engine.term != sending.term or peer not in engine.connected:
+                sending.give_up()
+        if engine.leads:
+            for peer, progress in engine.progress.items():
+                if progress.needs_snapshot and peer not in self._sending and peer in engine.connected:
+                    if host.loop.time() < self._not_before.get(peer, 0.0):
+                        continue
+                    patience = self._patience.get(peer, FIRST_PATIENCE)
+                    sending = Sending(self._store, peer, engine.term, host.send, patience)
+                    self._sending[peer] = (sending, host.loop.create_task(self._send(peer, sending)))
+
+    def _due(self) -> bool:
+        options, applier = self._host.options, self._applier
+        if applier.index - self._counted_from >= options.snapshot_entries:
+            return True
+        if self.fault and self._host.loop.time() - self._tried_at >= _WRITE_AGAIN:
+            return True
+        return applier.bytes - self._bytes_then >= max(options.snapshot_bytes, self._size)
+
+    async def write(self) -> int:
+        """Write a snapshot of the applied state, or wait for the one being written. Returns its log index. Raises
+        LogError."""
+        task = self._writing or self._start_writing()
+        try:
+            return await asyncio.shield(task)
+        except OSError as error:
+            raise LogError(f"the snapshot can't be written: {error}") from error
+
+    async def compact(self, *, trailing: bool = True) -> int:
+        """Write a new snapshot and the log that members may need, both under the current key, and remove everything
+        older. Without `trailing`, only entries that a connected member lacks stay behind the snapshot. Returns the
+        snapshot's log index. Raises LogError."""
+        while self._writing is not None:  # That one has an older state, or an older key.
+            await asyncio.wait([self._writing])
+        try:
+            index = await asyncio.shield(self._start_writing(again=True))
+            if not trailing:
+                self._journal.drop_to(int(min(index, self._needed_from(), self._journal.last_index)))
+            await self._store.keep_newest()
+            await self._journal.rewrite()
+        except (OSError, JournalError) as error:
+            raise LogError(f"the disk can't be written: {error}") from error
+        return index
+
+    @property
+    def older_snapshots(self) -> int:
+        """The number of snapshots on the disk besides the newest."""
+        return max(0, self._store.count - 1)
+
+    def _start_writing(self, *, again: bool = False) -> asyncio.Task[int]:
+        self._writing = self._host.loop.create_task(self._write(again=again))
+        self._writing.add_done_callback(self._written)
+        return self._writing
+
+    def _written(self, task: asyncio.Task[int]) -> None:
+        self._writing = None
+        self._tried_at = now = self._host.loop.time()
+        if not task.cancelled() and (error := task.exception()) is not None:
+            if isinstance(error, OSError | LogError):
+                # For example a full disk. Keep the log and try again later.
+                if isinstance(error, OSError):
+                    self.fault = str(error)
+                self._host.limited.warning(now, "snapshot written", "snapshot_failed", reason=str(error))
+                self._counted_from = self._applier.index - self._host.options.snapshot_entries // 2
+                self._bytes_then = self._applier.bytes
+            else:
+                self._host.fail(error)
+
+    async def _write(self, *, again: bool) -> int:
+        host = self._host
+        index = self._applier.index
+        newest = self._store.latest()
+        if newest is not None and newest.index >= index + again:
+            return newest.index
+        if host.engine.configurations.at(index).index == 0:
+            raise LogError("this node has applied nothing yet, so there is nothing to keep")
+        term = self._journal.term_at(index)
+        if term is None:
+            raise LogError(f"the log doesn't reach the applied entry {index} yet; the leader will send it again")
+        configuration = host.engine.configurations.at(index)
+        state = self._applier.state
+        captured = state.capture()
+        meta = SnapshotMeta(index, term, state.digest(), configuration.encode(), configuration.encode_removed())
+        bytes_now = self._applier.bytes
+        await self._store.write(meta, captured.chunks())
+        self.fault = ""
+        self.snapshot_index = self._counted_from = index
+        self._bytes_then = bytes_now
+        self._size = self._newest_size()
+        self._drop_log()
+        host.engine.configurations.forget_before(index)
+        host.log.info("snapshot_written", index=index, log_entries=self._journal.last_index - self._journal.base_index)
+        return index
+
+    def _newest_size(self) -> int:
+        newest = self._store.latest()
+        return newest.size if newest is not None else 0
+
+    def _drop_log(self) -> None:
+        """Drop the log that the newest snapshot covers, except the entries that trail behind it."""
+        journal = self._journal
+        kept_from = self._kept_from(self.snapshot_index)
+        self._kept_for_others = kept_from < self._trail(self.snapshot_index)
+        if journal.base_index < kept_from <= journal.last_index:
+            journal.drop_to(kept_from)
+
+    def _kept_from(self, index: int) -> int:
+        """The log's new base. The entries that trail behind the snapshot are bounded in number and bytes.
+
+        Entries needed by a member that receives a snapshot or follows slowly stay, up to `snapshot_bytes`. Otherwise it
+        would need a newer snapshot, and on a slow line never catch up."""
+        journal, options = self._journal, self._host.options
+        first, most = self._trail(index), options.trailing_bytes
+        if (needed := self._needed_from()) < first:
+            first, most = int(needed), max(options.trailing_bytes, options.snapshot_bytes)
+        first = max(journal.base_index, first)
+        size = 0
+        for kept in range(index, first, -1):
+            size += len(journal.data(kept))
+            if size > most:
+                return kept
+        return first
+
+    def _trail(self, index: int) -> int:
+        return max(self._journal.base_index, index - self._host.options.trailing_entries)
+
+    def _needed_from(self) -> float:
+        """Connected members need this leader's log after this entry."""
+        engine = self._host.engine
+        if not engine.leads:
+            return math.inf
+        needed = [sending.index for sending, _task in self._sending.values() if sending.index is not None]
+        for peer, progress in engine.progress.items():
+            if peer in engine.connected and not progress.needs_snapshot:
+                needed.append(engine.match_index(peer))
+        return min((index for index in needed if index >= self._journal.base_index), default=math.inf)
+
+    def installed(self, index: int) -> None:
+        self.fault = ""
+        self.snapshot_index = self._counted_from = index
+        self._bytes_then = self._applier.bytes
+        self._size = self._newest_size()
+
+    # Sending.
+
+    async def _send(self, peer: str, sending: Sending) -> None:
+        host = self._host
+        try:
+            index = await sending.run()
+            host.log.info("snapshot_sent", peer=peer, index=index)
+            self._retries.pop(peer, None)
+            self.unsent.pop(peer, None)
+            host.step(lambda: host.engine.snapshot_installed(host.loop.time(), peer, index))
+        except (OSError, JournalError) as error:
+            # The member doesn't answer, or the file can't be read: no descriptor, a bad sector, a lost key. The leader
+            # goes on, and tries again: it resumes the transfer or sends a newer snapshot.
+            self._put_off(peer, sending, error)
+        except Exception as error:
+            host.fail(error)
+        finally:
+            del self._sending[peer]
+
+    def _put_off(self, peer: str, sending: Sending, error: OSError | JournalError) -> None:
+        host = self._host
+        reason = str(error) or f"no answer within {sending.patience:g} s"
+        host.limited.warning(host.loop.time(), (peer, reason), "snapshot_not_sent", peer=peer, reason=reason)
+        if isinstance(error, TimeoutError):
+            self._patience[peer] = min(2 * sending.patience, MOST_PATIENCE)
+        elif not isinstance(error, ConnectionError | FileNotFoundError):
+            self.unsent[peer] = reason
+            backoff = self._retries.setdefault(peer, Backoff(self._random, _RETRY_MIN, _RETRY_MAX))
+            self._not_before[peer] = host.loop.time() + backoff.after(0.0)
+
+    def acknowledged(self, peer: str, term: int, index: int, held: int, installed: bool) -> None:
+        if peer in self._sending and term == self._host.engine.term:
+            self._sending[peer][0].answered(index, held, installed)
+
+    def lost(self, peer: str) -> None:
+        """The connection to `peer` is lost, with any piece in flight. A new one may exist already."""
+        self._patience.pop(peer, None)
+        self.unsent.pop(peer, None)
+        if peer in self._sending:
+            self._sending[peer][0].give_up()
+
+    def progress_of(self, peer: str) -> float | None:
+        return self._sending[peer][0].progress if peer in self._sending else None
+
+    async def stop(self) -> None:
+        tasks = [task for _sending, task in self._sending.values()]
+        for task in tasks:
+            task.cancel()
+        # Let a running snapshot finish: the wait is bounded, and half a snapshot is worthless.
+        writing = [self._writing] if self._writing is not None else []
+        await asyncio.gather(*tasks, *writing, return_exceptions=True)
+
+
+# Moves the start of a member's log behind a snapshot, its own or one that its leader sent.
+
+
+class LogStart:
+    def __init__(
+        self,
+        host: Host,
+        applier: Applier,
+        journal: Journal,
+        store: SnapshotStore,
+        disk: Disk,
+        snapshotting: Snapshotting,
+        intake: Intake,
+    ) -> None:
+        """`disk` holds the snapshots of `store`."""
+        self._host = host
+        self._applier = applier
+        self._journal = journal
+        self._store = store
+        self._disk = disk
+        self._snapshotting = snapshotting
+        self._intake = intake
+
+    def behind(self, snapshot: SnapshotMeta) -> None:
+        """The state of a durable snapshot is loaded: drop the log that it covers."""
+        if self._journal.term_at(snapshot.index) == snapshot.term:
+            self._journal.drop_to(snapshot.index)  # Entries after it may be acknowledged, so they stay.
+        else:
+            self._journal.reset(snapshot.index, snapshot.term)
+
+    def reread(self) -> None:
+        """The journal was read again. Its switch to a received snapshot may be lost, while the snapshot and the state
+        are still there."""
+        snapshot = self._store.latest()
+        if snapshot is None or snapshot.index > self._applier.index:
+            return
+        if self._journal.term_at(snapshot.index) != snapshot.term:
+            self._journal.reset(snapshot.index, snapshot.term)
+
+    async def let_go(self) -> None:
+        """Write a snapshot of the applied state, and drop the log that it covers."""
+        try:
+            await self._snapshotting.write()
+        except LogError:
+            # The error was logged. We can delete nothing, but other users of the disk may have made room meanwhile.
+            return
+        snapshot = self._store.latest()
+        # A received snapshot that isn't installed yet covers entries that the state lacks. Keep the log until it is
+        # installed.
+        if snapshot is not None and self._journal.base_index < snapshot.index <= self._applier.index:
+            # The snapshot may cover more than the disk's log has, if writing it began before the disk failed.
+            self.behind(snapshot)
+            await self._journal.sync()
+
+    async def install(self, meta: SnapshotMeta) -> None:
+        """Replace state and log by a durable and verified snapshot (Raft §7)."""
+        host, state = self._host, self._applier.state
+        adopt = await self._disk.run(lambda: state.load(self._store.read_chunks(meta)))
+        if self._applier.index >= meta.index:
+            return  # The log has passed it meanwhile.
+        adopt()
+        if state.digest() != meta.digest:
+            raise SafetyViolation(f"the snapshot of log index {meta.index} restores to another digest than it names")
+        self.behind(meta)
+        host.engine.rebased(meta.index, Configurations(Configuration.decode(meta.membership, meta.index, meta.extra)))
+        host.engine.heard_leader(host.loop.time())
+        self._applier.installed(meta.index)
+        self._snapshotting.installed(meta.index)
+        self._intake.snapshot_installed()
+        await self._journal.sync()
+        host.log.info("snapshot_installed", index=meta.index, bytes=meta.size)
+        host.step(lambda: None)

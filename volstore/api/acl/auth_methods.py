@@ -1,0 +1,309 @@
+"""The endpoints of auth methods. Everybody may list them, to choose one for a login. Nobody sees the client's
+secret."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from operator import attrgetter
+from typing import Any
+
+from volstore.api.acl.bodies import LINE, ROW, TtlKind
+from volstore.api.acl.rows import ListRows, ReadRow, Rows, made
+from volstore.api.acl.views import go_duration, go_time, hashed
+from volstore.api.common.filters import shape_of
+from volstore.api.common.paging import Order, wanted
+from volstore.api.common.views import View, encode
+from volstore.api.login.binding import DEFAULT_NAME, check_template
+from volstore.api.login.provider import ProviderError, check_url
+from volstore.api.volumes.endpoints import no_body
+from volstore.core.acl.commands import DeleteAuthMethod, PutAuthMethod
+from volstore.core.acl.methods import METHOD_NOT_FOUND, OIDC, REDACTED, method_refusal, with_kept_secret
+from volstore.core.acl.rows import AuthMethod, MethodConfig
+from volstore.core.acl.tables import METHOD
+from volstore.core.commands import Command
+from volstore.core.log_format import Outcome
+from volstore.core.rules import Refusal
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.rights import management, must_be_on, nothing
+from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.reader import InvalidBody, read_json
+from volstore.http.json.replies import Json
+from volstore.http.json.schema import Boolean, Kind, ListOf, MapOf, Object, Text
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Question, Read, Write
+
+_ORDER = Order(attrgetter("name"))
+_MISSING = "Missing Auth Method Name"
+_PEM, _TEXTS = Text(longest=64 * 1024), ListOf(LINE, most=256)
+
+FIELDS: dict[str, tuple[str, Kind[Any]]] = {
+    "AllowedRedirectURIs": ("redirect_uris", _TEXTS),
+    "BoundAudiences": ("audiences", _TEXTS),
+    "BoundIssuer": ("issuers", _TEXTS),
+    "ClaimMappings": ("claims", MapOf(LINE, most=256)),
+    "ClockSkewLeeway": ("clock_leeway", TtlKind()),
+    "DiscoveryCaPem": ("discovery_ca", ListOf(_PEM, most=16)),
+    "ExpirationLeeway": ("expiration_leeway", TtlKind()),
+    "JWKSCACert": ("jwks_ca", _PEM),
+    "JWKSURL": ("jwks_url", LINE),
+    "JWTValidationPubKeys": ("public_keys", ListOf(_PEM, most=16)),
+    "ListClaimMappings": ("list_claims", MapOf(LINE, most=256)),
+    "NotBeforeLeeway": ("not_before_leeway", TtlKind()),
+    "OIDCClientID": ("client_id", LINE),
+    "OIDCClientSecret": ("client_secret", LINE),
+    "OIDCDisableUserInfo": ("no_user_info", Boolean()),
+    "OIDCDiscoveryURL": ("discovery_url", LINE),
+    "OIDCEnablePKCE": ("pkce", Boolean()),
+    "OIDCScopes": ("scopes", _TEXTS),
+    "SigningAlgs": ("algorithms", _TEXTS),
+    "VerboseLogging": ("verbose", Boolean()),
+}
+"""Nomad's names for a method's settings, in their order in answers."""
+
+
+@dataclass(frozen=True, slots=True)
+class MethodBody:
+    name: str = ""
+    type: str = ""
+    locality: str = ""
+    name_format: str = ""
+    max_ttl: int = 0
+    default: bool = False
+    config: MethodConfig = field(default_factory=MethodConfig)
+
+
+_CONFIG: Callable[..., MethodConfig] = MethodConfig
+BODY: Object[MethodBody] = Object(
+    MethodBody,
+    {
+        "Name": ("name", LINE),
+        "Type": ("type", LINE),
+        "TokenLocality": ("locality", LINE),
+        "TokenNameFormat": ("name_format", LINE),
+        "MaxTokenTTL": ("max_ttl", TtlKind()),
+        "Default": ("default", Boolean()),
+        "Config": ("config", Object(_CONFIG, FIELDS)),
+    },
+    passed=ROW,
+)
+
+
+class MethodItem(View):
+    create_index: int
+    default: bool
+    hash: str
+    modify_index: int
+    name: str
+    type: str
+
+
+class MethodView(View):
+    config: dict[str, Any]
+    create_index: int
+    create_time: str
+    default: bool
+    hash: str
+    max_token_ttl: str
+    modify_index: int
+    modify_time: str
+    name: str
+    token_locality: str
+    token_name_format: str
+    type: str
+
+
+SHAPE = shape_of(MethodItem, "structs.ACLAuthMethodStub")
+
+
+def method_item(method: AuthMethod) -> MethodItem:
+    return MethodItem(
+        create_index=method.create_index,
+        default=method.default,
+        hash=_hash(method),
+        modify_index=method.modify_index,
+        name=method.name,
+        type=method.type,
+    )
+
+
+def method_view(method: AuthMethod) -> MethodView:
+    return MethodView(
+        config={name: _shown(name, getattr(method.config, field)) for name, (field, _) in FIELDS.items()},
+        create_index=method.create_index,
+        create_time=go_time(method.create_time),
+        default=method.default,
+        hash=_hash(method),
+        max_token_ttl=go_duration(method.max_ttl),
+        modify_index=method.modify_index,
+        modify_time=go_time(method.modify_time),
+        name=method.name,
+        token_locality=method.locality,
+        token_name_format=method.name_format or DEFAULT_NAME,
+        type=method.type,
+    )
+
+
+def _shown(name: str, value: Any) -> Any:
+    if name == "OIDCClientSecret":
+        return REDACTED if value else ""
+    if name.endswith("Leeway"):
+        return go_duration(value)
+    return (list(value) if isinstance(value, tuple) else value) or (None if isinstance(value, tuple | dict) else value)
+
+
+def _hash(method: AuthMethod) -> str:
+    settings = (str(getattr(method.config, field)) for name, (field, _) in FIELDS.items() if name != "OIDCClientSecret")
+    return hashed(method.name, method.type, method.locality, str(method.max_ttl), str(method.default), *settings)
+
+
+_METHODS = Rows(
+    METHOD,
+    all=lambda state: state.access.methods,
+    get=lambda state, name: state.access.methods.get(name),
+    missing=METHOD_NOT_FOUND.text,
+)
+
+
+def _list(call: Call) -> Question:
+    must_be_on(call)
+    return ListRows(_METHODS, _ORDER, method_item, SHAPE, wanted(call.query, SHAPE))
+
+
+def _read(call: Call) -> Question:
+    must_be_on(call)
+    return ReadRow(_METHODS, call.path_id(_MISSING), method_view)
+
+
+def _put(call: Call) -> Command:
+    must_be_on(call)
+    return _checked(read_json(call.body, BODY))
+
+
+def _change(call: Call) -> Command:
+    must_be_on(call)
+    name, body = call.path_id(_MISSING), read_json(call.body, BODY)
+    if body.name != name:
+        raise ApiError(400, "ACL auth method name does not match request path")
+    return _checked(body)
+
+
+def _checked(body: MethodBody) -> Command:
+    command = PutAuthMethod(
+        name=body.name,
+        kind=body.type,
+        locality=body.locality,
+        max_ttl=body.max_ttl,
+        config=body.config,
+        key=os.urandom(32),
+        name_format=body.name_format,
+        default=body.default,
+        keeps_secret=body.config.client_secret in ("", REDACTED),
+    )
+    refusal = method_refusal(command)
+    if refusal is not None:
+        raise ApiError(*refusal)
+    try:
+        check_template(body.name_format, of_method=True)
+        _check_config(body.type, body.config)
+    except (ValueError, ProviderError) as error:
+        raise InvalidBody(f"Config: {error}") from None
+    return command
+
+
+def _check_config(kind: str, config: MethodConfig) -> None:
+    """Check that logins by this method could work, without asking the provider. Raises ValueError, ProviderError."""
+    # Imported here, as a server without logins never needs it.
+    from volstore.api.login.signed import ALGORITHMS, public_key
+
+    if kind == OIDC:
+        for name, value in (("OIDCDiscoveryURL", config.discovery_url), ("OIDCClientID", config.client_id)):
+            if not value:
+                raise ValueError(f"{name} is missing")
+        if not config.redirect_uris:
+            raise ValueError(
+                "AllowedRedirectURIs is missing: the command line's is http://localhost:4649/oidc/callback"
+            )
+    elif sum(map(bool, (config.public_keys, config.jwks_url, config.discovery_url))) != 1:
+        raise ValueError("give one of JWTValidationPubKeys, JWKSURL and OIDCDiscoveryURL")
+    for url in filter(None, (config.jwks_url, config.discovery_url)):
+        check_url(url)
+    for pem in config.public_keys:
+        public_key(pem)
+    for pem in filter(None, (config.jwks_ca, *config.discovery_ca)):
+        try:
+            ssl.create_default_context(cadata=pem)
+        except (ssl.SSLError, ValueError):
+            raise ValueError("a certificate authority isn't in PEM form") from None
+    for algorithm in config.algorithms:
+        if algorithm not in ALGORITHMS:
+            raise ValueError(f"SigningAlgs: {algorithm!r} is none of {', '.join(ALGORITHMS)}")
+
+
+async def _complete(call: Call, command: Command) -> Command:
+    assert isinstance(command, PutAuthMethod)
+    completed = with_kept_secret(call.service.registry.state, command)
+    if isinstance(completed, Refusal):
+        raise ApiError(*completed)
+    return completed
+
+
+def _made(call: Call, command: Command, outcome: Outcome) -> Json:
+    assert isinstance(command, PutAuthMethod)
+    return Json(encode(method_view(made(_METHODS, call.service.registry.state, command.name, outcome))))
+
+
+def _delete(call: Call) -> Command:
+    must_be_on(call)
+    return DeleteAuthMethod(call.path_id(_MISSING))
+
+
+LIST = Read(
+    name="listAuthMethods",
+    need=nothing,
+    summary="List the ways to log in",
+    answer=list[MethodItem],
+    parameters=(*LISTING, *BLOCKING),
+    ask=_list,
+)
+READ = Read(
+    name="readAuthMethod",
+    need=management,
+    summary="Read one auth method",
+    answer=MethodView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=_read,
+)
+MAKE = Write(
+    name="makeAuthMethod",
+    summary="Make or replace the auth method that the body names",
+    answer=MethodView,
+    statuses=(404,),
+    body=BODY,
+    command=_put,
+    complete=_complete,
+    render=_made,
+    index_only=True,
+)
+CHANGE = Write(
+    name="changeAuthMethod",
+    summary="Make or replace an auth method",
+    answer=MethodView,
+    statuses=(404,),
+    body=BODY,
+    command=_change,
+    complete=_complete,
+    render=_made,
+    index_only=True,
+)
+DELETE = Write(
+    name="deleteAuthMethod",
+    summary="Remove an auth method, and its binding rules",
+    statuses=(404,),
+    command=_delete,
+    render=no_body,
+    index_only=True,
+)

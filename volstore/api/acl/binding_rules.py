@@ -1,0 +1,199 @@
+"""The endpoints of binding rules: the rights that users get by a login."""
+
+from __future__ import annotations
+
+import uuid
+from operator import attrgetter
+
+from msgspec import Struct
+
+from volstore.api.acl.bodies import LINE, ROW
+from volstore.api.acl.rows import ListRows, ReadRow, Rows, made
+from volstore.api.acl.views import go_time, hashed
+from volstore.api.common.filters import shape_of
+from volstore.api.common.paging import Order, wanted
+from volstore.api.common.views import View, encode
+from volstore.api.login.binding import check_selector, check_template
+from volstore.api.volumes.endpoints import no_body
+from volstore.core.acl.commands import DeleteBindingRule, PutBindingRule
+from volstore.core.acl.methods import RULE_NOT_FOUND, rule_refusal
+from volstore.core.acl.rows import BindingRule
+from volstore.core.acl.tables import RULE
+from volstore.core.commands import Command
+from volstore.core.log_format import Outcome
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.rights import management, must_be_on
+from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.reader import InvalidBody, read_json
+from volstore.http.json.replies import Json
+from volstore.http.json.schema import Object, Text
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Question, Read, Write
+
+_ORDER = Order(attrgetter("id"))
+_MISSING = "Missing Binding Rule ID"
+
+
+class RuleBody(Struct, frozen=True):
+    id: str = ""
+    description: str = ""
+    method: str = ""
+    selector: str = ""
+    bind_type: str = ""
+    bind_name: str = ""
+
+
+BODY: Object[RuleBody] = Object(
+    RuleBody,
+    {
+        "ID": ("id", LINE),
+        "Description": ("description", Text(longest=4096)),
+        "AuthMethod": ("method", LINE),
+        "Selector": ("selector", Text(longest=4096)),
+        "BindType": ("bind_type", LINE),
+        "BindName": ("bind_name", LINE),
+    },
+    passed=ROW,
+)
+
+
+class RuleView(View):
+    auth_method: str
+    bind_name: str
+    bind_type: str
+    create_index: int
+    create_time: str
+    description: str
+    hash: str
+    id: str
+    modify_index: int
+    modify_time: str
+    selector: str
+
+
+SHAPE = shape_of(RuleView, "structs.ACLBindingRule")
+
+
+def rule_view(rule: BindingRule) -> RuleView:
+    return RuleView(
+        auth_method=rule.method,
+        bind_name=rule.bind_name,
+        bind_type=rule.bind_type,
+        create_index=rule.create_index,
+        create_time=go_time(rule.create_time),
+        description=rule.description,
+        hash=hashed(rule.id, rule.description, rule.method, rule.selector, rule.bind_type, rule.bind_name),
+        id=rule.id,
+        modify_index=rule.modify_index,
+        modify_time=go_time(rule.modify_time),
+        selector=rule.selector,
+    )
+
+
+_RULES = Rows(
+    RULE,
+    all=lambda state: state.access.rules,
+    get=lambda state, id: state.access.rules.get(id),
+    missing=RULE_NOT_FOUND.text,
+)
+
+
+def _list(call: Call) -> Question:
+    must_be_on(call)
+    return ListRows(_RULES, _ORDER, rule_view, SHAPE, wanted(call.query, SHAPE))
+
+
+def _read(call: Call) -> Question:
+    must_be_on(call)
+    return ReadRow(_RULES, call.path_id(_MISSING), rule_view)
+
+
+def _put(call: Call) -> Command:
+    must_be_on(call)
+    return _checked(read_json(call.body, BODY))
+
+
+def _change(call: Call) -> Command:
+    must_be_on(call)
+    id, body = call.path_id(_MISSING), read_json(call.body, BODY)
+    if body.id != id:
+        raise ApiError(400, "ACL binding rule ID does not match request path")
+    return _checked(body)
+
+
+def _checked(body: RuleBody) -> Command:
+    command = PutBindingRule(
+        id=body.id or str(uuid.uuid4()),
+        description=body.description,
+        method=body.method,
+        selector=body.selector,
+        bind_type=body.bind_type,
+        bind_name=body.bind_name,
+        new=not body.id,
+    )
+    refusal = rule_refusal(command)
+    if refusal is not None:
+        raise ApiError(*refusal)
+    try:
+        check_selector(body.selector)
+        check_template(body.bind_name)
+    except ValueError as error:
+        raise InvalidBody(str(error)) from None
+    return command
+
+
+def _made(call: Call, command: Command, outcome: Outcome) -> Json:
+    assert isinstance(command, PutBindingRule)
+    return Json(encode(rule_view(made(_RULES, call.service.registry.state, command.id, outcome))))
+
+
+def _delete(call: Call) -> Command:
+    must_be_on(call)
+    return DeleteBindingRule(call.path_id(_MISSING))
+
+
+LIST = Read(
+    name="listBindingRules",
+    need=management,
+    summary="List binding rules",
+    answer=list[RuleView],
+    parameters=(*LISTING, *BLOCKING),
+    ask=_list,
+)
+READ = Read(
+    name="readBindingRule",
+    need=management,
+    summary="Read one binding rule",
+    answer=RuleView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=_read,
+)
+MAKE = Write(
+    name="makeBindingRule",
+    summary="Make a binding rule, or change the one that the body names",
+    answer=RuleView,
+    statuses=(404,),
+    body=BODY,
+    command=_put,
+    render=_made,
+    index_only=True,
+)
+CHANGE = Write(
+    name="changeBindingRule",
+    summary="Change a binding rule",
+    answer=RuleView,
+    statuses=(404,),
+    body=BODY,
+    command=_change,
+    render=_made,
+    index_only=True,
+)
+DELETE = Write(
+    name="deleteBindingRule",
+    summary="Remove a binding rule",
+    statuses=(404,),
+    command=_delete,
+    render=no_body,
+    index_only=True,
+)

@@ -1,0 +1,160 @@
+"""The endpoints of policies. Answers depend on the caller's rights at that moment."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from operator import attrgetter
+
+from volstore.api.acl import bodies
+from volstore.api.acl.rows import ReadRow, Rows
+from volstore.api.acl.views import AclPolicyItem, AclPolicyView, policy_item, policy_view
+from volstore.api.common.filter_schemas import ACL_POLICY
+from volstore.api.common.paging import Asked, Order, answer, wanted
+from volstore.api.volumes.endpoints import no_body
+from volstore.core.acl.apply import job_refusal, policy_refusal
+from volstore.core.acl.callers import Rights
+from volstore.core.acl.commands import DeleteAclPolicy, PutAclPolicy, PutJobPolicy
+from volstore.core.acl.policy import PolicyError, parse_policy
+from volstore.core.acl.tables import POLICY
+from volstore.core.commands import Command
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.caller import HttpCaller
+from volstore.http.auth.rights import must_be_on, nothing
+from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Reply
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Question, Read, Write
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import AccessTopic, Topic
+
+_ORDER = Order(attrgetter("name"))
+
+_MISSING = "Missing Policy Name"
+
+
+@dataclass(frozen=True, slots=True)
+class ListPolicies:
+    caller: HttpCaller
+    prefix: str
+    want: Asked
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return AccessTopic(POLICY), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.access.moved_since(POLICY, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        rights = self.caller.rights(state)
+        found = state.access.sorted_policies()
+        if not rights.acl.management:
+            own = state.access.policies_of(rights.token) if rights.token is not None else ()
+            found = [policy for policy in found if policy.name in own]
+        found = [policy for policy in found if policy.name.startswith(self.prefix)]
+        return await answer(found, self.want, _ORDER, policy_item, ACL_POLICY)
+
+
+@dataclass(frozen=True, slots=True)
+class ListOwnPolicies(ListPolicies):
+    """The policies of the caller's token and its roles. Empty for a management token, which needs none."""
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        token = self.caller.rights(state).token
+        own = state.access.policies_of(token) if token is not None else ()
+        found = [policy for policy in state.access.sorted_policies() if policy.name in own]
+        return await answer(found, self.want, _ORDER, policy_item, ACL_POLICY)
+
+
+_POLICIES = Rows(
+    POLICY,
+    all=lambda state: state.access.policies,
+    get=lambda state, name: state.access.policies.get(name),
+    missing="ACL policy not found",
+)
+
+
+def _list_policies(call: Call) -> Question:
+    must_be_on(call)
+    return ListPolicies(call.caller, call.query.text("prefix"), wanted(call.query, ACL_POLICY))
+
+
+def _list_own(call: Call) -> Question:
+    must_be_on(call)
+    return ListOwnPolicies(call.caller, "", wanted(call.query, ACL_POLICY))
+
+
+def _read_policy(call: Call) -> Question:
+    must_be_on(call)
+    return ReadRow(_POLICIES, call.path_id(_MISSING), policy_view)
+
+
+def _put_policy(call: Call) -> Command:
+    must_be_on(call)
+    name, body = call.path_id(_MISSING), read_json(call.body, bodies.POLICY)
+    if body.name != name:
+        raise ApiError(400, "ACL policy name does not match request path")
+    unreadable = None
+    try:
+        rules = parse_policy(body.text)
+    except PolicyError as error:
+        unreadable = str(error)
+    refusal = policy_refusal(name, body.description, unreadable)
+    if refusal is not None:
+        raise ApiError(*refusal)
+    if body.job_acl is None:
+        return PutAclPolicy(name, body.description, body.text, rules)
+    missing = job_refusal(body.job_acl)
+    if missing is not None:
+        raise ApiError(*missing)
+    return PutJobPolicy(name, body.description, body.text, rules, body.job_acl)
+
+
+def _delete_policy(call: Call) -> Command:
+    must_be_on(call)
+    return DeleteAclPolicy(call.path_id(_MISSING))
+
+
+def _own(call: Call, state: State, rights: Rights) -> bool:
+    token = rights.token
+    return token is not None and call.ids[0] in state.access.policies_of(token)
+
+
+LIST = Read(
+    name="listAclPolicies",
+    need=nothing,
+    summary="List policies: all for management, otherwise the caller's own",
+    answer=list[AclPolicyItem],
+    parameters=("prefix", *LISTING, *BLOCKING),
+    ask=_list_policies,
+)
+LIST_OWN = Read(
+    name="listOwnAclPolicies",
+    need=nothing,
+    summary="List the policies of the caller's own token",
+    answer=list[AclPolicyItem],
+    parameters=(*LISTING, *BLOCKING),
+    ask=_list_own,
+)
+READ = Read(
+    name="readAclPolicy",
+    need=_own,
+    summary="Read one policy",
+    answer=AclPolicyView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=_read_policy,
+)
+PUT = Write(
+    name="putAclPolicy",
+    summary="Make or replace a policy",
+    body=bodies.POLICY,
+    command=_put_policy,
+    apart=True,
+    render=no_body,
+    index_only=True,
+)
+DELETE = Write(
+    name="deleteAclPolicy", summary="Remove a policy", command=_delete_policy, render=no_body, index_only=True
+)

@@ -1,0 +1,210 @@
+"""The endpoints of roles. Callers without a management token see the roles of their own token."""
+
+from __future__ import annotations
+
+import uuid
+from operator import attrgetter
+
+from msgspec import Struct
+
+from volstore.api.acl import bodies
+from volstore.api.acl.bodies import RoleBody
+from volstore.api.acl.rows import Rows, made
+from volstore.api.acl.views import AclRoleView, role_view
+from volstore.api.common.filter_schemas import ACL_ROLE
+from volstore.api.common.paging import Asked, Order, answer, wanted
+from volstore.api.common.views import encode
+from volstore.api.volumes.endpoints import no_body
+from volstore.core.acl.callers import Rights
+from volstore.core.acl.commands import DeleteAclRole, PutAclRole
+from volstore.core.acl.grants import ROLE_NOT_FOUND, role_refusal
+from volstore.core.acl.rows import AclRole
+from volstore.core.acl.tables import ROLE
+from volstore.core.commands import Command
+from volstore.core.log_format import Outcome
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.caller import HttpCaller
+from volstore.http.auth.rights import must_be_on, nothing
+from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Json, Reply
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Absent, Question, Read, Write
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import AccessTopic, Topic
+
+_ORDER = Order(attrgetter("id"))
+_MISSING = "Missing Role ID"
+
+
+class ListRoles(Struct, frozen=True):
+    caller: HttpCaller
+    prefix: str
+    want: Asked
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return AccessTopic(ROLE), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.access.moved_since(ROLE, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        rights = self.caller.rights(state)
+        found = sorted(
+            (role for role in state.access.roles if role.id.startswith(self.prefix) and _sees(state, rights, role)),
+            key=_ORDER.key,
+        )
+        return await answer(found, self.want, _ORDER, role_view, ACL_ROLE)
+
+
+class ReadRole(Struct, frozen=True):
+    """Read a role by ID or by name; the other one is empty."""
+
+    id: str = ""
+    name: str = ""
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return AccessTopic(ROLE), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        role = find(state, self.id, self.name)
+        if role is None and self.name:
+            return state.access.moved_since(ROLE, index)
+        return state.access.moved_since(ROLE, index, self.id or (role.id if role is not None else ""))
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        role = find(state, self.id, self.name)
+        if role is None:
+            raise Absent(ROLE_NOT_FOUND.text)
+        return Reply(json=Json(encode(role_view(role))))
+
+
+def find(state: State, id: str, name: str) -> AclRole | None:
+    return state.access.roles.get(id) if id else state.access.role_named(name)
+
+
+def _sees(state: State, rights: Rights, role: AclRole) -> bool:
+    return rights.acl.management or (rights.token is not None and role.id in state.access.roles_of(rights.token))
+
+
+_ROLES = Rows(
+    ROLE,
+    all=lambda state: state.access.roles,
+    get=lambda state, id: state.access.roles.get(id),
+    missing=ROLE_NOT_FOUND.text,
+)
+
+
+def _list(call: Call) -> Question:
+    must_be_on(call)
+    return ListRoles(call.caller, call.query.text("prefix"), wanted(call.query, ACL_ROLE))
+
+
+def _read(call: Call) -> Question:
+    must_be_on(call)
+    return ReadRole(id=call.path_id(_MISSING))
+
+
+def _read_named(call: Call) -> Question:
+    must_be_on(call)
+    return ReadRole(name=call.path_id("Missing Role Name"))
+
+
+def _put(call: Call) -> Command:
+    """Make a role, or change the one that the body names."""
+    must_be_on(call)
+    return _checked(read_json(call.body, bodies.ROLE))
+
+
+def _change(call: Call) -> Command:
+    must_be_on(call)
+    id, body = call.path_id(_MISSING), read_json(call.body, bodies.ROLE)
+    if body.id != id:
+        raise ApiError(400, "ACL role ID does not match request path")
+    return _checked(body)
+
+
+def _checked(body: RoleBody) -> Command:
+    new = not body.id
+    command = PutAclRole(body.id or str(uuid.uuid4()), body.name, body.description, body.policies, new)
+    refusal = role_refusal(command)
+    if refusal is not None:
+        raise ApiError(*refusal)
+    return command
+
+
+def _made(call: Call, command: Command, outcome: Outcome) -> Json:
+    assert isinstance(command, PutAclRole)
+    return Json(encode(role_view(made(_ROLES, call.service.registry.state, command.id, outcome))))
+
+
+def _delete(call: Call) -> Command:
+    must_be_on(call)
+    return DeleteAclRole(call.path_id(_MISSING))
+
+
+def _own(call: Call, state: State, rights: Rights) -> bool:
+    role = state.access.roles.get(call.ids[0])
+    return role is not None and _sees(state, rights, role)
+
+
+def _own_named(call: Call, state: State, rights: Rights) -> bool:
+    role = state.access.role_named(call.ids[0])
+    return role is not None and _sees(state, rights, role)
+
+
+LIST = Read(
+    name="listAclRoles",
+    need=nothing,
+    summary="List roles: all for management, otherwise the caller's own",
+    answer=list[AclRoleView],
+    parameters=("prefix", *LISTING, *BLOCKING),
+    ask=_list,
+)
+READ = Read(
+    name="readAclRole",
+    need=_own,
+    summary="Read one role",
+    answer=AclRoleView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=_read,
+)
+READ_NAMED = Read(
+    name="readNamedAclRole",
+    need=_own_named,
+    summary="Read the role of this name",
+    answer=AclRoleView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=_read_named,
+)
+MAKE = Write(
+    name="makeAclRole",
+    summary="Make a role, or change the one that the body names",
+    answer=AclRoleView,
+    statuses=(404,),
+    body=bodies.ROLE,
+    command=_put,
+    render=_made,
+    index_only=True,
+)
+CHANGE = Write(
+    name="changeAclRole",
+    summary="Change a role",
+    answer=AclRoleView,
+    statuses=(404,),
+    body=bodies.ROLE,
+    command=_change,
+    render=_made,
+    index_only=True,
+)
+DELETE = Write(
+    name="deleteAclRole",
+    summary="Remove a role; its tokens lose the role's policies",
+    statuses=(404,),
+    command=_delete,
+    render=no_body,
+    index_only=True,
+)

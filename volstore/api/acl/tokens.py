@@ -1,0 +1,458 @@
+"""The endpoints of tokens."""
+
+from __future__ import annotations
+
+import contextlib
+import hmac
+import re
+import time
+import uuid
+from functools import partial
+from operator import attrgetter
+
+from msgspec import Struct
+
+from volstore.api.acl import bodies
+from volstore.api.acl.bodies import LONGEST_TTL, TokenBody, UuidKind, secret_as
+from volstore.api.acl.views import AclTokenView, go_time, token_view
+from volstore.api.common.filter_schemas import ACL_TOKEN
+from volstore.api.common.paging import Asked, Order, answer, by_index_and, wanted
+from volstore.api.common.views import View, encode
+from volstore.api.volumes.endpoints import no_body
+from volstore.backup.token_secrets import SecretUnreadable, TokenSecrets
+from volstore.core.acl.apply import bootstrap_refusal
+from volstore.core.acl.callers import Rights
+from volstore.core.acl.check import PERMISSION_DENIED, TOKEN_NOT_FOUND
+from volstore.core.acl.commands import BootstrapAcl, DeleteAclToken, GrantAclToken, OfferSession, OpenSession
+from volstore.core.acl.grants import SECRET_IN_USE, grant_refusal, session_refusal
+from volstore.core.acl.rows import AclToken, GrantedToken
+from volstore.core.acl.tables import TOKEN
+from volstore.core.commands import Command
+from volstore.core.log_format import Outcome
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.caller import Denied, HttpCaller, hash_secret
+from volstore.http.auth.rights import management, must_be_on, nothing
+from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.reader import InvalidBody, read_json
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import Misshapen
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Absent, Question, Read, Write
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import AccessTopic, Topic
+
+SHOWN_ONCE = "The secret is in this answer and in no other."
+READ_BACK = " Tools that read it back, as Terraform's nomad_acl_token does, need acl_readable_secrets on the servers."
+SHORTEST = 10**9
+"""The shortest lifetime of a token with an expiration date, in nanoseconds."""
+_BY_ACCESSOR = Order(attrgetter("accessor_id"), sort=True)
+_AS_MADE = by_index_and(attrgetter("accessor_id"))
+
+_MISSING = "Missing Token Accessor"
+
+
+class ListTokens(Struct, frozen=True):
+    caller: HttpCaller
+    prefix: str
+    only_global: bool
+    want: Asked
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return AccessTopic(TOKEN), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.access.moved_since(TOKEN, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        access, now = state.access, self.caller.now(state)
+
+        def is_listed(token: AclToken) -> bool:
+            fits = token.accessor_id.startswith(self.prefix) and (token.global_ or not self.only_global)
+            return fits and not access.expired(token, now)
+
+        order = _BY_ACCESSOR if self.prefix or self.only_global else _AS_MADE
+        return await answer(access.tokens, self.want, order, partial(token_view, access), ACL_TOKEN, only=is_listed)
+
+
+class ReadToken(Struct, frozen=True):
+    """`accessor_id` None: the caller's own token. `secrets` decrypts stored copies of secrets, for callers that may
+    read the token."""
+
+    caller: HttpCaller
+    secrets: TokenSecrets | None
+    accessor_id: str | None = None
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return AccessTopic(TOKEN), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        token = self._token(state)
+        return state.access.moved_since(TOKEN, index, token.accessor_id if token is not None else self.accessor_id)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        token = self._token(state)
+        if token is None:
+            raise Denied(*TOKEN_NOT_FOUND) if self.accessor_id is None else Absent("ACL token not found")
+        try:
+            secret = _kept(self.secrets, token)
+        except SecretUnreadable as error:  # without it, Terraform would take the token for one without a secret
+            if self.accessor_id is not None:
+                raise ApiError(503, f"the secret of token {token.accessor_id} can't be read: {error}") from None
+            secret = None  # The caller has it, and must be able to sign in after a restore without the key.
+        return Reply(json=Json(encode(token_view(state.access, token, secret))))
+
+    def _token(self, state: State) -> AclToken | None:
+        if self.accessor_id is None:
+            return self.caller.rights(state).token
+        return state.access.token(self.accessor_id, self.caller.now(state))
+
+
+def _kept(secrets: TokenSecrets | None, token: AclToken) -> str | None:
+    """The token's secret from its stored copy; None if there is none. Raises SecretUnreadable."""
+    if secrets is None or not isinstance(token, GrantedToken) or not token.sealed:
+        return None
+    return secrets.open(token.accessor_id, token.sealed)
+
+
+def _list_tokens(call: Call) -> Question:
+    must_be_on(call)
+    query = call.query
+    only_global = query.flag("global") or (query.given("global") and not query.text("global"))  # `?global` asks for it
+    return ListTokens(call.caller, query.text("prefix"), only_global, wanted(query, ACL_TOKEN))
+
+
+def _read_token(call: Call) -> Question:
+    must_be_on(call)
+    return ReadToken(call.caller, call.service.settings.token_secrets, call.path_id(_MISSING))
+
+
+def _read_own_token(call: Call) -> Question | Reply:
+    """Also answers while access control is off: clients use this to find out."""
+    if not call.service.settings.acl_enabled:
+        return Reply(json=Json(encode(_OFF)))
+    return ReadToken(call.caller, call.service.settings.token_secrets)
+
+
+_OFF = AclTokenView(
+    accessor_id="acls-disabled",
+    create_index=0,
+    create_time="0001-01-01T00:00:00Z",
+    expiration_ttl="",
+    expiration_time=None,
+    global_=True,
+    hash="",
+    modify_index=0,
+    name="ACLs disabled token",
+    policies=None,
+    roles=None,
+    type="management",
+)
+
+
+def _make_token(call: Call) -> Command:
+    """Make a token, or (as Nomad does) change the one that the body names."""
+    must_be_on(call)
+    body = read_json(call.body, bodies.TOKEN)
+    return _token_command(call, body)
+
+
+def _change_token(call: Call) -> Command:
+    must_be_on(call)
+    accessor_id, body = call.path_id(_MISSING), read_json(call.body, bodies.TOKEN)
+    if body.accessor_id != accessor_id:
+        raise ApiError(400, "Token accessor does not match request path")
+    return _token_command(call, body)
+
+
+def _token_command(call: Call, body: TokenBody) -> Command:
+    if body.ttl > LONGEST_TTL:
+        raise InvalidBody("ExpirationTTL: at most 100 years")
+    new = not body.accessor_id
+    if new and body.secret:
+        raise InvalidBody("SecretID: give an AccessorID too to store a token of your own, or neither for a new one")
+    if body.secret:
+        _check_own_id(body.accessor_id)
+        call.drawn.append(body.secret)
+    if new and body.ttl and body.expiration_time:
+        raise InvalidBody("ExpirationTime: give it or ExpirationTTL, not both")
+    lasts = body.expiration_time - time.time_ns() if body.expiration_time else body.ttl
+    if body.expiration_time and lasts < SHORTEST:
+        was = go_time(body.expiration_time)
+        raise ApiError(400, f"token 0 invalid: expiration time cannot be less than 1s in the future (was {was})")
+    if lasts > LONGEST_TTL:
+        raise InvalidBody("ExpirationTime: at most 100 years from now")
+    accessor_id = str(uuid.uuid4()) if new else body.accessor_id
+    secret_hash = draw(call) if new else hash_secret(body.secret) if body.secret else b""
+    secrets = call.service.settings.token_secrets
+    command = GrantAclToken(
+        accessor_id=accessor_id,
+        secret_hash=secret_hash,
+        name=body.name,
+        kind=body.type,
+        policies=body.policies,
+        roles=body.roles,
+        global_=body.global_,
+        ttl=body.ttl,
+        expiration_time=body.expiration_time,
+        lasts=lasts,
+        node_id=body.node_id,
+        sealed=secrets.seal(accessor_id, call.drawn[0]) if secrets is not None and call.drawn else b"",
+    )
+    refusal = grant_refusal(command)
+    if refusal is not None:
+        raise ApiError(*refusal)
+    return command
+
+
+def _check_own_id(accessor_id: str) -> None:
+    """Check that a chosen accessor is a UUID, like all others: a token named "self" could never be read. Raises
+    InvalidBody."""
+    try:
+        UuidKind().read(accessor_id)
+    except Misshapen as error:
+        raise InvalidBody(f"AccessorID: {error}") from None
+
+
+def draw(call: Call) -> bytes:
+    """Draw a new secret: 122 random bits as a UUID. Only this request's answer contains it; the command has its
+    hash."""
+    secret = str(uuid.uuid4())
+    call.drawn.append(secret)
+    return hash_secret(secret)
+
+
+def made(call: Call, command: Command, outcome: Outcome) -> Json:
+    """The new or changed token. Its secret is included if this request made it or if a copy is stored. Otherwise it is
+    empty but present, as Ansible's module requires the field.
+
+    A repeated request with an Idempotency-Key gets the token of the first one, without its secret.
+    """
+    access = call.service.registry.state.access
+    assert isinstance(command, BootstrapAcl | GrantAclToken)
+    token = access.token(command.accessor_id)
+    if token is not None:
+        secrets = call.service.settings.token_secrets
+        if call.drawn:
+            view = token_view(access, token, call.drawn[0])
+            if not (isinstance(token, GrantedToken) and token.sealed):  # no copy of the first token's secret is stored
+                view.warnings = SHOWN_ONCE + (READ_BACK if secrets is None else "")
+            return Json(encode(view))
+        with contextlib.suppress(SecretUnreadable):  # the change is done, even if its secret can't be shown
+            return Json(encode(token_view(access, token, _kept(secrets, token) or "")))
+        return Json(encode(token_view(access, token, "")))
+    first = next((row for row in access.tokens if row.create_index == outcome.index), None)
+    if first is None:
+        raise ApiError(404, "ACL token not found: somebody else has removed it meanwhile")
+    return Json(encode(token_view(access, first, "")))
+
+
+def _delete_token(call: Call) -> Command:
+    must_be_on(call)
+    return DeleteAclToken(call.path_id(_MISSING))
+
+
+def _own(call: Call, state: State, rights: Rights) -> bool:
+    return rights.token is not None and rights.token.accessor_id == call.ids[0]
+
+
+LIST = Read(
+    name="listAclTokens",
+    need=management,
+    summary="List tokens",
+    answer=list[AclTokenView],
+    parameters=("prefix", "global", *LISTING, *BLOCKING),
+    ask=_list_tokens,
+)
+READ = Read(
+    name="readAclToken",
+    need=_own,
+    reveals=True,
+    summary="Read one token",
+    answer=AclTokenView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=_read_token,
+)
+READ_OWN = Read(
+    name="readOwnAclToken",
+    need=nothing,
+    summary="Read the caller's own token",
+    answer=AclTokenView,
+    parameters=BLOCKING,
+    ask=_read_own_token,
+)
+MAKE = Write(
+    name="makeAclToken",
+    summary="Make a token; its secret is in this answer",
+    answer=AclTokenView,
+    statuses=(404,),
+    body=bodies.TOKEN,
+    command=_make_token,
+    render=made,
+    index_only=True,
+)
+CHANGE = Write(
+    name="changeAclToken",
+    summary="Change a token",
+    answer=AclTokenView,
+    statuses=(404,),
+    body=bodies.TOKEN,
+    command=_change_token,
+    render=made,
+    index_only=True,
+)
+DELETE = Write(name="deleteAclToken", summary="Remove a token", command=_delete_token, render=no_body, index_only=True)
+
+
+# The bootstrap makes the first management token: once, or again if the operator allows it.
+
+
+_BOOTSTRAP = secret_as("BootstrapSecret")
+
+
+def _bootstrap(call: Call) -> Command:
+    """Make the token, with the operator's secret or a new one."""
+    must_be_on(call)
+    secret = read_json(call.body or b"{}", _BOOTSTRAP).secret
+    if secret:
+        try:
+            UuidKind().read(secret)
+        except Misshapen:
+            raise ApiError(400, "invalid acl token: BootstrapSecret must be a UUID") from None
+        call.drawn.append(secret)
+    secret_hash = hash_secret(secret) if secret else draw(call)
+    return BootstrapAcl(str(uuid.uuid4()), secret_hash, _reset_index(call))
+
+
+def _foreseen(state: State, command: Command) -> Refusal | None:
+    assert isinstance(command, BootstrapAcl)
+    refusal = bootstrap_refusal(state, command)
+    return refusal or (SECRET_IN_USE if state.access.knows_secret(command.secret_hash) else None)
+
+
+def _reset_index(call: Call) -> int:
+    """The index in the operator's reset file, which allows another bootstrap; 0 if there is no valid file."""
+    file = call.service.settings.bootstrap_reset
+    if file is None:
+        return 0
+    try:
+        text = file.read_text(encoding="ascii").strip()
+        found = re.fullmatch(r"([0-9]{1,18})( [0-9a-f]+)?", text)
+        if found is None:
+            raise ValueError("it must hold an index and nothing else")
+        if not hmac.compare_digest(text, call.service.settings.reset_text(int(found[1]))):
+            raise ValueError("this node's present key didn't sign it: write it with volstore operator reset-bootstrap")
+        return int(found[1])
+    except FileNotFoundError:
+        return 0
+    except (OSError, ValueError) as error:
+        call.warn("acl_bootstrap_reset_unreadable", file=str(file), reason=str(error))
+        return 0
+
+
+BOOTSTRAP = Write(
+    name="bootstrapAcl",
+    need=nothing,
+    summary="Make the first management token",
+    answer=AclTokenView,
+    command=_bootstrap,
+    before_body=nothing,
+    body=_BOOTSTRAP,
+    foresee=_foreseen,
+    render=made,
+    index_only=True,
+)
+
+
+# One-time tokens, which a browser exchanges for a session. They are needed because the registry stores no secrets.
+
+
+SESSION = 8 * 3600 * 10**9
+"""The longest lifetime of a session, in nanoseconds: a working day."""
+
+
+class OneTimeTokenView(View):
+    accessor_id: str
+    create_index: int
+    expires_at: str
+    modify_index: int
+    one_time_secret_id: str
+
+
+class OfferedView(View):
+    index: int
+    one_time_token: OneTimeTokenView
+
+
+class OpenedView(View):
+    """The token of the session."""
+
+    index: int
+    token: AclTokenView
+
+
+_EXCHANGE = secret_as("OneTimeSecretID")
+
+
+def _offer(call: Call) -> Command:
+    must_be_on(call)
+    token = call.caller.rights(call.service.registry.state).token
+    if token is None:
+        raise Denied(*PERMISSION_DENIED)
+    return OfferSession(token.accessor_id, draw(call))
+
+
+def _offered(call: Call, command: Command, outcome: Outcome) -> Json:
+    assert isinstance(command, OfferSession)
+    row = call.service.registry.state.access.one_time.get(command.accessor_id)
+    if row is None or row.secret_hash != command.secret_hash:
+        raise ApiError(409, "another one-time token was made for this token meanwhile: repeat")
+    view = OneTimeTokenView(
+        accessor_id=row.accessor_id,
+        create_index=row.create_index,
+        expires_at=go_time(row.expiration_time),
+        modify_index=row.create_index,
+        one_time_secret_id=call.drawn[0],
+    )
+    return Json(encode(OfferedView(outcome.index, view)))
+
+
+def _exchange(call: Call) -> Command:
+    must_be_on(call)
+    body = read_json(call.body, _EXCHANGE)
+    if not body.secret:
+        raise ApiError(400, "missing one-time token")
+    return OpenSession(hash_secret(body.secret), str(uuid.uuid4()), draw(call), SESSION)
+
+
+def _opened(call: Call, command: Command, outcome: Outcome) -> Json:
+    assert isinstance(command, OpenSession)
+    access = call.service.registry.state.access
+    token = access.token(command.accessor_id)
+    if token is None:
+        raise ApiError(404, "ACL token not found: it was removed meanwhile")
+    return Json(encode(OpenedView(outcome.index, token_view(access, token, call.drawn[0]))))
+
+
+OFFER = Write(
+    name="makeOneTimeToken",
+    summary="Make a token that is good for one session within ten minutes, with the rights of the caller's own",
+    answer=OfferedView,
+    command=_offer,
+    render=_offered,
+    index_only=True,
+)
+OPEN = Write(
+    name="exchangeOneTimeToken",
+    need=nothing,
+    before_body=nothing,
+    summary="Open a session with a one-time token: a token that ends after eight hours, or with the first one",
+    answer=OpenedView,
+    body=_EXCHANGE,
+    command=_exchange,
+    foresee=session_refusal,
+    render=_opened,
+    index_only=True,
+)

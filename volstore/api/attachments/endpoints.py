@@ -1,0 +1,555 @@
+"""The endpoints of nodes with an agent: their work and reports, fences, and pending operations."""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+from collections.abc import Callable, Generator
+from dataclasses import dataclass
+from functools import partial
+from operator import attrgetter
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from volstore.api.attachments.views import (
+    AssignedView,
+    AttachmentStatusView,
+    Body,
+    CallStatusView,
+    FenceBody,
+    HostAttachmentView,
+    HostClaimView,
+    HostReportBody,
+    HostStatusView,
+    HostVolumeWorkView,
+    OutcomeBody,
+    ReportedView,
+    RevokedView,
+    TargetStatusView,
+    UnexpectedBody,
+    WorkView,
+)
+from volstore.api.common.views import View, encode
+from volstore.api.volumes.endpoints import no_body
+from volstore.core.acl.callers import Rights
+from volstore.core.attachments.commands import (
+    CancelOperation,
+    ConfirmHosts,
+    FenceHostV2,
+    FinishAttempt,
+    ReportHost,
+    TargetState,
+    VolumeState,
+)
+from volstore.core.attachments.reports import TARGET_STATES, says_nothing_new
+from volstore.core.attachments.rows import (
+    ASSIGNED,
+    ATTACH,
+    ATTACHED,
+    ATTACHING,
+    DETACHING,
+    Attachment,
+    ControllerCall,
+    UnexpectedMount,
+)
+from volstore.core.backups.restored import call_waits, waits
+from volstore.core.commands import Command
+from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.log_format import Outcome
+from volstore.core.model import READ
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.store.logtime import MAX_STEP
+from volstore.core.wording import for_people
+from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest
+from volstore.http.auth.caller import HttpCaller
+from volstore.http.auth.rights import READ_VOLUME, Need
+from volstore.http.json.parameters import BLOCKING, READS
+from volstore.http.json.reader import BODY_WEIGHT, at_once
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import printable
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Absent, AtOnce, Question, Read, Write
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import Topic, WorkTopic
+
+# Reads of a node's agent (its work), and reads about it for people.
+
+
+class ReadWork(Struct, frozen=True):
+    """`now` is the loop's clock, in seconds; `log_now` is log time as measured by this node. `audited` gets the names
+    of the volumes whose secrets are in the answer."""
+
+    node_id: str
+    asked_at: float
+    now: Callable[[], float]
+    log_now: Callable[[], int]
+    audited: AuditedRequest = NOT_AUDITED
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return WorkTopic(self.node_id), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        """An index beyond this registry's comes from another registry: answer at once."""
+        host = state.attachments.host(self.node_id)
+        return host is None or host.work_index > index or index > state.index
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        host = state.attachments.host(self.node_id)
+        if host is None:
+            raise Absent(f"node {printable(self.node_id)} is none that manages its volumes: report it so first")
+        attached = state.attachments.on_node(host.id)
+        calls = [call for call in state.attachments.assigned_to(host.id) if not call_waits(state, call)]
+        view = WorkView(
+            index=max(state.index, 1),
+            held_ns=round((self.now() - self.asked_at) * 1e9),
+            attachments=[_attachment(state, row) for row in attached],
+            host_volumes=[_host_volume(row) for row in state.host_volumes.on_node(host.id)],
+            operations=[_assigned(state, call, self.log_now()) for call in calls],
+            restored_index=state.attachments.restored_at,
+            revoked=[RevokedView(plugin_id=note.plugin_id, external_id=note.external_id) for note in host.revoked],
+        )
+        rows = [*attached, *(state.attachments.get(call.attachment_key) for call in calls)]
+        secrets = [one.secrets for one in view.attachments] + [one.secrets for one in view.operations]
+        shown = {
+            f"{row.namespace}/{row.volume_id}"
+            for row, secret in zip(rows, secrets, strict=True)
+            if row and (secret or row.mount_flags or row.publish_context)
+        }
+        if shown:
+            self.audited.concerns(sorted(shown))
+            await self.audited.attempted()
+        return Reply(json=Json(encode(view)), headers={"Cache-Control": "no-store"})
+
+
+def _host_volume(row: HostVolume) -> HostVolumeWorkView:
+    return HostVolumeWorkView(
+        capacity_max_bytes=row.capacity_max,
+        capacity_min_bytes=row.capacity_min,
+        host_path=row.path,
+        id=row.id,
+        leaving=row.leaving,
+        name=row.name,
+        namespace=row.namespace,
+        node_pool=row.node_pool,
+        parameters=row.parameters,
+        plugin_id=row.plugin_id,
+        registered=row.registered,
+        todo=row.todo,
+    )
+
+
+def _attachment(state: State, row: Attachment) -> HostAttachmentView:
+    why, call = waits(state, row), state.attachments.call(row.operation_id)
+    return HostAttachmentView(
+        namespace=row.namespace,
+        volume_id=row.volume_id,
+        awaits=_awaited(state, call) if call is not None else "",
+        code=call.code if call is not None and call.state != ASSIGNED else "",
+        plugin_id=row.plugin_id,
+        external_id=row.external_id,
+        state=ATTACHING if why and row.state == ATTACHED else row.state,
+        epoch=row.epoch,
+        staged=row.staged,
+        access_mode=row.access_mode,
+        attachment_mode=row.attachment_mode,
+        fs_type=row.fs_type,
+        mount_flags=list(row.mount_flags),
+        volume_context=row.volume_context,
+        publish_context=row.publish_context,
+        secrets=_secrets(state, row) if row.live and row.state != DETACHING else {},
+        claims=[
+            HostClaimView(
+                allocation_id=claim.allocation_id,
+                namespace=claim.namespace,
+                volume_id=claim.volume_id,
+                mode="read" if claim.mode == READ else "write",
+                path=claim.path,
+                released=bool(claim.released),
+                reported=claim.reported,
+                force=claim.force,
+                job_id=claim.job_id,
+            )
+            for claim in row.claims
+        ],
+        error=for_people(state, why or (row.error if row.operation_id else "")),
+    )
+
+
+def _awaited(state: State, call: ControllerCall) -> str:
+    """The running call that holds a volume up: its own, or another of the plugin. "" while it rests after a failure."""
+    if call.not_before > state.log_time:
+        return ""
+    running = next((one for one in state.attachments.calls_of(call.plugin_id) if one.state == ASSIGNED), None)
+    if running is None:
+        return f"a node with a healthy controller of plugin {call.plugin_id}, for operation {call.id}"
+    name = "ControllerPublishVolume" if running.kind == ATTACH else "ControllerUnpublishVolume"
+    node = state.node(running.executor)
+    by = f"operation {running.id} on node {(node and node.name) or running.executor}"
+    if running.id == call.id:
+        return f"{name} of plugin {call.plugin_id} ({by})"
+    return f"{name} of another volume ({by}), as plugin {call.plugin_id} gets one such call at a time"
+
+
+def _secrets(state: State, row: Attachment) -> dict[str, str]:
+    """The secrets of the volume for which the disk was attached. Other volumes of the same disk must have the same
+    ones."""
+    volume = state.volume(row.namespace, row.volume_id)
+    return volume.secrets if volume is not None else {}
+
+
+def _assigned(state: State, call: ControllerCall, log_now: int) -> AssignedView:
+    row = state.attachments.get(call.attachment_key)
+    args: dict[str, object] = {"volume_id": call.external_id}
+    secrets: dict[str, str] = {}
+    if row is not None:
+        args["node_id"] = row.external_node_id
+        secrets = _secrets(state, row)
+        if call.kind == ATTACH:
+            args |= {
+                "volume_capability": _capability(row),
+                "readonly": False,
+                "volume_context": row.volume_context,
+            }
+    return AssignedView(
+        id=call.id,
+        attempt=call.attempt,
+        kind=call.kind,
+        plugin_id=call.plugin_id,
+        # This node's log time may lag by a move that it hasn't applied yet.
+        lease_ns=max(0, call.lease_until - MAX_STEP - log_now),
+        args=args,
+        secrets=secrets,
+    )
+
+
+def _capability(row: Attachment) -> dict[str, object]:
+    """CSI's VolumeCapability."""
+    mode = {"mode": row.access_mode.upper().replace("-", "_")}
+    if row.attachment_mode == "block-device":
+        return {"block": {}, "access_mode": mode}
+    mount: dict[str, object] = {}
+    if row.fs_type:
+        mount["fs_type"] = row.fs_type
+    if row.mount_flags:
+        mount["mount_flags"] = list(row.mount_flags)
+    return {"mount": mount, "access_mode": mode}
+
+
+class ReadHost(Struct, frozen=True):
+    """For people. It hides the details of volumes in namespaces that the caller may not read: a disk's external ID is
+    enough to register it elsewhere."""
+
+    node_id: str
+    caller: HttpCaller
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return WorkTopic(self.node_id), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        host = state.attachments.host(self.node_id)
+        return host is None or host.work_index > index
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        host = state.attachments.host(self.node_id)
+        if host is None:
+            raise Absent(f"node {printable(self.node_id)} is none that manages its volumes")
+        acl = self.caller.rights(state).acl
+
+        def sees(namespace: str) -> bool:
+            return acl.allows_one(READ_VOLUME, namespace)
+
+        sees_all = all(sees(row.name) for row in state.namespaces())
+        view = HostStatusView(
+            node_id=host.id,
+            fenced=host.fenced,
+            reason=host.reason,
+            draining=host.draining,
+            attachments=[_status(state, row, sees) for row in state.attachments.on_node(host.id)],
+            operations=[
+                call_status(state, call, sees)
+                for call in state.attachments.calls
+                if host.id in (call.node_id, call.executor)
+            ],
+            revoked=[
+                RevokedView(plugin_id=note.plugin_id, external_id=note.external_id if sees_all else "")
+                for note in host.revoked
+            ],
+            unexpected=[
+                UnexpectedBody(
+                    path=one.path,
+                    plugin_id=one.plugin_id,
+                    external_id=one.external_id if sees_all else "",
+                    allocation_id=one.allocation_id if sees_all else "",
+                )
+                for one in host.unexpected
+            ],
+        )
+        return Reply(json=Json(encode(view)))
+
+
+def call_status(state: State, call: ControllerCall, sees: Callable[[str], bool]) -> CallStatusView:
+    row = state.attachments.get(call.attachment_key)
+    seen = row is not None and _is_seen(row, sees)
+    return CallStatusView(
+        id=call.id,
+        kind=call.kind,
+        plugin_id=call.plugin_id,
+        external_id=call.external_id if seen else "",
+        node_id=call.node_id,
+        state=call.state,
+        attempt=call.attempt,
+        executor=call.executor,
+        code=call.code,
+        error=call.error if seen else "",
+    )
+
+
+def _is_seen(row: Attachment, sees: Callable[[str], bool]) -> bool:
+    return any(map(sees, (row.namespace, *(claim.namespace for claim in row.claims))))
+
+
+def _status(state: State, row: Attachment, sees: Callable[[str], bool]) -> AttachmentStatusView:
+    seen = _is_seen(row, sees)
+    return AttachmentStatusView(
+        namespace=row.namespace if sees(row.namespace) else "",
+        volume_id=row.volume_id if sees(row.namespace) else "",
+        plugin_id=row.plugin_id,
+        external_id=row.external_id if seen else "",
+        state=row.state,
+        staged=row.staged,
+        error=for_people(state, waits(state, row) or row.error) if seen else "",
+        claims=[
+            TargetStatusView(
+                allocation_id=claim.allocation_id,
+                namespace=claim.namespace,
+                volume_id=claim.volume_id,
+                mode="read" if claim.mode == READ else "write",
+                path=claim.path,
+                released=bool(claim.released),
+                state=claim.target_state,
+                error=claim.error,
+            )
+            for claim in row.claims
+            if sees(claim.namespace)
+        ],
+    )
+
+
+# The endpoints of nodes with an agent: its work, its reports, fences.
+
+
+MOST_VOLUMES = 10_000
+"""The most attachments in one report, and the most unexpected mounts."""
+LONGEST = 4096
+"""The most bytes of an ID, path or error in a report. Longer errors are cut."""
+PUBLISH_CONTEXT_BYTES = 16 * 1024
+"""Keys and values of an attach's publish_context together; CSI allows 4 KiB."""
+
+_MISSING = "missing node ID"
+
+_REPORT, _OUTCOME, _FENCE = Body(HostReportBody), Body(OutcomeBody), Body(FenceBody)
+
+
+def _work(call: Call) -> Question:
+    now = asyncio.get_running_loop().time
+    return ReadWork(call.path_id(_MISSING), now(), now, call.service.registry.log_now, call.audited)
+
+
+def _host(call: Call) -> Question:
+    return ReadHost(call.path_id(_MISSING), call.caller)
+
+
+def _report(call: Call) -> Command:
+    report: ReportHost = at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
+    return replace(report, node_id=call.path_id(_MISSING))
+
+
+def _read_report(text: bytes) -> Generator[None, None, ReportHost]:
+    """The report without its node. Raises ApiError."""
+    body = yield from _REPORT.in_steps(text, BODY_WEIGHT)
+    if len(body.attachments) > MOST_VOLUMES or len(body.unexpected) > MOST_VOLUMES:
+        raise ApiError(400, f"validation: at most {MOST_VOLUMES} attachments and unexpected mounts are taken")
+    volumes, unexpected = [], []
+    for one in body.attachments:
+        targets = []
+        for target in one.targets:
+            if target.state not in TARGET_STATES:
+                raise ApiError(
+                    400,
+                    f'validation: unknown target state "{printable(target.state, 64)}", one of: '
+                    f"{', '.join(TARGET_STATES)}",
+                )
+            targets.append(TargetState(_id(target.allocation_id), target.state, target.error[:LONGEST]))
+            yield
+        volumes.append(
+            VolumeState(_id(one.plugin_id), _id(one.external_id), one.staged, tuple(targets), one.error[:LONGEST])
+        )
+        yield
+    for mount in body.unexpected:
+        unexpected.append(
+            UnexpectedMount(*map(_id, (mount.path, mount.plugin_id, mount.external_id, mount.allocation_id)))
+        )
+        yield
+    return ReportHost("", _id(body.boot_id), body.work_index, tuple(volumes), tuple(unexpected))
+
+
+def _id(text: str) -> str:
+    if len(text.encode(errors="surrogatepass")) > LONGEST:
+        raise ApiError(400, f"validation: an ID or path has more than {LONGEST} bytes")
+    return text
+
+
+def _unchanged(state: State, command: Command) -> bool:
+    return isinstance(command, ReportHost) and says_nothing_new(state, command)
+
+
+def _reported(call: Call, command: Command, outcome: Outcome) -> Json:
+    return Json(encode(ReportedView(index=outcome.index)))
+
+
+def _outcome(call: Call) -> Command:
+    body = _OUTCOME.of(call.body)
+    context = body.result.get("publish_context") or {}
+    if not isinstance(context, dict) or not all(isinstance(value, str) for value in context.values()):
+        raise ApiError(400, "validation: Result.publish_context: expected an object of strings")
+    if sum(len(key) + len(value) for key, value in context.items()) > PUBLISH_CONTEXT_BYTES:
+        raise ApiError(400, f"validation: Result.publish_context has more than {PUBLISH_CONTEXT_BYTES} bytes")
+    return FinishAttempt(
+        call.path_id("missing operation ID"),
+        body.attempt,
+        body.code[:64],
+        body.message[:LONGEST],
+        context,
+        body.unanswered,
+    )
+
+
+def _fence(call: Call) -> Command:
+    body = _FENCE.of(call.body or b"{}")
+    return FenceHostV2(call.path_id(_MISSING), True, body.reason, body.force)
+
+
+def _unfence(call: Call) -> Command:
+    return FenceHostV2(call.path_id(_MISSING), False)
+
+
+def _cancel(call: Call) -> Command:
+    return CancelOperation(call.path_id("missing operation ID"))
+
+
+def _own(call: Call, state: State, rights: Rights) -> bool:
+    """Only for the node itself, as the answer contains secrets."""
+    node = state.node(call.ids[0])
+    return node is not None and bool(node.secret_hash) and node.secret_hash == rights.node_secret_hash
+
+
+def _some_node(call: Call, state: State, rights: Rights) -> bool:
+    return bool(rights.node_secret_hash)
+
+
+WORK = Read(
+    name="readNodeWork",
+    need=_own,
+    summary="The work of a node's agent; a blocking query, for that node alone",
+    answer=WorkView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=_work,
+    gives_leases=True,
+)
+STATUS = Read(
+    name="readNodeVolumes",
+    need=Need(area=("node", "read")),
+    summary="The volumes of a node whose agent manages them",
+    answer=HostStatusView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=_host,
+)
+REPORT = Write(
+    name="reportAttachments",
+    before_body=_some_node,
+    stepwise=_read_report,
+    summary="Report all volumes of a node",
+    answer=ReportedView,
+    statuses=(404,),
+    body=_REPORT,
+    command=_report,
+    unchanged=_unchanged,
+    render=_reported,
+)
+OUTCOME = Write(
+    name="reportOutcome",
+    before_body=_some_node,
+    summary="Report the result of an operation's attempt",
+    answer=ReportedView,
+    body=_OUTCOME,
+    command=_outcome,
+    render=_reported,
+)
+FENCE = Write(
+    name="fenceNode",
+    summary="Declare that a node's host is off",
+    statuses=(404,),
+    body=_FENCE,
+    command=_fence,
+    render=no_body,
+)
+UNFENCE = Write(
+    name="unfenceNode", summary="Let a node have volumes again", statuses=(404,), command=_unfence, render=no_body
+)
+CANCEL = Write(
+    name="cancelOperation",
+    summary="Treat a detach that doesn't succeed as done",
+    statuses=(404,),
+    command=_cancel,
+    render=no_body,
+)
+CONFIRM = Write(
+    name="confirmHosts",
+    summary="Declare after a recovery or restore that each host with an agent is off or known",
+    command=lambda call: ConfirmHosts(),
+    render=no_body,
+)
+
+
+# The pending calls to plugins' controllers, of all nodes.
+
+
+MOST = 100
+
+
+class OperationsView(View):
+    """The 100 that failed most often, of `Total`. `NodeNames`: those of their nodes, by ID."""
+
+    node_names: dict[str, str]
+    operations: list[CallStatusView]
+    total: int
+
+
+@dataclass(frozen=True, slots=True)
+class ListOperations(AtOnce):
+    caller: HttpCaller
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        sees = partial(self.caller.rights(state).acl.allows_one, READ_VOLUME)
+        calls: list[ControllerCall] = heapq.nlargest(MOST, state.attachments.calls, key=attrgetter("failures"))
+        view = OperationsView(
+            node_names={node.id: node.name for call in calls if (node := state.node(call.node_id))},
+            operations=[call_status(state, call, sees) for call in calls],
+            total=len(state.attachments.calls),
+        )
+        return Reply(json=Json(encode(view)))
+
+
+LIST = Read(
+    name="listOperations",
+    need=Need(area=("node", "read")),
+    summary="The attaches and detaches that haven't succeeded yet",
+    answer=OperationsView,
+    parameters=READS,
+    ask=lambda call: ListOperations(call.caller),
+    blocking=False,
+)

@@ -1,0 +1,128 @@
+"""The health of volumes, nodes and plugins: metrics for `/v1/metrics`, and texts for `operator health`."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from volstore.core.attachments import problems as troubles
+from volstore.core.attachments.problems import Problem
+from volstore.core.attachments.rows import STATES
+from volstore.core.events import Event, NodeChanged
+from volstore.core.model import Fingerprint, Node
+from volstore.core.state import State
+from volstore.core.wording import for_people
+from volstore.http.server.metrics import Metric, counter, gauge, gauges
+
+WINDOW_SECONDS = 600.0
+LOSSES = 3
+"""Losses of health within the window that count as flapping."""
+MOST_SHOWN = 20
+"""The most problems of each kind in `operator health`."""
+_MOST = 10_000
+"""The most instances remembered. Beyond it, the one lost longest ago is forgotten."""
+_GAUGES = (
+    (troubles.MOUNT_BROKEN, "host_mounts_broken", "Mounted volumes that don't work, as with a dead file system"),
+    (troubles.MOUNT_MISSING, "host_mounts_missing", "Volumes that a node that is up has claimed but not mounted"),
+    (troubles.NODE_DOWN, "host_down_with_volumes", "Nodes that are down, keep volumes and aren't fenced"),
+    (troubles.PLUGIN_UNHEALTHY, "plugins_unhealthy", "Plugins without a healthy node instance or needed controller"),
+)
+
+
+class Flapping:
+    """Detects flapping plugins since this member started. `clock` is monotonic, in seconds. `losses` counts all."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self.losses = 0
+        self._clock = clock
+        self._lately: dict[tuple[str, str], deque[float]] = {}
+
+    def follow(self, events: Iterable[Event]) -> None:
+        for event in events:
+            if isinstance(event, NodeChanged) and event.old is not None and event.new is not None:
+                self._compare(event.old, event.new)
+
+    def _compare(self, old: Node, new: Node) -> None:
+        """A node that is down doesn't report its plugins. One missing in a report was removed on purpose."""
+        if old.controller_plugins is new.controller_plugins and old.node_plugins is new.node_plugins:
+            return
+        lost = _lost(old.node_plugins, new.node_plugins) | _lost(old.controller_plugins, new.controller_plugins)
+        for plugin_id in sorted(lost):
+            self.losses += 1
+            # Move it to the end, so that the first one is the one lost longest ago.
+            times = self._lately.pop((new.id, plugin_id), None) or deque(maxlen=LOSSES)
+            times.append(self._clock())
+            self._lately[new.id, plugin_id] = times
+            if len(self._lately) > _MOST:
+                del self._lately[next(iter(self._lately))]
+
+    def problems(self) -> Iterator[Problem]:
+        """The flapping plugins."""
+        since = self._clock() - WINDOW_SECONDS
+        for (node_id, plugin_id), times in self._lately.items():
+            if len(times) == LOSSES and times[0] >= since:
+                text = (
+                    f"plugin {plugin_id} on node {node_id} comes and goes: it was lost {LOSSES} times within "
+                    f"{WINDOW_SECONDS / 60:g} minutes"
+                )
+                yield Problem(troubles.PLUGIN_FLAPS, text, node_id, plugin_id)
+
+    def descriptions(self) -> Iterator[str]:
+        """The flapping plugins, in words."""
+        return (one.text for one in self.problems())
+
+
+def _lost(old: Mapping[str, Fingerprint], new: Mapping[str, Fingerprint]) -> set[str]:
+    return {id for id, seen in new.items() if not seen.healthy and id in old and old[id].healthy}
+
+
+def details(state: State, flapping: Flapping) -> list[Problem]:
+    """The problems for the operator. Many of one kind don't hide those of another."""
+    flaps = (one._replace(text=for_people(state, one.text)) for one in flapping.problems())
+    counts, shown = Counter[str](), []
+    for one in (*troubles.of_registry(state, time.time_ns()), *flaps):
+        counts[one.kind] += 1
+        if counts[one.kind] <= MOST_SHOWN:
+            shown.append(one)
+    for kind, count in counts.items():
+        if count > MOST_SHOWN:
+            text = f"more hosts have problems: {count - MOST_SHOWN} of the kind {kind} aren't listed"
+            shown.append(Problem(kind, f"{text}; see volstore volume status ID, and volstore node volumes NODE"))
+    return shown
+
+
+def problems(state: State, flapping: Flapping) -> list[str]:
+    """The texts of `details`."""
+    return [one.text for one in details(state, flapping)]
+
+
+def families(state: State, flapping: Flapping) -> Iterator[Metric]:
+    """The metrics. Those that only node agents move appear with the first of them."""
+    counts = Counter(one.kind for one in troubles.of_registry(state, time.time_ns()))
+    for kind, name, help in _GAUGES:
+        yield gauge(name, help, counts[kind])
+    attachments = state.attachments
+    if not attachments.used:
+        return
+    by_state = dict.fromkeys(STATES, 0)
+    for row in attachments.rows:
+        by_state[row.state] += 1
+    series = (((name,), count) for name, count in by_state.items())
+    yield gauges("host_attachments", "Volumes that nodes with an agent have, get or lose", ("state",), series)
+    for name, help, value in (
+        ("host_teardowns_stuck", "Volumes that must leave a node and can't", counts[troubles.UNMOUNT_STUCK]),
+        (
+            "host_operations_failing",
+            f"Controllers' calls that failed {troubles.FAILURES} times in a row, or more",
+            sum(call.failures >= troubles.FAILURES for call in attachments.calls),
+        ),
+        (
+            "host_mounts_unexpected",
+            "Mounts on nodes that the registry doesn't list",
+            sum(len(host.unexpected) for host in attachments.hosts),
+        ),
+        ("host_fenced", "Nodes that are fenced", sum(host.fenced for host in attachments.hosts)),
+    ):
+        yield gauge(name, help, value)
+    yield counter("host_plugin_losses", "Times that a plugin on a node became unhealthy", flapping.losses)

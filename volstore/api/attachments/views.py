@@ -1,0 +1,270 @@
+"""The answers to a node's agent, and its reports, as structs with Go's spelling of every key.
+
+`volstore/node/work.py` has the same types on the agent's side. Bodies are decoded directly into structs: so a report of
+a thousand volumes takes only a few milliseconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from typing import Annotated, Any, Generic, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from volstore.api.common.views import go_name
+from volstore.http.json.errors import Misshapen
+from volstore.http.json.reader import PIECE_WEIGHT, InvalidBody, Outline, at_once, outline
+
+T = TypeVar("T")
+
+
+class _Shape(Struct, frozen=True, kw_only=True, rename=go_name):
+    """Structs with Go's spelling of every key. Views have sorted keys, like all answers."""
+
+
+class HostClaimView(_Shape, frozen=True, kw_only=True):
+    """`Released`: the node must give it up. It stays listed until the node reports that."""
+
+    allocation_id: str
+    force: bool
+    job_id: str
+    mode: str
+    namespace: str
+    path: str
+    released: bool
+    reported: bool
+    volume_id: str
+
+
+class HostAttachmentView(_Shape, frozen=True, kw_only=True):
+    """A physical volume that the node has, gets or loses. It includes secrets while it is claimed. `Awaits`: the
+    controller call that it waits for, in words. `Code`: gRPC's name of the error, until a failed call is
+    repeated. `Namespace` and `VolumeID`: the volume as which it came to the node."""
+
+    access_mode: str
+    attachment_mode: str
+    awaits: str
+    code: str
+    namespace: str
+    volume_id: str
+    claims: list[HostClaimView]
+    epoch: int
+    error: str
+    external_id: str
+    fs_type: str
+    mount_flags: list[str]
+    plugin_id: str
+    publish_context: dict[str, str]
+    secrets: dict[str, str]
+    staged: bool
+    state: str
+    volume_context: dict[str, str]
+
+
+class AssignedView(_Shape, frozen=True, kw_only=True):
+    """A controller call assigned to this node. `Args` are the fields of the CSI request."""
+
+    args: dict[str, Any]
+    attempt: int
+    id: str
+    kind: str
+    lease_ns: int
+    plugin_id: str
+    secrets: dict[str, str]
+
+
+class RevokedView(_Shape, frozen=True, kw_only=True):
+    external_id: str
+    plugin_id: str
+
+
+class HostVolumeWorkView(_Shape, frozen=True, kw_only=True):
+    """A host volume of the node. `Todo`: the agent must make or change it; `Leaving`: it must remove it."""
+
+    capacity_max_bytes: int
+    capacity_min_bytes: int
+    host_path: str
+    id: str
+    leaving: bool
+    name: str
+    namespace: str
+    node_pool: str
+    parameters: dict[str, str]
+    plugin_id: str
+    registered: bool
+    todo: bool
+
+
+class WorkView(_Shape, frozen=True, kw_only=True):
+    """The whole work of a node's agent. `HeldNs`: how long the query waited for this answer. `RestoredIndex`: the index
+    of the last restore (0: never). The registry may not know earlier volumes.
+    """
+
+    attachments: list[HostAttachmentView]
+    held_ns: int
+    host_volumes: list[HostVolumeWorkView]
+    index: int
+    operations: list[AssignedView]
+    restored_index: int
+    revoked: list[RevokedView]
+
+
+class _Said(_Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The base of bodies from agents and operators. Unknown fields are refused by name."""
+
+
+class TargetBody(_Said, frozen=True, kw_only=True):
+    allocation_id: str
+    state: str
+    read_only: bool = False
+    path: str = ""
+    error: str = ""
+
+
+class AttachmentBody(_Said, frozen=True, kw_only=True):
+    plugin_id: str
+    external_id: str
+    staged: bool
+    targets: list[TargetBody] = []
+    error: str = ""
+
+
+Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+"""A number of 64 bits at most, as commands can't hold more."""
+
+
+class UnexpectedBody(_Said, frozen=True, kw_only=True):
+    path: str
+    plugin_id: str = ""
+    external_id: str = ""
+    allocation_id: str = ""
+
+
+class HostReportBody(_Said, frozen=True, kw_only=True):
+    boot_id: str
+    work_index: Count
+    attachments: list[AttachmentBody] = []
+    unexpected: list[UnexpectedBody] = []
+
+
+class ReportedView(_Shape, frozen=True, kw_only=True):
+    """`Index`: of the state with which the report was compared."""
+
+    index: int
+
+
+class OutcomeBody(_Said, frozen=True, kw_only=True):
+    attempt: Count
+    code: str
+    message: str = ""
+    result: dict[str, Any] = {}
+    unanswered: bool = False
+
+
+class HostVolumeBody(_Said, frozen=True, kw_only=True):
+    """An agent's result for a host volume: made at `Path`, removed, or failed."""
+
+    id: str = msgspec.field(name="ID")
+    path: str = ""
+    capacity_bytes: Count = 0
+    removed: bool = False
+    error: str = ""
+
+
+class FenceBody(_Said, frozen=True, kw_only=True):
+    reason: str = ""
+    force: bool = False
+
+
+class TargetStatusView(_Shape, frozen=True, kw_only=True):
+    """One allocation's use of a volume on a node, as operators see it."""
+
+    allocation_id: str
+    error: str
+    mode: str
+    namespace: str
+    path: str
+    released: bool
+    state: str
+    volume_id: str
+
+
+class AttachmentStatusView(_Shape, frozen=True, kw_only=True):
+    claims: list[TargetStatusView]
+    error: str
+    external_id: str
+    namespace: str
+    plugin_id: str
+    staged: bool
+    state: str
+    volume_id: str
+
+
+class CallStatusView(_Shape, frozen=True, kw_only=True):
+    """A pending controller call. `Executor`: the node of the present or last attempt."""
+
+    attempt: int
+    code: str
+    error: str
+    executor: str
+    external_id: str
+    id: str
+    kind: str
+    node_id: str
+    plugin_id: str
+    state: str
+
+
+class HostStatusView(_Shape, frozen=True, kw_only=True):
+    """The volumes of a node with an agent, without secrets."""
+
+    attachments: list[AttachmentStatusView]
+    draining: bool
+    fenced: bool
+    node_id: str
+    operations: list[CallStatusView]
+    reason: str
+    revoked: list[RevokedView]
+    unexpected: list[UnexpectedBody]
+
+
+class Body(Generic[T]):
+    """A body that is decoded directly into a struct (a `shape.Kind`)."""
+
+    def __init__(self, shape: type[T]) -> None:
+        self._shape = shape
+        self._decoder = msgspec.json.Decoder(shape)
+
+    def read(self, value: object) -> T:
+        """Convert a decoded body. Raises Misshapen."""
+        try:
+            return msgspec.convert(value, self._shape)
+        except msgspec.ValidationError as error:
+            raise Misshapen(str(error)) from None
+
+    def of(self, body: bytes) -> T:
+        """Read a body that is small enough for one turn of the loop. Raises InvalidBody."""
+        return at_once(self.in_steps(body, PIECE_WEIGHT))
+
+    def in_steps(self, body: bytes, weight: int) -> Generator[None, None, T]:
+        """Check the body's depth and `weight` in steps, then decode it. Raises InvalidBody."""
+        try:
+            yield from outline(body, Outline(), weight)
+            return self._decoder.decode(body)
+        except (Misshapen, msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise InvalidBody(str(error)) from None
+
+    def schema(self) -> dict[str, Any]:
+        schemas, components = msgspec.json.schema_components([self._shape], ref_template="{name}")
+        return dict(_inlined(schemas[0], components))
+
+
+def _inlined(schema: Any, components: dict[str, Any]) -> Any:
+    if isinstance(schema, dict):
+        if "$ref" in schema:
+            return _inlined(components[schema["$ref"]], components)
+        return {key: _inlined(value, components) for key, value in schema.items()}
+    if isinstance(schema, list):
+        return [_inlined(value, components) for value in schema]
+    return schema

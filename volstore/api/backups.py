@@ -1,0 +1,342 @@
+"""`/v1/operator/snapshot`: saves the whole state as a file, and restores it into a running cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import time
+from collections.abc import Iterable
+from dataclasses import replace
+from hashlib import sha256
+
+import structlog
+
+from volstore.api.acl.views import go_time
+from volstore.api.common.views import View, encode
+from volstore.api.history import past_moment
+from volstore.api.operator.cluster_admin import ClusterAdmin, NodeView
+from volstore.backup import archive as backup
+from volstore.backup.archive import BackupMeta, BadBackup
+from volstore.backup.differences import ADDED, RELEASED, REMOVED, of_restore
+from volstore.backup.sealed import BackupKeys
+from volstore.core.acl.callers import Rights
+from volstore.core.acl.rights import SNAPSHOT_SAVE
+from volstore.core.acl.rows import MANAGEMENT_TYPE
+from volstore.core.backups.restored import Lineage, is_own, lineage_of, unknown_hosts
+from volstore.core.commands import (
+    RESTORE_PIECE_BYTES,
+    AbandonRestore,
+    BeginRestore,
+    Command,
+    RestorePiece,
+    RestoreState,
+)
+from volstore.core.log_format import Outcome
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.authorize import authorize
+from volstore.http.auth.rights import management
+from volstore.http.json.replies import Json, Reply
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Operation
+from volstore.http.server.registry import Registry
+
+LARGEST_BACKUP = 1 << 30
+"""The largest backup file accepted, in bytes."""
+STEP_DEADLINE = 60.0
+"""Seconds for each step of a restore: enough for several changes of leader."""
+
+_MOST_NAMES = 1000
+_OF_RESTORE = ("keep_tokens", "replace_tokens", "allow_unsealed", "hosts_checked")
+
+UNAPPLIED = "X-Volstore-Unapplied"
+"""Header of a backup made without a leader: the number of log entries of this node that it lacks."""
+
+WRONG_DATE = "X-Volstore-Wrong-Date"
+"""Header of a backup of an earlier moment: why it may lack writes from before that moment."""
+
+_log = structlog.get_logger("volstore.http")
+
+
+def _may_save(call: Call, state: State, rights: Rights) -> bool:
+    """Only for management tokens: a backup contains all secrets, and a restore can create any token."""
+    return rights.acl.allows_operator(SNAPSHOT_SAVE)
+
+
+class ReachView(View):
+    """The earliest moment of which a node can save a backup. Without a time: since the cluster began."""
+
+    from_index: int
+    from_time: str
+    kept_bytes: int
+    node: str
+    to_index: int
+
+
+class RemovedView(View):
+    """The objects of one kind that a restore removes. `Names` has the first 1,000."""
+
+    count: int
+    kind: str
+    names: list[str]
+
+
+class PreviewView(View):
+    """What a restore would do now: how many objects it adds, how many it changes, and which ones it removes."""
+
+    added: int
+    changed: int
+    removed: list[RemovedView]
+
+
+def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, Operation, Operation, Operation]:
+    """The endpoints to save, to restore, to ask for the earliest moment, and to preview a restore. `keys` encrypt saved
+    backups, if there are any, and decrypt restored ones."""
+    restoring = asyncio.Lock()
+
+    async def save(call: Call) -> Reply:
+        registry, moment = call.service.registry, call.query.text("as_of")
+        transient, layout = call.query.flag("transient"), _layout(call)
+        if call.query.flag("from_log"):
+            await admin.replayed()
+        deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
+        contact = await registry.barrier(stale=call.query.stale, deadline=deadline)
+        # Check again: the backup contains everything, and the token may have been removed meanwhile.
+        authorize(call, endpoints[0], registry.state)
+        node = admin.node()
+        chunks: Iterable[bytes]
+        doubt = ""
+        if moment:
+            wanted = past_moment(moment)
+            past = await admin.as_of(wanted.index, wanted.date)
+            chunks, index, nanoseconds, doubt = (past.state,), past.index, past.time, past.doubt
+        else:
+            chunks, index, nanoseconds = registry.state.capture().chunks(), registry.state.index, time.time_ns()
+        meta = _meta(node, registry.state, index, nanoseconds)
+        call.audited.concerns((meta.id,))
+        content, digest = await asyncio.to_thread(_packed, meta, chunks, keys, layout)
+        if not moment and not transient:
+            admin.backup_made()
+        headers = {
+            "Content-Type": "application/gzip",
+            "Digest": digest,
+            backup.LAYOUT_HEADER: str(layout),
+            "X-Nomad-Index": str(max(index, 1)),
+            "X-Nomad-KnownLeader": "true" if contact.known_leader else "false",
+            "X-Nomad-LastContact": str(contact.last_contact),
+        }
+        if doubt:
+            headers[WRONG_DATE] = doubt
+        if not contact.known_leader:
+            headers[UNAPPLIED] = str(node.last_index - node.applied_index)
+        return Reply(content=content, headers=headers)
+
+    async def reach(call: Call) -> Reply:
+        found = await admin.reach()
+        view = ReachView(
+            from_index=found.index,
+            from_time=go_time(found.time),
+            kept_bytes=found.kept_bytes,
+            node=admin.node().name,
+            to_index=admin.node().fsm_index,
+        )
+        return Reply(json=Json(encode(view)))
+
+    async def restore(call: Call) -> Reply:
+        if restoring.locked():
+            raise ApiError(409, "a restore is under way through this node: wait for its end")
+        async with restoring:
+            return await _restore(call, admin, keys)
+
+    async def preview(call: Call) -> Reply:
+        if restoring.locked():
+            raise ApiError(409, "a restore is under way through this node: wait for its end")
+        async with restoring:
+            _, data, command = await _admitted(call, admin, keys)
+            present = call.service.registry.state.capture().chunks()
+            return Reply(json=Json(encode(await asyncio.to_thread(_previewed, present, data, command))))
+
+    endpoints = (
+        Operation(
+            name="saveSnapshot",
+            need=_may_save,
+            reveals=True,
+            summary="A backup of the state",
+            parameters=("stale", "as_of", "transient", "from_log"),
+            statuses=(410, 503),
+            reply=save,
+        ),
+        Operation(
+            name="restoreSnapshot",
+            need=management,
+            summary="Replace the state by a backup",
+            parameters=_OF_RESTORE,
+            largest_body=LARGEST_BACKUP,
+            statuses=(409, 503),
+            reply=restore,
+        ),
+        Operation(
+            name="readSnapshotReach",
+            need=_may_save,
+            summary="The earliest moment of which this node can save a backup",
+            answer=ReachView,
+            statuses=(503,),
+            reply=reach,
+        ),
+        Operation(
+            name="previewRestore",
+            need=management,
+            summary="What a restore of this backup would remove",
+            answer=PreviewView,
+            parameters=_OF_RESTORE,
+            largest_body=LARGEST_BACKUP,
+            statuses=(409, 503),
+            quiet=True,
+            reply=preview,
+        ),
+    )
+    return endpoints
+
+
+async def make_backup(registry: Registry, admin: ClusterAdmin, keys: BackupKeys) -> bytes:
+    """The file of a backup that includes every write acknowledged so far. Raises ApiError."""
+    await registry.barrier(stale=False, deadline=asyncio.get_running_loop().time() + STEP_DEADLINE)
+    state = registry.state
+    meta = _meta(admin.node(), state, state.index, time.time_ns())
+    content, _ = await asyncio.to_thread(_packed, meta, state.capture().chunks(), keys)
+    return content
+
+
+def _meta(node: NodeView, present: State, index: int, nanoseconds: int) -> BackupMeta:
+    """Of a state that isn't packed yet."""
+    return BackupMeta(
+        id=f"{node.term}-{index}-{nanoseconds // 1_000_000}",
+        index=index,
+        term=node.term,
+        size=0,
+        cluster_id=node.cluster_id,
+        time=go_time(nanoseconds)[:19] + "Z",
+        build=node.version,
+        origin=present.timers.origin,
+    )
+
+
+def _layout(call: Call) -> int:
+    """The newest layout that the client reads. The first release's command line reads only the bare one. It asks for
+    none, and unlike curl and Nomad's it sends no User-Agent. Raises ApiError 400."""
+    asked = call.origin.headers.get(backup.LAYOUT_HEADER)
+    if asked is None:
+        return backup.LAYOUT if call.origin.headers.get("User-Agent") else backup.BARE_LAYOUT
+    if not re.fullmatch(r"[1-9][0-9]{0,8}", asked):
+        raise ApiError(400, f"validation: {backup.LAYOUT_HEADER} takes a whole number from 1")
+    return min(int(asked), backup.LAYOUT)
+
+
+def _packed(
+    meta: BackupMeta, pieces: Iterable[bytes], keys: BackupKeys, layout: int = backup.LAYOUT
+) -> tuple[bytes, str]:
+    """The file, and its `Digest` header."""
+    chunks = list(pieces)
+    meta = replace(meta, size=sum(map(len, chunks)))
+    if keys.seals:
+        meta, sealed = keys.seal(meta, chunks)
+        chunks = [sealed]
+    content = backup.pack(meta, chunks, layout)
+    _log.info("backup_made", index=meta.index, bytes=len(content), sealed=keys.seals)
+    return content, backup.digest_header(content)
+
+
+async def _admitted(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[BackupMeta, bytes, RestoreState]:
+    """The backup in the body, its state, and the command that ends its restore. Raises ApiError."""
+    keep, replace_tokens = call.query.flag("keep_tokens"), call.query.flag("replace_tokens")
+    if keep and replace_tokens:
+        raise ApiError(400, "validation: keep_tokens and replace_tokens exclude each other")
+    try:
+        meta, data, can_be_managed, lineage = await asyncio.to_thread(_checked, call.body, keys)
+    except BadBackup as error:
+        raise ApiError(400, f"validation: {error}") from None
+    if keys.seals and not meta.key and not call.query.flag("allow_unsealed"):
+        raise ApiError(
+            400,
+            "validation: this backup isn't sealed, so anybody may have changed it, and this cluster seals its backups "
+            "(backup_key_file): say allow_unsealed=true (--allow-unsealed) if you know where it comes from",
+        )
+    if call.caller.restricted and not (can_be_managed or keep or replace_tokens):
+        raise ApiError(
+            409,
+            "this backup has no management token, so the first caller could make one (acl bootstrap): say "
+            "keep_tokens=true (--keep-tokens) to keep the present tokens and policies, or replace_tokens=true "
+            "(--replace-tokens) to have the backup's all the same",
+        )
+    registry = call.service.registry
+    await registry.barrier(stale=False, deadline=asyncio.get_running_loop().time() + call.service.settings.deadline)
+    own = meta.cluster_id == admin.node().cluster_id and meta.index <= registry.state.index
+    own, checked = own and is_own(registry.state, lineage), call.query.flag("hosts_checked")
+    if not own and (why := unknown_hosts(registry.state, lineage, checked=checked)):
+        raise ApiError(409, why)
+    return meta, data, RestoreState(os.urandom(8).hex(), keep, not own, checked)
+
+
+def _previewed(present: Iterable[bytes], data: bytes, command: RestoreState) -> PreviewView:
+    removed: dict[str, list[str]] = {}
+    added, changed = 0, set()
+    for one in of_restore(present, data, command, time.time_ns()):
+        if one.change == REMOVED:
+            removed.setdefault(one.kind, []).append(one.name)
+        elif one.change == RELEASED:
+            removed.setdefault("claim", []).append(f"{one.name} {one.detail}")
+        elif one.change == ADDED:
+            added += 1
+        else:
+            changed.add((one.kind, one.name))
+    kinds = [RemovedView(len(names), kind, names[:_MOST_NAMES]) for kind, names in removed.items()]
+    return PreviewView(added, len(changed), kinds)
+
+
+async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
+    meta, data, command = await _admitted(call, admin, keys)
+    call.audited.concerns((meta.id,))
+    id = command.id
+    _log.info("restore_begins", restore=id, backup=meta.id, index=meta.index, bytes=len(data))
+    digest = await asyncio.to_thread(lambda: sha256(data).digest())
+    try:
+        await _done(call, BeginRestore(id, len(data), digest))
+        for number, start in enumerate(range(0, len(data), RESTORE_PIECE_BYTES), 1):
+            await _done(call, RestorePiece(id, number, data[start : start + RESTORE_PIECE_BYTES]))
+        outcome = await _done(call, command)
+    except ApiError as error:
+        # If the pieces can't be dropped now, the next restore drops them, or they expire after an hour.
+        _log.warning("restore_failed", restore=id, reason=error.text)
+        if error.status != 503:
+            await _submit(call, AbandonRestore(id))
+        raise
+    _log.info("restored", restore=id, backup=meta.id, index=outcome.index)
+    return Reply(headers={"X-Nomad-Index": str(outcome.index)})
+
+
+def _checked(packed: bytes, keys: BackupKeys) -> tuple[BackupMeta, bytes, bool, Lineage]:
+    """Check a backup before it goes through the log. Returns its header, its decrypted state, whether it has a
+    management token that doesn't expire, and its lineage. Raises BadBackup.
+    """
+    meta, state = backup.unpack(packed)
+    data = keys.opened(meta, state)
+    try:
+        restored = State.restored([data])
+    except ValueError as error:
+        raise BadBackup(str(error)) from None
+    managed = any(one.type == MANAGEMENT_TYPE and not one.expiration_time for one in restored.access.tokens)
+    return meta, data, managed, lineage_of(restored)
+
+
+async def _done(call: Call, command: Command) -> Outcome:
+    outcome = await _submit(call, command)
+    if outcome.status != 200:
+        raise ApiError(outcome.status, outcome.text)
+    return outcome
+
+
+async def _submit(call: Call, command: Command) -> Outcome:
+    registry = call.service.registry
+    deadline = asyncio.get_running_loop().time() + STEP_DEADLINE
+    return await registry.submit(command, deadline, caller=call.caller.identity(registry.state))

@@ -1,0 +1,1 @@
+"""The API of allocations and their claims."""

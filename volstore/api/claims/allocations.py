@@ -1,0 +1,346 @@
+"""The endpoints of allocations. Schedulers and node agents report allocations here (in Nomad by internal RPC)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from functools import cache, partial
+from itertools import islice
+from operator import attrgetter
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from volstore.api.claims.allocation_body import MANY, ONE, Listed, Malformed, read_allocation, read_allocations
+from volstore.api.claims.allocation_views import allocation_view, stub_of
+from volstore.api.common.filter_schemas import ALLOCATION
+from volstore.api.common.paging import SORTED, Asked, Order, answer, by_index_and, wanted
+from volstore.api.common.views import View, encode
+from volstore.api.volumes.endpoints import no_body
+from volstore.core.acl.apply import name_errors
+from volstore.core.acl.callers import READ_JOB, Rights
+from volstore.core.claims.rules import MOST_REFUSED, allocation_refusal, refused_parts_of
+from volstore.core.commands import Command, DeleteAllocation, StoreAllocations, StoreAllocationsV2
+from volstore.core.log_format import Outcome
+from volstore.core.model import Allocation
+from volstore.core.quota import allocation_room_refusal, too_much_claimed
+from volstore.core.rules import Refusal, quoted, refused_parts
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.caller import HttpCaller
+from volstore.http.auth.rights import Need, allows_somewhere, speaks_for_nodes
+from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.reader import InvalidBody
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import path_text
+from volstore.http.limits.shares import has_quota
+from volstore.http.limits.slices import next_slice
+from volstore.http.server.call import Call, path_disagrees
+from volstore.http.server.declaration import Absent, Question, Read, Write
+from volstore.http.server.pieces import Pieces
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import AllocationsTopic, AllocationTopic, Topic
+
+# Leaves out the allocations of a batch that lack room in their namespaces or in one command. The others are stored.
+
+
+_AT_ONCE = 16
+"""Allocations compared with their stored rows in one slice. Each may have 256 KiB."""
+
+
+async def fitting(call: Call, command: Command) -> Command:
+    """Raises ApiError 413 if none is left."""
+    assert isinstance(command, StoreAllocations)
+    with call.in_slices():
+        if not await _refused_for_quota(call, command):
+            return command
+        # This node's state may be old.
+        deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
+        await call.service.registry.barrier(stale=False, deadline=deadline)
+        refused = await _refused_for_quota(call, command)
+    if len(refused) == len(command.allocations):
+        raise ApiError(*next(iter(refused.values())))
+    call.left_out.extend((id, refusal.text) for id, refusal in refused.items())
+    return StoreAllocations(tuple(one for one in command.allocations if one.id not in refused))
+
+
+async def _refused_for_quota(call: Call, command: StoreAllocations) -> dict[str, Refusal]:
+    refused, compared, most_bytes = {}, 0, call.service.settings.namespace_bytes
+    for one in command.allocations:
+        state = call.service.registry.state
+        if refusal := allocation_room_refusal(most_bytes, state, one):
+            refused[one.id] = refusal
+        compared += state.allocation_sizes.of(one.namespace) >= most_bytes
+        if compared == _AT_ONCE:
+            compared = 0
+            await next_slice()
+    others = StoreAllocations(tuple(one for one in command.allocations if one.id not in refused))
+    return refused | too_much_claimed(call.service.registry.state, others)
+
+
+# The endpoints of allocations. Schedulers and node agents report allocations here (in Nomad by internal RPC).
+
+
+class RefusedView(View):
+    error: str
+    id: str
+
+
+class ReportedView(View):
+    """The answer to a report of many allocations: the IDs of the stored ones, and the refused ones."""
+
+    refused: list[RefusedView]
+    stored: list[str]
+
+
+_BY_ID = Order(attrgetter("id"), sort=True)
+_AS_MADE = by_index_and(attrgetter("id"))
+
+_MISSING = "missing allocation ID"
+_SIFTED_AT_ONCE = 200
+
+
+class ListAllocations(Struct, frozen=True):
+    prefix: str
+    namespace: str | None
+    want: Asked
+    resources: bool
+    task_states: bool
+    caller: HttpCaller
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return AllocationsTopic(self.prefix, self.namespace), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.allocations_moved_since(self.prefix, self.namespace, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        acl = self.caller.rights(state).acl
+        found = list(islice(state.allocations(self.prefix, self.namespace), SORTED))
+        if len(found) == SORTED:
+            found = state.allocations_in_any_order()
+        may_see = cache(partial(acl.allows_one, READ_JOB))
+
+        def is_listed(row: Allocation) -> bool:
+            return self.namespace in (None, row.namespace) and row.id.startswith(self.prefix) and may_see(row.namespace)
+
+        order = _BY_ID if self.prefix else _AS_MADE
+        return await answer(found, self.want, order, self._item, ALLOCATION, stub_of, only=is_listed)
+
+    def _item(self, allocation: Allocation) -> dict[str, Any]:
+        stub = stub_of(allocation)
+        if not self.resources:
+            stub.pop("AllocatedResources", None)
+        if not self.task_states:
+            stub["TaskStates"] = None
+        return stub
+
+
+class ReadAllocation(Struct, frozen=True):
+    id: str
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return AllocationTopic(self.id), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.allocation_moved_since(self.id, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        allocation = state.allocation(self.id)
+        if allocation is None:
+            raise Absent("alloc not found")
+        return Reply(json=Json(encode(allocation_view(allocation))))
+
+
+def _list(call: Call) -> Question:
+    query = call.query
+    return ListAllocations(
+        query.text("prefix"),
+        None if query.namespace == "*" else query.namespace,
+        wanted(query, ALLOCATION),
+        query.field_flag("resources", True),
+        query.field_flag("task_states", True),
+        call.caller,
+    )
+
+
+def _read(call: Call) -> Question:
+    return ReadAllocation(call.path_id(_MISSING))
+
+
+def _put(call: Call) -> Command:
+    path_id, allocation = call.new_id(_MISSING), read_allocation(call.body)
+    if allocation.id not in ("", path_id):
+        raise path_disagrees("allocation", path_id, allocation.id)
+    return _storing(call, (_placed(call, replace(allocation, id=path_id)),))
+
+
+def _put_many(call: Call) -> Command:
+    """Malformed allocations never reach the log. The request is refused only if no other is left."""
+    listed = read_allocations(call.body) if call.batch is None else call.batch
+    times = Counter(one.id for one in listed)
+    sound = []
+    for place, one in enumerate(listed):
+        try:
+            sound.append(_placed(call, _sound(one, place, times[one.id])))
+        except ApiError as error:
+            call.left_out.append((one.id, error.text))
+    if not sound:
+        first, more = call.left_out[0][1], len(listed) - 1
+        raise ApiError(400, f"{first}; {more} more are refused, and none was stored" if more else first)
+    return _storing(call, tuple(sound))
+
+
+def _storing(call: Call, allocations: tuple[Allocation, ...]) -> StoreAllocations:
+    """Callers with a quota need namespaces that exist: each new name would give them another one."""
+    state = call.service.registry.state
+    unknown = sorted(name for name in {one.namespace for one in allocations} if state.namespace(name) is None)
+    if not unknown or any(map(name_errors, unknown)) or (call.caller.restricted and has_quota(call)):
+        return StoreAllocations(allocations)
+    call.remarks.append(f"namespace {quoted(unknown[0])} doesn't exist: its allocations can claim no volume yet")
+    return StoreAllocationsV2(allocations)
+
+
+async def _put_in_pieces(call: Call, command: Command, pieces: Pieces) -> Json:
+    assert isinstance(command, StoreAllocations)
+    sound, stored = {one.id: one for one in command.allocations}, []
+    for number, listed in enumerate(pieces.of(call.batch or ())):
+        await next_slice()
+        piece = replace(command, allocations=tuple(sound[one.id] for one in listed if one.id in sound))
+        refused = {id: why.text for id, why in refused_parts_of(call.service.registry.state, piece).items()}
+        piece = replace(piece, allocations=tuple(one for one in piece.allocations if one.id not in refused))
+        if piece.allocations:
+            refused |= _refused(call, piece, await pieces.write(number, piece), check=True)
+        call.left_out.extend(refused.items())
+        stored += [one.id for one in piece.allocations if one.id not in refused]
+    if not stored:
+        raise ApiError(400, f"{call.left_out[0][1]}; {len(call.left_out) - 1} more are refused, and none was stored")
+    return _reported(call, stored)
+
+
+def _is_short(command: Command) -> bool:
+    """Whether the command's outcome has room for the refusals of all its allocations."""
+    return isinstance(command, StoreAllocations) and len(command.allocations) <= MOST_REFUSED
+
+
+async def _sifted(call: Call, command: Command) -> Command:
+    """Leave out the allocations that the state refuses, if they are too many for an outcome and others remain."""
+    assert isinstance(command, StoreAllocations)
+    refused: dict[str, Refusal] = {}
+    for start in range(0, len(command.allocations), _SIFTED_AT_ONCE):
+        if start:
+            await next_slice()
+        some = replace(command, allocations=command.allocations[start : start + _SIFTED_AT_ONCE])
+        refused |= refused_parts_of(call.service.registry.state, some)
+    if not MOST_REFUSED < len(refused) < len(command.allocations):
+        return command
+    call.left_out.extend((id, refusal.text) for id, refusal in refused.items())
+    return replace(command, allocations=tuple(one for one in command.allocations if one.id not in refused))
+
+
+def _sound(one: Listed, place: int, times: int) -> Allocation:
+    """The allocation at this place of a list, which has its ID so many times. Raises ApiError if it is malformed."""
+    if isinstance(one, Malformed):
+        raise InvalidBody(f"{path_text((MANY.list_name, place, *one.path))}: {one.text}")
+    if refusal := allocation_refusal(one):
+        raise ApiError(400, refusal if one.id else f"{refusal}, in {MANY.list_name}[{place}]")
+    if one.id in (".", ".."):
+        raise InvalidBody(f'"{one.id}" can\'t be an ID')
+    if times > 1:
+        raise InvalidBody(f"allocation id {quoted(one.id)} is given twice")
+    return one
+
+
+def _placed(call: Call, allocation: Allocation) -> Allocation:
+    """Put the allocation in the namespace of its stub, otherwise in the query's: schedulers report all namespaces at
+    once. Raises ApiError for "*".
+    """
+    namespace = allocation.namespace or call.query.namespace
+    if namespace == "*":
+        raise ApiError(400, 'validation: an allocation is in one namespace, not in "*"')
+    return replace(allocation, namespace=namespace)
+
+
+def _stored(call: Call, command: Command, outcome: Outcome) -> Json:
+    """The stored allocations, and the others with their refusals."""
+    if not isinstance(command, StoreAllocations):
+        raise TypeError(f"{type(command).__name__} reports no allocations")
+    refused = _refused(call, command, outcome, check=call.caller.restricted or not _is_short(command))
+    call.left_out.extend(refused.items())
+    return _reported(call, [allocation.id for allocation in command.allocations if allocation.id not in refused])
+
+
+def _refused(call: Call, command: StoreAllocations, outcome: Outcome, *, check: bool) -> dict[str, str]:
+    """The refusals by ID. `check`: some may have been left out before the log. A repeated request gets the first one's
+    outcome, which doesn't name these."""
+    refused, state = refused_parts(outcome), call.service.registry.state
+    for one in command.allocations if check else ():
+        row = state.allocation(one.id)
+        if one.id not in refused and (row is None or row.modify_index < outcome.index):
+            why = refused_parts_of(state, replace(command, allocations=(one,))).get(one.id)
+            refused[one.id] = why.text if why else "it was refused at first, or deleted since: send a new request"
+    return refused
+
+
+def _reported(call: Call, stored: list[str]) -> Json:
+    if call.left_out:
+        call.remarks.append(f"{len(call.left_out)} allocation(s) of this report were not stored: see Refused")
+    return Json(encode(ReportedView([RefusedView(error=error, id=id) for id, error in call.left_out], stored)))
+
+
+def _delete(call: Call) -> Command:
+    return DeleteAllocation(call.path_id(_MISSING))
+
+
+def _may_read(call: Call, state: State, rights: Rights) -> bool:
+    """Checks the allocation's namespace, or the request's if there is no such allocation."""
+    allocation = state.allocation(call.ids[0])
+    namespace = call.query.namespace if allocation is None else allocation.namespace
+    return allows_somewhere(state, rights.acl, READ_JOB, namespace)
+
+
+LIST = Read(
+    name="listAllocations",
+    need=Need(READ_JOB),
+    summary="List allocations",
+    answer=list[dict[str, Any]],
+    parameters=("namespace", "prefix", "resources", "task_states", *LISTING, *BLOCKING),
+    ask=_list,
+)
+READ = Read(
+    name="readAllocation",
+    need=_may_read,
+    summary="Read one allocation",
+    answer=dict[str, Any],
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=_read,
+)
+PUT = Write(
+    name="reportAllocation",
+    before_body=speaks_for_nodes,
+    summary="Report an allocation",
+    parameters=("namespace",),
+    body=ONE,
+    command=_put,
+    render=no_body,
+)
+PUT_MANY = Write(
+    name="reportAllocations",
+    before_body=speaks_for_nodes,
+    summary="Report allocations; one that is malformed, lacks room or contradicts its claims is refused alone",
+    answer=ReportedView,
+    parameters=("namespace",),
+    body=MANY,
+    batch=MANY,
+    command=_put_many,
+    fitting=fitting,
+    in_pieces=_put_in_pieces,
+    complete=_sifted,
+    is_complete=_is_short,
+    render=_stored,
+)
+DELETE = Write(
+    name="deleteAllocation", summary="Forget an allocation", statuses=(404,), command=_delete, render=no_body
+)

@@ -1,0 +1,268 @@
+"""The endpoints of claims: claim and release a volume, and detach it from a node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from functools import partial
+from itertools import chain
+from typing import Any
+
+from msgspec import Struct
+
+from volstore.api.common.schemas import IDENTIFIER, NAME
+from volstore.api.common.views import encode
+from volstore.api.volumes.endpoints import MISSING_ID, no_body
+from volstore.api.volumes.views import ClaimedVolumeView, Sees, claimed_volume_view, nobody
+from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
+from volstore.core.acl.check import may
+from volstore.core.attachments.rows import ATTACHED, Attachment
+from volstore.core.backups.restored import waits
+from volstore.core.claims.access_modes import check_use, is_used_as_stored
+from volstore.core.claims.rules import foreseen_refusal, is_held, nothing_to_detach
+from volstore.core.commands import Command, DetachVolume, ReleaseClaim, UseVolume, UseVolumeV2
+from volstore.core.log_format import Outcome
+from volstore.core.model import READ, READY_TO_FREE, RELEASE, TAKEN
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.wording import for_people
+from volstore.http.auth.caller import Denied, permission_denied
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Json
+from volstore.http.json.schema import Boolean, Integer, Misshapen, Nullable, Object, Text, expected, printable
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Write
+from volstore.http.watch.topics import WorkTopic
+
+# A claim with `wait` is answered once its volume is attached to the allocation's node.
+
+
+LOOK_SECONDS = 1.0
+"""Seconds between two looks while a claim waits for other hosts after a restore: their reports don't wake it."""
+
+
+def attachment_of(state: State, command: UseVolume) -> Attachment | None:
+    """None on a node without an agent. Raises ApiError 409 if the claim isn't held."""
+    volume = state.volume(command.namespace, command.id)
+    if volume is None or not is_held(volume, command):
+        raise ApiError(409, "the claim was released while it waited for its volume")
+    claim = (volume.read_claims if command.mode == READ else volume.write_claims)[command.allocation_id]
+    return state.attachments.get((volume.plugin_id, volume.external_id, claim.node_id))
+
+
+async def until_attached(call: Call, command: Command, outcome: Outcome) -> None:
+    """Raises ApiError: 503 when the time is over, 403 if the caller has lost its right to the answer's secrets."""
+    if not call.query.given("wait") or not isinstance(command, UseVolume):
+        return
+    registry, loop, caller = call.service.registry, asyncio.get_running_loop(), call.caller
+    until = loop.time() + (call.query.wait if caller.may_wait(registry.state) else 0)
+    while (row := attachment_of(registry.state, command)) is not None:
+        why = waits(registry.state, row)
+        if row.state == ATTACHED and not why:
+            return
+        if loop.time() >= until or registry.watch.closed or registry.watch.cut_off:
+            why = for_people(registry.state, why or row.error) or f"operation {row.operation_id} goes on"
+            raise ApiError(
+                503,
+                f"the volume is claimed, but not attached yet: {why}; repeat the claim, or release it",
+                retry_after=1,
+            )
+        end = min(until, loop.time() + LOOK_SECONDS) if why else until
+        await registry.watch.wait(WorkTopic(row.node_id), end, sources=caller.sources(registry.state))
+        if call.is_in_a_crowd():
+            await call.turn()
+        if caller.restricted and not may(registry.state, caller.rights(registry.state), command):
+            raise permission_denied()
+
+
+# The endpoints of claims: claim and release a volume, and detach it from a node.
+
+
+MODES = ("read", "write", "release")
+
+
+class ModeKind:
+    """`read`, `write` or `release`, or the corresponding number, as Go's clients send it."""
+
+    def read(self, value: object) -> int:
+        if isinstance(value, str) and value in MODES:
+            return MODES.index(value)
+        if isinstance(value, int) and not isinstance(value, bool) and 0 <= value < len(MODES):
+            return value
+        if isinstance(value, str):
+            raise Misshapen(f'unknown claim mode "{printable(value, 64)}", one of: {", ".join(MODES)}')
+        raise Misshapen(f"unknown claim mode {value}") if isinstance(value, int) else expected("a claim mode", value)
+
+    def schema(self) -> dict[str, Any]:
+        return {"enum": [*MODES, *range(len(MODES))]}
+
+
+class ClaimRequest(Struct, frozen=True):
+    """`mode` is None if it wasn't given. `access_mode` and `attachment_mode`: the requested modes of use. `share` and
+    `resume` are those of UseVolumeV2."""
+
+    allocation_id: str = ""
+    node_id: str = ""
+    mode: int | None = None
+    state: int | None = None
+    path: str = ""
+    force: bool | None = None
+    access_mode: str = ""
+    attachment_mode: str = ""
+    share: bool = False
+    resume: bool = False
+
+
+class _RequestKind(Object[ClaimRequest]):
+    __slots__ = ()
+
+    def schema(self) -> dict[str, Any]:
+        return {**Object.schema(self), "type": "object", "required": ["AllocationID", "Mode"]}
+
+
+REQUEST = _RequestKind(
+    ClaimRequest,
+    {
+        "AllocationID": ("allocation_id", IDENTIFIER),
+        "NodeID": ("node_id", IDENTIFIER),
+        "Mode": ("mode", ModeKind()),
+        "State": ("state", Nullable(Integer(minimum=TAKEN, maximum=READY_TO_FREE))),
+        "Path": ("path", Text(longest=1024)),
+        "Force": ("force", Nullable(Boolean())),
+        "AccessMode": ("access_mode", NAME),
+        "AttachmentMode": ("attachment_mode", NAME),
+        "Share": ("share", Boolean()),
+        "Resume": ("resume", Boolean()),
+    },
+)
+
+
+def _claim(call: Call) -> Command:
+    asked = read_json(call.body, REQUEST)
+    if asked.mode is None:
+        raise ApiError(400, f"validation: missing claim mode, one of: {', '.join(MODES)}")
+    namespace, id, state = call.query.namespace, call.path_id(MISSING_ID), asked.state
+    wait = call.query.wait if call.query.given("wait") else None  # a malformed one must claim nothing
+    if asked.mode == RELEASE:
+        if wait is not None:
+            raise ApiError(400, "validation: wait is for claims to read or write: a release is answered at once")
+        state = READY_TO_FREE if state is None else state
+        return ReleaseClaim(namespace, id, asked.allocation_id, state, asked.node_id, bool(asked.force))
+    if state not in (None, TAKEN):
+        raise ApiError(400, f"validation: claim state {state} is for releases: a claim begins as 0 (taken)")
+    fields = (
+        namespace,
+        id,
+        asked.allocation_id,
+        asked.mode,
+        asked.node_id,
+        asked.path,
+        asked.access_mode,
+        asked.attachment_mode,
+    )
+    known = call.service.registry.state
+    return UseVolumeV2(*fields, asked.share, asked.resume, is_used_as_stored(known, known.volume(namespace, id)))
+
+
+def _foreseen(state: State, command: Command) -> Refusal | None:
+    """A claim `as_stored` is checked in full: its older form checks less."""
+    if not (isinstance(command, UseVolumeV2) and command.as_stored):
+        return foreseen_refusal(state, command)
+    used = check_use(state, command)
+    return used if isinstance(used, Refusal) else None
+
+
+def _released_already(call: Call, command: Command, refusal: str) -> bool:
+    """A release may be repeated. Two callers need the 404: the command line then looks for the claimant whose ID begins
+    with the given one, and a node agent, which always names `Force`, would wait for work that never comes."""
+    if not isinstance(command, ReleaseClaim) or not refusal.startswith("nothing to release"):
+        return False
+    state, id = call.service.registry.state, command.allocation_id
+    volume = state.volume(command.namespace, command.id)
+    claimants = chain(volume.read_claims, volume.write_claims, volume.past_claims) if volume else ()
+    is_short = state.allocation(id) is None and _begins_any(id, claimants)
+    return not is_short and read_json(call.body, REQUEST).force is None
+
+
+def _begins_any(short: str, ids: Iterable[str]) -> bool:
+    return any(id.startswith(short) and id != short for id in ids)
+
+
+def _claimed(call: Call, command: Command, outcome: Outcome) -> Json:
+    """The volume as in reads. If the allocation holds the claim now (also after a repeated request), it includes
+    everything needed to mount it: the right to claim includes mounting."""
+    if not isinstance(command, UseVolume | ReleaseClaim):
+        raise TypeError(f"{type(command).__name__} is no claim")
+    state = call.service.registry.state
+    volume = state.volume(command.namespace, command.id)
+    if volume is None:  # removed by another request meanwhile
+        raise ApiError(404, f"volume not found: {printable(command.id)}")
+    plugin = state.plugin_row(volume.plugin_id)
+    try:
+        sees: Sees = partial(sees_allocation, state, call.caller.rights(state))
+    except Denied:  # the token was removed after the claim, which stays valid: don't refuse it now
+        sees = nobody
+    view = claimed_volume_view(
+        state,
+        volume,
+        plugin,
+        command.allocation_id,
+        sees,
+        held=isinstance(command, UseVolume) and is_held(volume, command),
+    )
+    if call.query.given("wait") and isinstance(command, UseVolume):
+        row = attachment_of(state, command)
+        view.publish_context = {} if row is None else row.publish_context
+    return Json(encode(view))
+
+
+def _detach(call: Call) -> Command:
+    node_id = call.query.text("node")
+    if not node_id:
+        raise ApiError(400, "detach requires node ID")
+    return DetachVolume(call.query.namespace, call.path_id(MISSING_ID), node_id)
+
+
+def _detached_already(call: Call, command: Command, refusal: str) -> bool:
+    """A detach may be repeated. A claiming node's name, or the beginning of its ID, needs the 404, as in a release."""
+    if not isinstance(command, DetachVolume) or not refusal.startswith("nothing to detach"):
+        return False
+    state, id = call.service.registry.state, command.node_id
+    volume = state.volume(command.namespace, command.id)
+    if volume is None or state.node(id) is not None:
+        return True
+    nodes = state.claimed_nodes(volume)
+    return not _begins_any(id, nodes) and all(node.name != id for node in filter(None, map(state.node, nodes)))
+
+
+def _may_claim(call: Call, state: State, rights: Rights) -> bool:
+    if rights.node_secret_hash:
+        return True
+    return rights.acl.allows(MOUNT, call.query.namespace) and rights.acl.allows_area("plugin", "read")
+
+
+CLAIM = Write(
+    name="claimVolume",
+    before_body=_may_claim,
+    summary="Claim a volume for an allocation, or release it",
+    answer=ClaimedVolumeView,
+    parameters=("namespace", "wait"),
+    statuses=(404,),
+    body=REQUEST,
+    command=_claim,
+    foresee=_foreseen,
+    done_already=_released_already,
+    settled=until_attached,
+    render=_claimed,
+)
+DETACH = Write(
+    name="detachVolume",
+    summary="Release a volume's claims on a node where no claimant runs",
+    parameters=("namespace", "node"),
+    statuses=(404,),
+    command=_detach,
+    foresee=nothing_to_detach,
+    done_already=_detached_already,
+    render=no_body,
+)

@@ -1,0 +1,1 @@
+"""What the resources share: views, schemas, pages and filters."""

@@ -1,0 +1,152 @@
+"""`filter` on lists: compiles expressions, and tests rows in slices of time.
+
+A filter sees the fields of a read under Nomad's names, but never a secret, a mount flag or a hash: otherwise a caller
+could guess them bit by bit. Callers that may only list the volumes of a namespace can filter only by the fields of the
+list.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from operator import attrgetter
+from types import NoneType, UnionType
+from typing import Any, TypeVar, Union, get_args, get_origin
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from volstore.core.store.errors import ApiError
+from volstore.formats import filter
+from volstore.formats.filter import EvaluationError, Predicate, SyntaxFault
+from volstore.formats.filter.schema import (
+    BOOL,
+    DYNAMIC,
+    FLOAT64,
+    INT,
+    INT64,
+    STRING,
+    UINT64,
+    Getter,
+    Nullable,
+    Record,
+    Shape,
+)
+from volstore.formats.filter.schema import Sequence as ListShape
+from volstore.formats.filter.schema import Table as MapShape
+from volstore.http.limits.slices import next_slice
+from volstore.http.limits.turns import SLICE
+
+T = TypeVar("T")
+
+BETWEEN_LOOKS = 16
+"""Comparisons between two looks at the clock. With blocks or patterns it looks after each second row."""
+MOST_COMPARISONS = 20_000_000
+"""The most comparisons of one filtered list: those of the expression, times the number of rows."""
+KEPT = 64
+"""The most compiled filters in the cache."""
+
+HIDDEN = frozenset(("Secrets", "MountFlags", "Hash", "SecretID", "Allocations"))
+"""Fields hidden from filters: the listed rows would reveal a secret, or an allocation that the caller may not read."""
+
+_BY_TYPE: dict[Any, Shape] = {
+    str: STRING,
+    bool: BOOL,
+    float: FLOAT64,
+    Any: DYNAMIC,
+    NoneType: Nullable(DYNAMIC),
+    None: Nullable(DYNAMIC),
+}
+
+TOPOLOGY = Record({"Segments": (MapShape(STRING), lambda seen: seen.get("Segments", seen))}, "structs.CSITopology")
+_TOPOLOGIES = ListShape(Nullable(TOPOLOGY))
+_BY_NAME: dict[str, Shape] = {
+    **dict.fromkeys(("Topologies", "Required", "Preferred"), _TOPOLOGIES),
+    "AccessibleTopology": Nullable(TOPOLOGY),
+}
+
+
+def compiled(text: str, shape: Record) -> Predicate:
+    """Compile a request's filter. Raises ApiError 400 with Nomad's text."""
+    found = _compiled(text, shape)
+    if isinstance(found, SyntaxFault):
+        raise ApiError(400, f"failed to create result paginator: failed to read filter expression: {found}")
+    return found
+
+
+@lru_cache(KEPT)
+def _compiled(text: str, shape: Record) -> Predicate | SyntaxFault:
+    try:
+        return filter.compile_filter(text, shape)
+    except SyntaxFault as fault:
+        return fault
+
+
+async def chosen(rows: Sequence[T], test: Callable[[T], bool], predicate: Predicate, most: int) -> list[T]:
+    """The first `most` rows that pass `test`, which asks `predicate`. Rows must be frozen, as other tasks run
+    meanwhile. Raises ApiError 400.
+    """
+    comparisons = predicate.comparisons
+    at_once = 2 if predicate.is_costly else max(BETWEEN_LOOKS // max(comparisons, 1), 1)
+    found: list[T] = []
+    affordable = MOST_COMPARISONS // max(comparisons, 1)
+    until = time.perf_counter() + SLICE
+    try:
+        for start in range(0, len(rows), at_once):
+            if start >= affordable:
+                raise EvaluationError(
+                    f"a filter may take {MOST_COMPARISONS} comparisons, and this one takes {comparisons} for each of "
+                    f"{len(rows)} rows; ask for fewer by prefix, namespace or a shorter expression"
+                )
+            if time.perf_counter() > until:
+                await next_slice()
+                until = time.perf_counter() + SLICE
+            for row in rows[start : start + at_once]:
+                if test(row):
+                    found.append(row)
+                    if len(found) == most:
+                        return found
+    except EvaluationError as error:
+        raise ApiError(400, f"failed to read result page: {error}") from None
+    return found
+
+
+def shape_of(view: type[msgspec.Struct], name: str = "") -> Record:
+    """A view's fields with Go's types, without the hidden ones."""
+    fields: dict[str, tuple[Shape, Getter]] = {}
+    for field in msgspec.structs.fields(view):
+        if field.encode_name not in HIDDEN:
+            shape = _BY_NAME.get(field.encode_name) or _shape(field.type, field.encode_name)
+            fields[field.encode_name] = shape, _getter(field.name, field.type)
+    return Record(fields, name or f"structs.{view.__name__.removesuffix('View')}")
+
+
+def _getter(name: str, type_: Any) -> Getter:
+    get = attrgetter(name)
+    if UnsetType not in get_args(type_):
+        return get
+    return lambda view: None if (found := get(view)) is UNSET else found
+
+
+def _shape(type_: Any, name: str) -> Shape:
+    if type_ is int:
+        return _integer(name)
+    if type_ in _BY_TYPE:
+        return _BY_TYPE[type_]
+    origin, arguments = get_origin(type_), get_args(type_)
+    if origin in (UnionType, Union):
+        (target,) = [argument for argument in arguments if argument not in (None, NoneType, UnsetType)]
+        shape = _shape(target, name)
+        return shape if isinstance(shape, ListShape | MapShape) else Nullable(shape)
+    if origin in (list, tuple):
+        return ListShape(_shape(arguments[0], name))
+    if origin is dict:
+        return MapShape(_shape(arguments[1], name))
+    return Nullable(shape_of(type_))
+
+
+def _integer(name: str) -> Shape:
+    if name.endswith("Index"):
+        return UINT64
+    return INT64 if "Capacity" in name or name.endswith(("Time", "At")) else INT

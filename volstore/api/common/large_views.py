@@ -1,0 +1,117 @@
+"""Renders single objects that show many other rows, in slices: a volume's claims, a plugin's instances."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping
+from typing import Any, cast
+from weakref import WeakValueDictionary, ref
+
+from msgspec import UNSET
+
+from volstore.api.claims.allocation_views import stub_of
+from volstore.api.common.views import View, encode_into
+from volstore.core.model import Allocation
+from volstore.core.state import State
+from volstore.http.json.replies import Json
+from volstore.http.limits.slices import next_slice
+
+AT_ONCE_BYTES = 256 * 1024
+"""Up to this weight of other rows, an answer is made in one turn of the loop."""
+ROW_BYTES = 1024
+"""The weight of showing a row, besides its stored bytes."""
+_SLICE_BYTES = 32 * 1024
+_KEPT, _KEPT_BYTES = 8, 4 * 1024 * 1024
+"""The number of kept answers, and the most bytes of each."""
+_COMMA, _BRACE = b",}"
+
+Pieces = Iterable[list[Any] | dict[str, Any]]
+"""The value of a field as lists or maps that aren't empty, in order."""
+Moved = Callable[[State, int], bool]
+"""Whether an answer changed after an index."""
+Render = Callable[[], Awaitable[bytes]]
+"""Renders rows that were taken from the state before."""
+
+
+def weight(state: State, allocation_ids: Iterable[str]) -> int:
+    """The weight of showing these allocations. Counting ends above AT_ONCE_BYTES."""
+    total = 0
+    for id in allocation_ids:
+        total += ROW_BYTES + state.allocation_bytes(id)
+        if total > AT_ONCE_BYTES:
+            break
+    return total
+
+
+def stubs(allocations: Iterable[Allocation]) -> Iterator[list[Any]]:
+    return ([stub_of(one)] for one in allocations)
+
+
+async def encoded(view: View, **parts: Pieces) -> bytes:
+    """The JSON of `view`, with `parts` as in `encode_in_slices`."""
+    buffer = bytearray()
+    for _ in encode_in_slices(view, parts, buffer):
+        await next_slice()
+    return cast(bytes, buffer)  # As a long list, it isn't copied.
+
+
+def encode_in_slices(view: View, parts: Mapping[str, Pieces], buffer: bytearray) -> Iterator[None]:
+    """Write the JSON of `view` into an empty buffer; yields after each slice. `parts` replace fields of it by their
+    pieces. A field without any piece keeps its value."""
+    buffer += b"{"
+    last_byte = _SLICE_BYTES
+    for field, name in zip(view.__struct_fields__, view.__struct_encode_fields__, strict=True):
+        key, has_begun = b'"%b":' % name.encode(), False
+        for piece in parts.get(field, ()):
+            if (place := len(buffer) - 1) >= last_byte:
+                yield
+                last_byte = place + _SLICE_BYTES
+            if has_begun:
+                encode_into(piece, buffer, place)
+                buffer[place] = _COMMA
+            else:
+                buffer += key
+                encode_into(piece, buffer, -1)
+                has_begun = True
+        if not has_begun:
+            if (value := getattr(view, field)) is UNSET:
+                continue
+            buffer += key
+            encode_into(value, buffer, -1)
+        buffer.append(_COMMA)
+    buffer[-1] = _BRACE
+
+
+class _Shared:
+    def __init__(self, state: State, render: Render) -> None:
+        self.state, self.index = ref(state), state.index
+        self.lock = asyncio.Lock()
+        self.answer: Render | Json = render
+
+
+class LargeViews:
+    """Renders an answer once for all simultaneous requests, as a change may wake thousands. The last few are kept."""
+
+    def __init__(self) -> None:
+        self._shared: WeakValueDictionary[Hashable, _Shared] = WeakValueDictionary()
+        self._kept: deque[_Shared] = deque(maxlen=_KEPT)
+
+    async def json(self, state: State, key: Hashable, begin: Callable[[], Render], moved: Moved | None) -> Json:
+        """`key` names the object and the caller's rights. `begin` reads the state, before anything else runs. Without
+        `moved`, each command counts as a change."""
+        shared = self._shared.get(key)
+        if shared is None or not _is_current(shared, state, moved):
+            shared = self._shared[key] = _Shared(state, begin())
+        async with shared.lock:  # If the first request is cancelled or refused, the next one renders.
+            if not isinstance(shared.answer, Json):
+                shared.answer = Json(await shared.answer())
+                if len(shared.answer.raw) <= _KEPT_BYTES:
+                    self._kept.append(shared)
+            return shared.answer
+
+
+def _is_current(shared: _Shared, state: State, moved: Moved | None) -> bool:
+    if shared.state() is not state or state.restored_at > shared.index:
+        return False
+    return state.index == shared.index or (moved is not None and not moved(state, shared.index))

@@ -1,0 +1,82 @@
+"""Kinds of JSON values used by several resources."""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+from typing import Any
+
+from volstore.core.model import Capability, MountOptions, Topology, TopologyRequest
+from volstore.http.json.schema import ListOf, MapOf, Misshapen, Nullable, Object, Text, expected, printable
+
+LONGEST_ID = 256
+LONGEST_NAME = 1024
+NAME = Text(longest=LONGEST_NAME, one_line=True)
+IDENTIFIER = Text(longest=LONGEST_ID, one_line=True)
+TEXT_MAP = MapOf(Text())
+
+
+class TopologyKind:
+    """`{"Segments": {…}}`, or flat: `{"foo": "bar"}`. Answers have it in the same form."""
+
+    typed = dict[str, str | dict[str, str] | None]
+    _segments: Nullable[dict[str, str]] = Nullable(TEXT_MAP)
+
+    def read(self, value: object) -> Topology:
+        if value is None:
+            return Topology()
+        if not isinstance(value, dict):
+            raise expected("an object", value)
+        # A flat topology may have a segment of the name "Segments": then its value is a string.
+        if not value or ("Segments" in value and not isinstance(value["Segments"], str)):
+            try:
+                return Topology(segments=self._segments.read(value.get("Segments")))
+            except Misshapen as error:
+                raise error.inside("Segments") from None
+        return Topology(segments=TEXT_MAP.read(value), flat=True)
+
+    def schema(self) -> dict[str, Any]:
+        segments = TEXT_MAP.schema()
+        return {
+            "type": ["object", "null"],
+            "anyOf": [
+                {"properties": {"Segments": segments}, "required": ["Segments"]},
+                {"additionalProperties": {"type": ["string", "null"]}},
+            ],
+        }
+
+
+TOPOLOGY = TopologyKind()
+MOUNT_OPTIONS: Object[MountOptions] = Object(
+    MountOptions, {"FSType": ("fs_type", NAME), "MountFlags": ("mount_flags", ListOf(Text(longest=4096)))}
+)
+CAPABILITY: Object[Capability] = Object(
+    Capability, {"AccessMode": ("access_mode", NAME), "AttachmentMode": ("attachment_mode", NAME)}
+)
+TOPOLOGY_REQUEST: Object[TopologyRequest] = Object(
+    TopologyRequest, {"Required": ("required", ListOf(TOPOLOGY)), "Preferred": ("preferred", ListOf(TOPOLOGY))}
+)
+
+
+_RFC3339 = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[+-]\d\d:\d\d)", re.ASCII)
+
+
+class TimeKind:
+    """A time in RFC 3339, stored as given. It is checked because Go's clients reject a whole answer with an invalid
+    time."""
+
+    def read(self, value: object) -> str:
+        if value is None or value == "":
+            return ""
+        if not isinstance(value, str):
+            raise expected("a time", value)
+        try:
+            if not _RFC3339.fullmatch(value):
+                raise ValueError
+            datetime.fromisoformat(re.sub(r"\.\d+", "", value))
+        except ValueError:
+            raise Misshapen(f'expected a time like "2006-01-02T15:04:05Z", got "{printable(value, 64)}"') from None
+        return value
+
+    def schema(self) -> dict[str, Any]:
+        return {"type": ["string", "null"], "format": "date-time"}

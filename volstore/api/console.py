@@ -1,0 +1,176 @@
+"""Serves the web console: the static files of `volstore/ui`, with a content security policy that allows only them.
+
+All files are in one folder whose name is a hash of them. So browsers may cache them for ever, and a page that was
+opened before an upgrade never mixes two builds.
+"""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+from collections.abc import Iterable
+from functools import cache
+from html import escape
+from pathlib import Path
+from urllib.parse import quote
+
+from msgspec import Struct
+
+from volstore import ui
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.rights import nothing
+from volstore.http.json.replies import Reply
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Local
+from volstore.http.server.registry import ServerView
+from volstore.http.server.router import Route
+
+_TYPES = {
+    ".css": "text/css; charset=utf-8",
+    ".html": "text/html; charset=utf-8",
+    ".js": "text/javascript; charset=utf-8",
+    ".svg": "image/svg+xml",
+}
+_PAGE = "index.html"
+_FOLDER = "FILES/"
+"""The placeholder for the folder's name in the page."""
+_ACCESS, _MEMBERS = "ACCESS", "MEMBERS"
+_WORKER = "stream.js"
+_NO_MODULES = {_WORKER, "theme.js"}
+"""Scripts that the page's modules don't import."""
+_PRELOADED = "<!-- modules -->"
+"""The place in the page that lists all modules, so that a browser fetches them in parallel."""
+_OF_NOMAD = {"allocations": "allocations", "clients": "nodes", "jobs": "", "servers": ""}
+"""By name of a page of Nomad's console, to which the nomad command line prints links, the same page of ours."""
+_HEADERS = {
+    "Content-Security-Policy": (
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
+        "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+        "require-trusted-types-for 'script'; trusted-types volstore"
+    ),
+    "Cross-Origin-Opener-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Referrer-Policy": "no-referrer",
+    "X-Content-Type-Options": "nosniff",
+    "X-Frame-Options": "DENY",
+}
+
+
+class _File(Struct, frozen=True):
+    content: bytes
+    packed: bytes
+    type: str
+
+
+class _Files(Struct, frozen=True):
+    """`folder`: its name, a hash of all files."""
+
+    folder: str
+    page: str
+    by_path: dict[str, _File]
+
+
+@cache
+def _files() -> _Files:
+    """Reads and compresses the files at the first request, which takes some 20 ms. Most nodes never get one."""
+    root = Path(ui.__file__).parent
+    contents = {
+        path.relative_to(root).as_posix(): path.read_bytes()
+        for path in sorted(root.rglob("*"))
+        if path.suffix in _TYPES and path.is_file()
+    }
+    page = contents.pop(_PAGE).decode()
+    digest = hashlib.sha256(repr(contents).encode()).hexdigest()[:16]
+    loaded = [name for name in contents if name.endswith(".js") and name not in _NO_MODULES]
+    modules = "\n".join(f'<link rel="modulepreload" href="{_FOLDER}{name}">' for name in loaded)
+    page = page.replace(_PRELOADED, modules).replace(_FOLDER, f"{digest}/")
+    return _Files(digest, page, {name: _file(name, data) for name, data in contents.items()})
+
+
+def _file(name: str, content: bytes) -> _File:
+    return _File(content, gzip.compress(content, mtime=0), _TYPES[Path(name).suffix])
+
+
+def _reply(file: _File, caching: str) -> Reply:
+    headers = {**_HEADERS, "Cache-Control": caching, "Content-Type": file.type}
+    return Reply(content=file.content, packed=file.packed, headers=headers)
+
+
+def _page(call: Call) -> Reply:
+    """The page contains whether access control is on, so that it needn't ask for a token, and the members' addresses,
+    so that it can switch to another one when this one is down."""
+    if once := _signing_in(call):
+        return Reply(status=307, headers={"Location": f"./{once}"})
+    servers = [server for server in call.service.registry.cluster().servers if server.http_address]
+    page = _files().page.replace(_ACCESS, "closed" if call.service.settings.acl_enabled else "open")
+    page = page.replace(_MEMBERS, escape(" ".join(f"{server.name}={server.http_address}" for server in servers)))
+    return _reaching(_reply(_file(_PAGE, page.encode()), "no-cache"), servers)
+
+
+def _reaching(reply: Reply, servers: Iterable[ServerView]) -> Reply:
+    """Whose code may send requests to all members."""
+    members = " ".join(server.http_address for server in servers if server.http_address)
+    policy = _HEADERS["Content-Security-Policy"].replace("connect-src 'self'", f"connect-src 'self' {members}".rstrip())
+    reply.headers = {**reply.headers, "Content-Security-Policy": policy}
+    return reply
+
+
+def _one_file(call: Call) -> Reply:
+    folder, *path = call.ids
+    if folder in _OF_NOMAD:
+        return _from_nomad(call)
+    files = _files()
+    file = files.by_path.get("/".join(path)) if folder == files.folder else None
+    if file is None:
+        raise ApiError(404, "this file is not of this node's build: load the page again")
+    if path == [_WORKER]:  # The page has its own security policy, which depends on the members.
+        return _reaching(_reply(file, "no-cache"), call.service.registry.cluster().servers)
+    return _reply(file, "public, max-age=31536000, immutable")
+
+
+def _from_nomad(call: Call) -> Reply:
+    name, *ids = call.ids
+    if name not in _OF_NOMAD:
+        raise ApiError(404, "the console has no such page: it is at /ui/")
+    page = _OF_NOMAD[name]
+    path = "/".join((page, *(quote(id, safe="") for id in ids))) if page else ""
+    return Reply(status=307, headers={"Location": f"{'../' * len(ids) or './'}{_signing_in(call) or '#'}/{path}"})
+
+
+def _to_page(call: Call) -> Reply:
+    return Reply(status=307, headers={"Location": f"ui/{_signing_in(call)}"})
+
+
+def _signing_in(call: Call) -> str:
+    """The fragment with the one-time token of a link that `nomad ui -authenticate` opens; "" if there is none."""
+    once = call.query.text("ott")
+    return f"#once={quote(once, safe='')}" if once else ""
+
+
+_PAGE_ITSELF = Local(name="console", need=nothing, summary="The web console", any_query=True, reply=_page)
+_FILE = Local(
+    name="consoleFile",
+    need=nothing,
+    summary="A file of the console",
+    any_query=True,
+    statuses=(404,),
+    reply=_one_file,
+)
+_LINK = Local(
+    name="consolePage",
+    need=nothing,
+    summary="From a link to Nomad's console to the same page of this one",
+    any_query=True,
+    statuses=(404,),
+    reply=_from_nomad,
+)
+_REDIRECT = Local(name="toConsole", need=nothing, summary="The way to the console", any_query=True, reply=_to_page)
+
+CONSOLE: tuple[Route, ...] = (
+    Route("/", {"GET": _REDIRECT}),
+    Route("/ui", {"GET": _REDIRECT}),
+    Route("/ui/", {"GET": _PAGE_ITSELF}),
+    Route("/ui/{id}", {"GET": _LINK}),
+    Route("/ui/{id}/{id}", {"GET": _FILE}),
+    Route("/ui/{id}/{id}/{id}", {"GET": _FILE}),
+)

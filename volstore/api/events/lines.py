@@ -1,0 +1,297 @@
+"""Renders events as lines of JSON: each entry of the buffer once for all listeners.
+
+A payload is the object as in reads, without secrets; for a removed one, its last state. Plugins come without their
+instances, and volumes without their allocations: those have events of their own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
+
+from msgspec import UNSET, Raw, UnsetType, field
+
+from volstore.api.acl.auth_methods import method_view
+from volstore.api.acl.binding_rules import rule_view
+from volstore.api.acl.views import go_time, namespace_view, policy_view, role_view, token_view
+from volstore.api.claims.allocation_views import stub_of
+from volstore.api.common.views import View, encode
+from volstore.api.events.buffer import Entry, EventBuffer, Rendered
+from volstore.api.events.summaries import access_words, allocation_words, node_words, plugin_words, volume_words
+from volstore.api.events.topics import keys_of
+from volstore.api.host_volumes.views import host_volume_view
+from volstore.api.nodes.plugin_views import plugin_item
+from volstore.api.nodes.pools import pool_view
+from volstore.api.nodes.views import node_view
+from volstore.api.volumes.views import crowded_payload, nobody, volume_view
+from volstore.core.acl.rows import AclPolicy, AclRole, AclToken, AuthMethod, BindingRule
+from volstore.core.claims import counts
+from volstore.core.events import (
+    AccessChanged,
+    AllocationChanged,
+    Event,
+    HostVolumeChanged,
+    LeaderNoted,
+    NamespacesChanged,
+    NodeChanged,
+    PluginChanged,
+    PoolChanged,
+    Restored,
+    VolumeChanged,
+)
+from volstore.core.model import Plugin, Volume
+from volstore.core.nodes.rows import reported
+from volstore.core.state import State
+
+SLICE_BYTES = 128 * 1024
+"""Bytes of one entry that are rendered in one turn of the loop. One event may exceed them."""
+CLAIMS_AT_ONCE = 1000
+"""The event of a volume with more claims is rendered in slices."""
+HEARTBEAT = b"{}\n"
+
+
+class EventView(View):
+    """One changed object. `Summary` describes the change."""
+
+    filter_keys: list[str] | None
+    index: int
+    key: str
+    namespace: str
+    payload: dict[str, Any]
+    summary: str
+    topic: str
+    type: str
+
+
+class MissedView(View, kw_only=True):
+    """A range of indexes whose events this node doesn't have, both ends included. `UnknownIndex`: the client has
+    seen this index, but the cluster has never had it. So the client's data are another cluster's, or lost."""
+
+    from_: int = field(name="From")
+    to: int
+    unknown_index: int | UnsetType = UNSET
+
+
+class LineView(View, kw_only=True):
+    """A line of the stream: the changes of one command. A heartbeat is `{}`."""
+
+    events: list[EventView] | UnsetType = UNSET
+    index: int | UnsetType = UNSET
+    missed: MissedView | UnsetType = UNSET
+    time: str | UnsetType = UNSET
+
+
+class _Draft(NamedTuple):
+    """An event before it is encoded."""
+
+    topic: str
+    type: str
+    key: str
+    summary: str
+    payload: dict[str, Any]
+    namespace: str = ""
+    filter_keys: tuple[str, ...] = ()
+    for_all: bool = False
+    unfinished: Iterable[None] = ()
+    """Slices of work that complete the payload."""
+
+
+def render(buffer: EventBuffer, entry: Entry, state: State) -> tuple[Rendered, ...] | None:
+    """The events of an entry, in order; empty if nothing visible changed. None: the entry is long, so ask again in the
+    next turn of the loop. It gets one slice in a turn, however many listeners ask."""
+    if entry.rendered is None and not entry.rests:
+        slices, entry.slices = entry.slices or _slices(buffer, entry, state), None
+        next(slices, None)
+        if entry.rendered is None:
+            entry.slices, entry.rests = slices, True
+            asyncio.get_running_loop().call_soon(setattr, entry, "rests", False)
+    return entry.rendered
+
+
+def _slices(buffer: EventBuffer, entry: Entry, state: State) -> Iterator[None]:
+    last_byte = SLICE_BYTES
+    line = bytearray(b'{"Events":[')
+    rendered: list[Rendered] = []
+    for draft in _drafts(entry, state):
+        if len(line) >= last_byte:
+            yield
+            last_byte = len(line) + SLICE_BYTES
+        yield from draft.unfinished
+        if rendered:
+            line += b","
+        start = len(line)
+        line += encode(
+            EventView(
+                filter_keys=list(draft.filter_keys) or None,
+                index=entry.index,
+                key=draft.key,
+                namespace=draft.namespace,
+                payload=draft.payload,
+                summary=draft.summary,
+                topic=draft.topic,
+                type=draft.type,
+            )
+        )
+        rendered.append(
+            Rendered(draft.topic, draft.key, draft.filter_keys, draft.namespace, start, len(line), draft.for_all)
+        )
+    line += _end(entry)
+    entry.line = bytes(line) if rendered else b""
+    entry.rendered = tuple(rendered)
+    entry.events, entry.plugins = (), {}
+    buffer.grew(entry, len(entry.line) + 512 * (len(rendered) + 1))
+
+
+class LeaderView(View):
+    leader: str
+    members: list[str]
+    term: int
+
+
+def line_of(entry: Entry, shown: list[Rendered]) -> bytes:
+    """The line of a rendered entry with some of its events. If they are all, nothing is copied."""
+    if len(shown) == len(entry.rendered or ()):
+        return entry.line
+    return b'{"Events":[' + b",".join(entry.line[one.start : one.end] for one in shown) + _end(entry)
+
+
+def missed_line(first: int, last: int) -> bytes:
+    """The line about indexes that aren't in this node's buffer, from `first` to `last`."""
+    return b'{"Events":[],"Index":%d,"Missed":{"From":%d,"To":%d}}\n' % (last, first, last)
+
+
+def unknown_index_line(unknown: int, newest: int) -> bytes:
+    """The line for a client that has seen an index after the cluster's `newest`: it has missed everything."""
+    missed = b'{"From":%d,"To":%d,"UnknownIndex":%d}' % (min(1, newest), newest, unknown)
+    return b'{"Events":[],"Index":%d,"Missed":%b}\n' % (newest, missed)
+
+
+def _end(entry: Entry) -> bytes:
+    return b'],"Index":%d,"Time":"%b"}\n' % (entry.index, go_time(entry.date).encode())
+
+
+def _drafts(entry: Entry, state: State) -> Iterator[_Draft]:
+    cause = ""
+    for event in entry.events:
+        draft = _volume(entry, event, state) if isinstance(event, VolumeChanged) else _other(event, state, cause)
+        if draft is not None:
+            cause = cause or draft.type
+            yield draft
+
+
+def _volume(entry: Entry, event: VolumeChanged, state: State) -> _Draft | None:
+    volume = event.new or event.old
+    assert volume is not None
+    if event.new is not None and event.old is not None and event.new.modify_index == event.old.modify_index:
+        return None  # an allocation shown with it changed, which has its own event
+    if event.new is None:
+        kind = "CSIVolumeDeregistered"
+    else:
+        kind = "CSIVolumeClaim" if event.claimants else "CSIVolumeRegistered"
+    plugin, keys = entry.plugins.get(volume.plugin_id), keys_of(volume)
+    draft = _Draft("CSIVolume", kind, volume.id, volume_words(event), {}, volume.namespace, keys)
+    if counts.size(volume) > CLAIMS_AT_ONCE:
+        return draft._replace(unfinished=_fill(draft.payload, state, volume, plugin))
+    draft.payload["Volume"] = volume_view(state, volume, plugin, nobody)
+    return draft
+
+
+def _fill(payload: dict[str, Any], state: State, volume: Volume, plugin: Plugin | None) -> Iterator[None]:
+    json = bytearray()
+    yield from crowded_payload(state, volume, plugin, json)
+    payload["Volume"] = Raw(json)
+
+
+def _other(event: Event, state: State, cause: str) -> _Draft | None:
+    """`cause`: the type of the command's first event. Plugins change only together with another object."""
+    match event:
+        case PluginChanged():
+            plugin = event.old if event.new is None or not event.new.present else event.new
+            if plugin is None or not plugin.present:
+                return None
+            payload: dict[str, Any] = {"Plugin": plugin_item(plugin)}
+            return _Draft(
+                "CSIPlugin", cause or "CSIPluginUpdated", plugin.id, plugin_words(event), payload, "", (plugin.id,)
+            )
+        case NodeChanged():
+            node = event.new or event.old
+            assert node is not None
+            if event.new is None:
+                kind = "NodeDeregistration"
+            else:
+                moved = event.old is not None and event.old.status != event.new.status
+                kind = "NodeStreamEvent" if moved else "NodeRegistration" if event.heard else _operated(event)
+            return _Draft("Node", kind, node.id, node_words(event), {"Node": node_view(node)})
+        case AllocationChanged():
+            allocation = event.new or event.old
+            assert allocation is not None
+            kind = "AllocationDeleted" if event.new is None else "AllocationUpdated"
+            payload = {"Allocation": stub_of(allocation)}
+            words, keys = allocation_words(event), (allocation.job_id,) if allocation.job_id else ()
+            return _Draft("Allocation", kind, allocation.id, words, payload, allocation.namespace, keys)
+        case AccessChanged():
+            return _access(event, state)
+        case NamespacesChanged():
+            namespace = event.new or event.old
+            assert namespace is not None
+            kind = "NamespaceDeleted" if event.new is None else "NamespaceUpserted"
+            words = "removed" if event.new is None else "made" if event.old is None else "changed"
+            payload = {"Namespace": namespace_view(namespace)}
+            return _Draft("Namespace", kind, namespace.name, words, payload, namespace.name)
+        case HostVolumeChanged():
+            return _host_volume(event, cause)
+        case PoolChanged():
+            pool = event.new or event.old
+            assert pool is not None
+            kind = "NodePoolDeleted" if event.new is None else "NodePoolUpserted"
+            words = "removed" if event.new is None else "made" if event.old is None else "changed"
+            return _Draft("NodePool", kind, pool.name, words, {"NodePool": pool_view(pool)})
+        case LeaderNoted():
+            view = LeaderView(leader=event.name, members=list(event.members), term=event.term)
+            words = f"leads the members {', '.join(event.members)} in term {event.term}"
+            return _Draft("Operator", "LeaderElected", event.name, words, {"Cluster": view})
+        case Restored():
+            # Objects of any topic may have changed, without an event of their own.
+            return _Draft("Operator", "SnapshotRestored", "snapshot", "a backup replaced everything", {}, for_all=True)
+        case _:
+            return None
+
+
+def _operated(event: NodeChanged) -> str:
+    """The event type of an operator's change."""
+    drains = [reported(node).drain for node in (event.old, event.new) if node is not None]
+    return "NodeDrain" if any(drains) else "NodeEligibility"
+
+
+def _host_volume(event: HostVolumeChanged, cause: str) -> _Draft:
+    """The event's type depends on the node's report that changed the volume, as in Nomad."""
+    volume = event.new or event.old
+    assert volume is not None
+    kind = "HostVolumeDeleted" if event.new is None else cause or "HostVolumeRegistered"
+    if event.new is None:
+        words = "removed"
+    elif event.old is None:
+        words = f"asked for on node {volume.node_id}"
+    else:
+        words = volume.state if volume.state == event.old.state else f"{event.old.state} → {volume.state}"
+    payload: dict[str, Any] = {"Volume": host_volume_view(volume)}
+    return _Draft("HostVolume", kind, volume.id, words, payload, volume.namespace, keys_of(volume))
+
+
+def _access(event: AccessChanged, state: State) -> _Draft | None:
+    words, done = access_words(event), "Deleted" if event.gone else "Upserted"
+    if isinstance(event.row, AclToken):
+        payload: dict[str, Any] = {"ACLToken": token_view(state.access, event.row)}
+        return _Draft("ACLToken", f"ACLToken{done}", event.id, words, payload)
+    if isinstance(event.row, AclPolicy):
+        return _Draft("ACLPolicy", f"ACLPolicy{done}", event.id, words, {"ACLPolicy": policy_view(event.row)})
+    if isinstance(event.row, AclRole):
+        payload = {"ACLRole": role_view(event.row)}
+        return _Draft("ACLRole", f"ACLRole{done}", event.id, words, payload, "", (event.row.name,))
+    if isinstance(event.row, AuthMethod):
+        return _Draft("ACLAuthMethod", f"ACLAuthMethod{done}", event.id, words, {"AuthMethod": method_view(event.row)})
+    if isinstance(event.row, BindingRule):
+        payload = {"ACLBindingRule": rule_view(event.row)}
+        return _Draft("ACLBindingRule", f"ACLBindingRule{done}", event.id, words, payload, "", (event.row.method,))
+    return None

@@ -1,0 +1,229 @@
+"""One listener's stream: turns the buffer's entries into bytes, one piece at a time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+
+import structlog
+
+from volstore.api.events.buffer import ENTRIES_AT_ONCE, PIECE_BYTES, Entry, EventBuffer
+from volstore.api.events.lines import HEARTBEAT, line_of, missed_line, render, unknown_index_line
+from volstore.api.events.sleepers import Subject
+from volstore.api.events.topics import Topics, marks_at_a_glance, marks_of, sees, subjects_at_a_glance, subjects_of
+from volstore.core.acl.rights import Acl
+from volstore.core.state import State
+from volstore.core.store.errors import NoLeader
+from volstore.http.auth.caller import Denied, HttpCaller
+from volstore.http.auth.rights import prepare_rights
+
+HEARTBEAT_EVERY = 10.0
+"""Seconds without an event after which a stream sends a heartbeat."""
+_PASSED_AT_ONCE = 4096
+"""Entries that a stream passes in one turn of the loop, by their marks."""
+
+_log = structlog.get_logger("volstore.http")
+
+
+class EventStream:
+    """`start`: the first FSM index; 0: everything in the buffer. `framed`: as server-sent events. Call `read` until it
+    returns nothing, then `close`. Each piece checks the reader's rights; without them the stream ends. It also ends
+    when the server is cut off from the leader, unless it may be `stale`. `catch_up` waits until the state has all that
+    the cluster has committed, or raises NoLeader.
+    """
+
+    __slots__ = (
+        "_acl",
+        "_buffer",
+        "_caller",
+        "_catch_up",
+        "_framed",
+        "_greeted",
+        "_installed",
+        "_is_in_a_crowd",
+        "_news",
+        "_next",
+        "_opened",
+        "_seen",
+        "_sending",
+        "_stale",
+        "_state",
+        "_told",
+        "_topics",
+        "_turn",
+    )
+
+    def __init__(
+        self,
+        buffer: EventBuffer,
+        state: Callable[[], State],
+        caller: HttpCaller,
+        topics: Topics,
+        start: int,
+        turn: Callable[[], Awaitable[None]],
+        is_in_a_crowd: Callable[[], bool],
+        catch_up: Callable[[], Awaitable[None]],
+        *,
+        framed: bool,
+        stale: bool = False,
+    ) -> None:
+        self._buffer = buffer
+        self._state = state
+        self._caller = caller
+        self._topics = topics
+        self._catch_up = catch_up
+        self._framed = framed
+        self._stale = stale
+        self._next = buffer.place_of(start)
+        self._turn = turn
+        self._is_in_a_crowd = is_in_a_crowd
+        self._news = buffer.end
+        """Entries before this place are sent in the caller's turns: it can ask for all of them again and again."""
+        self._installed = buffer.installed
+        self._seen = start - 1 if start else buffer.floor
+        """Everything up to this index was sent or skipped."""
+        self._acl: Acl | None = None
+        self._greeted = self._opened = self._sending = self._told = False
+
+    async def read(self) -> bytes:
+        """The next piece, in whole lines. Empty at the end of the stream."""
+        self._sending = False
+        piece = await self._read()
+        self._sending = bool(piece)
+        return piece
+
+    async def _read(self) -> bytes:
+        buffer = self._buffer
+        if not self._greeted:
+            self._greeted = self._opened = True
+            buffer.streams += 1
+            return self._frame(HEARTBEAT) + self._missed()
+        loop = asyncio.get_running_loop()
+        until = loop.time() + HEARTBEAT_EVERY
+        reader_kept_up, lags = self._next >= buffer.first, False
+        while True:
+            if self._next < self._news or (self._next < buffer.end and (lags or self._is_in_a_crowd())):
+                await self._turn()
+            await prepare_rights(self._caller, self._state, self._turn)
+            if buffer.closed or (buffer.cut_off and not self._stale) or not self._may_go_on():
+                return b""
+            if self._is_ahead():
+                return await self._check_start()
+            if self._installed != buffer.installed:
+                self._installed, self._next = buffer.installed, buffer.first
+                if missed := self._missed():
+                    return missed
+            missed = b""
+            if self._next < buffer.first:
+                if self._told or not reader_kept_up or self._next >= self._news:
+                    self._say(_log.warning, "its reader is too slow: the next events left the buffer")
+                    return b""
+                # A full buffer moved on while this new stream waited for its turn. It begins as a later one would.
+                self._next, missed = buffer.first, self._missed()
+            if piece := missed + self._piece():
+                return piece
+            if lags := self._next < buffer.end:
+                await asyncio.sleep(0)
+            elif loop.time() >= until:
+                return self._frame(HEARTBEAT)
+            else:
+                place = await buffer.wait(self._topics.subjects, self._subjects_of, until)
+                self._next, self._seen = max(self._next, place.number), max(self._seen, place.seen)
+
+    def _is_ahead(self) -> bool:
+        """Whether the reader has seen an index that this server lacks. Reads of an empty state name index 1."""
+        return self._seen > max(self._state().index, 1)
+
+    async def _check_start(self) -> bytes:
+        """Either this server lags, or the cluster has never had the reader's index. Then the reader is told so, and the
+        stream goes on from the present."""
+        try:
+            await self._catch_up()
+        except NoLeader:
+            return self._frame(HEARTBEAT)
+        if not self._is_ahead():
+            return self._frame(HEARTBEAT)
+        unknown, self._seen = self._seen, self._state().index
+        self._next, self._installed = self._buffer.end, self._buffer.installed
+        return self._frame(unknown_index_line(unknown, self._seen), self._seen)
+
+    def _subjects_of(self, entry: Entry) -> Iterable[Subject] | None:
+        if (subjects := subjects_at_a_glance(entry)) is not None:
+            return subjects
+        events = render(self._buffer, entry, self._state())
+        return None if events is None else subjects_of(events)
+
+    def close(self) -> None:
+        if self._opened:
+            self._opened = False
+            self._buffer.streams -= 1
+            if self._sending:
+                self._say(_log.warning, "its reader did not take what was sent")
+
+    def _say(self, log: Callable[..., object], reason: str) -> None:
+        log("event_stream_closed", reason=reason, address=self._caller.address)
+
+    def _missed(self) -> bytes:
+        """The line about requested indexes that aren't in the buffer."""
+        first, last = self._seen + 1, self._buffer.floor
+        if first > last:
+            return b""
+        self._seen = last
+        return self._frame(missed_line(first, last), last)
+
+    def _may_go_on(self) -> bool:
+        state = self._state()
+        try:
+            acl = self._caller.rights(state).acl
+        except Denied:
+            acl = None
+        # A change of the policies replaces the rights object.
+        if acl is None or (acl is not self._acl and not self._topics.allowed(state, acl)):
+            self._say(_log.info, "its reader lost the right to it")
+            return False
+        self._acl = acl
+        return True
+
+    def _piece(self) -> bytes:
+        buffer, topics, acl, state = self._buffer, self._topics, self._acl, self._state()
+        assert acl is not None
+        lines: list[bytes] = []
+        size = rendered = looked = 0  # the bytes to send, those rendered for the first time, and entries
+        last = min(buffer.end, self._next + _PASSED_AT_ONCE)
+        while looked < ENTRIES_AT_ONCE and max(size, rendered) < PIECE_BYTES and (entry := self._pass(last)):
+            if entry.marks is None and (marks := marks_at_a_glance(entry)) is not None:
+                entry.marks, looked = marks, looked + 1 + len(entry.events) // 16  # A batch counts for more.
+                continue
+            new, looked = entry.rendered is None, looked + 1
+            if (events := render(buffer, entry, state)) is None:
+                break
+            if entry.marks is None:
+                entry.marks = marks_of(events)
+            self._next, self._seen = self._next + 1, entry.index
+            shown = [event for event in events if topics.match(event) and sees(acl, event)]
+            if new:
+                rendered += len(entry.line)
+            if shown:
+                line = self._frame(line_of(entry, shown), entry.index)
+                lines.append(line)
+                size += len(line)
+                self._told = True
+        return lines[0] if len(lines) == 1 else b"".join(lines)
+
+    def _pass(self, last: int) -> Entry | None:
+        """Move on to the next entry before the place `last` that may concern this stream, and return it."""
+        entry_at, lacks = self._buffer.entry, self._topics.marks.isdisjoint
+        for number in range(self._next, last):
+            entry = entry_at(number)
+            if entry.index > self._seen:  # Otherwise this node lags behind the reader's previous one.
+                if entry.marks is None or not lacks(entry.marks):
+                    self._next = number
+                    return entry
+                self._seen = entry.index
+        self._next = last
+        return None
+
+    def _frame(self, line: bytes, index: int = 0) -> bytes:
+        if not self._framed:
+            return line
+        return (b"id: %d\ndata: " % index if index else b"data: ") + line + b"\n"

@@ -1,0 +1,251 @@
+"""Short texts for events, without secrets, for people who follow the stream."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from volstore.common.text import shortened
+from volstore.core.events import AccessChanged, AllocationChanged, NodeChanged, PluginChanged, VolumeChanged
+from volstore.core.history.changes import (
+    ALLOCATION_ENDED,
+    ANYBODY,
+    CANCELLED,
+    CLUSTER,
+    DETACHED,
+    NODE_DRAINED,
+    NODE_FENCED,
+    NODE_GONE,
+    NODE_REPORTED,
+    PLUGIN_BACK,
+    PLUGIN_LOST,
+    RESTORED,
+    SWEPT,
+    TOKEN,
+    Change,
+    FieldMoved,
+    Who,
+    values,
+)
+from volstore.core.model import (
+    CONTROLLER_DETACHED,
+    NODE_DETACHED,
+    READY_TO_FREE,
+    UNPUBLISHING,
+    Claim,
+    Plugin,
+    Volume,
+)
+from volstore.core.nodes.rows import reported
+from volstore.core.volumes.register import REDACTED
+
+SHOWN = 3
+"""The most allocations or fields named in a text."""
+_COMPUTED = frozenset(
+    ("read_claims", "write_claims", "past_claims", "create_index", "modify_index", "touch_index", "modify_time")
+)
+"""Computed fields, which texts don't mention."""
+_STEPS = {
+    NODE_DETACHED: "unmounted on its node",
+    CONTROLLER_DETACHED: "detached from its node",
+    READY_TO_FREE: "ready to be freed",
+    UNPUBLISHING: "released, its node unmounts it",
+}
+
+
+def volume_words(event: VolumeChanged) -> str:
+    old, new = event.old, event.new
+    if old is None:
+        return "registered"
+    if new is None:
+        return "deregistered"
+    ids = list(_claimants(event, old, new))
+    said = [claim_words(id, _claims(old, id), _claims(new, id)) for id in ids[:SHOWN]]
+    if len(ids) > SHOWN:
+        said.append(f"{len(ids) - SHOWN} claims more")
+    if not event.claimants and (fields := moved_fields(old, new)):
+        named = ", ".join(fields[:SHOWN])
+        said.append(f"updated: {named}" + (f" and {len(fields) - SHOWN} more" if len(fields) > SHOWN else ""))
+    return "; ".join(said) or "registered again, unchanged"
+
+
+def moved_fields(old: Volume, new: Volume) -> list[str]:
+    """The names of the changed fields, without claims and indexes. Also without the mode of use, which follows from the
+    claims."""
+    names = dict.fromkeys((*old.__struct_fields__, *new.__struct_fields__))
+    return [
+        name
+        for name in names
+        if name not in _COMPUTED and getattr(old, name, None) != getattr(new, name, None) and name != "create_time"
+    ]
+
+
+def _claimants(event: VolumeChanged, old: Volume, new: Volume) -> Iterator[str]:
+    """The allocations whose claims changed, or that repeated their claim."""
+    if event.claimants is not None:
+        yield from dict.fromkeys(event.claimants)
+        return
+    seen = set()
+    for before, after in (
+        (old.read_claims, new.read_claims),
+        (old.write_claims, new.write_claims),
+        (old.past_claims, new.past_claims),
+    ):
+        if before is after:
+            continue
+        for id in (*after, *before):
+            if id not in seen and before.get(id) != after.get(id):
+                seen.add(id)
+                yield id
+
+
+Claims = tuple[Claim | None, Claim | None, Claim | None]
+"""One allocation's claims on a volume: as reader, as writer, past."""
+
+
+def _claims(volume: Volume, id: str) -> Claims:
+    return volume.read_claims.get(id), volume.write_claims.get(id), volume.past_claims.get(id)
+
+
+def claim_words(id: str, old: Claims, new: Claims) -> str:
+    """The change of an allocation's claims, in words."""
+    before, held, past = old[1] or old[0] or old[2], new[1] or new[0], new[2]
+    if past is not None and past != old[2]:
+        return f"{_STEPS.get(past.state, 'released')}: {_claimant(past)}"
+    if held is not None:
+        use = "write" if new[1] is not None else "read"
+        again = " again" if before == held else ""
+        return f"claimed{again} to {use} by {_claimant(held)}"
+    return f"released by {_claimant(before)}" if before is not None else f"released by alloc {id[:8]}"
+
+
+def _claimant(claim: Claim) -> str:
+    return f"alloc {claim.allocation_id[:8]}" + (f" (job {claim.job_id})" if claim.job_id else "")
+
+
+def plugin_words(event: PluginChanged) -> str:
+    if event.new is None or not event.new.present:
+        return "gone"
+    plugin = event.new
+    healthy = f"{_healthy(plugin)} healthy"
+    if event.old is None or not event.old.present:
+        return f"reported, {healthy}"
+    if event.old.schedulable != plugin.schedulable:
+        return f"{'schedulable again' if plugin.schedulable else 'not schedulable any more'}, {healthy}"
+    return healthy
+
+
+def _healthy(plugin: Plugin) -> str:
+    controllers = f"{plugin.controllers_healthy}/{plugin.controllers_expected} controllers, "
+    return f"{controllers if plugin.controllers_expected else ''}{plugin.nodes_healthy}/{plugin.nodes_expected} nodes"
+
+
+def node_words(event: NodeChanged) -> str:
+    if event.new is None:
+        return "removed"
+    if event.old is not None and not event.heard:
+        old, new = reported(event.old), reported(event.new)
+        if new.drain is not None:
+            return "drained" if old.drain is None else "drained otherwise"
+        state = "ineligible" if new.ineligible else "eligible"
+        return f"no longer drained, {state}" if old.drain is not None else state
+    if event.old is None:
+        return f"registered, {event.new.status}"
+    return "reported" if event.old.status == event.new.status else f"{event.old.status} → {event.new.status}"
+
+
+def allocation_words(event: AllocationChanged) -> str:
+    row = event.new or event.old
+    assert row is not None
+    if event.new is None:
+        return "forgotten"
+    job = f" (job {row.job_id})" if row.job_id else ""
+    if event.old is None or event.old.client_status == row.client_status:
+        return f"{row.client_status or 'reported'} on node {row.node_id[:8]}{job}"
+    return f"{event.old.client_status or 'unknown'} → {row.client_status}{job}"
+
+
+def access_words(event: AccessChanged) -> str:
+    if event.gone:
+        return "removed"
+    row = event.row
+    return "made" if row is not None and row.create_index == row.modify_index else "changed"
+
+
+# Short texts for the changes in volumes' histories, and for their callers.
+
+
+CAUSES = {
+    ALLOCATION_ENDED: "its allocation ended",
+    NODE_GONE: "its node was removed",
+    DETACHED: "detached from its node",
+    SWEPT: "found hanging",
+    NODE_REPORTED: "its node reported it",
+    NODE_FENCED: "its node was fenced",
+    NODE_DRAINED: "its node is drained",
+    CANCELLED: "an operator took its detach for done",
+}
+_BESIDE = {
+    PLUGIN_LOST: "can't be mounted: its plugin has no healthy instance",
+    PLUGIN_BACK: "can be mounted again: its plugin is healthy",
+    RESTORED: "a backup was restored",
+}
+_LONGEST_VALUE = 60
+"""The most characters of a value in a text."""
+
+
+def change_words(change: Change) -> str:
+    """`updated: name "a" → "b", secrets changed`, `released by alloc a8198d79 (its allocation ended)`."""
+    if change.cause in _BESIDE:
+        return _BESIDE[change.cause]
+    if change.came:
+        return "registered"
+    if change.gone:
+        return "deregistered"
+    said = [claim_words(moved.allocation_id, moved.old, moved.new) for moved in change.claims[:SHOWN]]
+    if len(change.claims) > SHOWN:
+        said.append(f"{len(change.claims) - SHOWN} claims more")
+    moved = [one for one in change.fields if not (said and one.name in ("access_mode", "attachment_mode"))]
+    if moved:
+        said.append("updated: " + ", ".join(map(_field_words, moved)))
+    text = "; ".join(said) or "updated"
+    return f"{text} ({CAUSES[change.cause]})" if change.cause in CAUSES else text
+
+
+def _field_words(moved: FieldMoved) -> str:
+    known = shown(moved)
+    if known is None:
+        return f"{moved.name} changed"
+    old, new = (shortened(json.dumps(value, ensure_ascii=False), _LONGEST_VALUE) for value in known)
+    return f"{moved.name} {old} → {new}"
+
+
+def shown(moved: FieldMoved) -> tuple[Any, Any] | None:
+    """A field's values for a reader; None if they aren't stored or are secret."""
+    known = values(moved)
+    if known is None:
+        return None
+    if moved.name == "mount_options":
+        return _options(known[0]), _options(known[1])
+    return msgspec.to_builtins(known[0]), msgspec.to_builtins(known[1])
+
+
+def _options(value: Any) -> Any:
+    """Hides mount flags, which may contain credentials."""
+    return None if value is None else {"FSType": value.fs_type, "MountFlags": [REDACTED] if value.mount_flags else None}
+
+
+def who_words(who: Who | None) -> str:
+    """`token deploy (1b2c3d4e)`; "" while access control is off."""
+    if who is None:
+        return ""
+    if who.kind == CLUSTER:
+        return "the cluster itself"
+    if who.kind == ANYBODY:
+        return "somebody without a token"
+    if who.kind == TOKEN:
+        return f"token {who.name} ({who.id[:8]})" if who.name else f"token {who.id[:8]}"
+    return f"node {who.id[:8]}"

@@ -1,0 +1,316 @@
+"""The endpoints of volumes' histories: changes, their callers, and earlier states."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import AsyncIterator, Callable
+from datetime import UTC, datetime, timedelta
+from typing import Any, NamedTuple
+
+from msgspec import Struct
+
+from volstore.api.acl.views import go_time
+from volstore.api.common.filter_schemas import VOLUME
+from volstore.api.common.paging import Asked, Order, answer
+from volstore.api.common.views import View, encode
+from volstore.api.events.summaries import change_words, shown, who_words
+from volstore.api.volumes.views import nobody, volume_view
+from volstore.core.history.changes import NODE, RESTORED, TOKEN, Change
+from volstore.core.history.reading import Forgotten, as_of, changes_of, end_of, index_at, own_changes
+from volstore.core.model import Key
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.http.auth.caller import HttpCaller
+from volstore.http.auth.rights import EVERY, READ_VOLUME, Need, visible_namespaces
+from volstore.http.json.parameters import BLOCKING
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import printable
+from volstore.http.limits.slices import next_slice
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Absent, Question, Read
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import Topic, VolumeTopic
+
+LOOKED_AT = 20_000
+"""Volumes of other namespaces skipped before other tasks of the loop get a turn: some 5 ms of work."""
+_COST = 16
+"""The cost of reading a change, in skipped volumes."""
+CLOCKS = 60 * 10**9
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_NANOSECONDS = re.compile(r"[.,]\d{6}(\d{1,3})")
+MOST_CHANGES = 5_000
+"""The most changes in one answer about many volumes: some 20 ms of work."""
+
+
+class WhoView(View):
+    """`AccessorID` and `Name` of a token, or `NodeID` of a node that showed its secret."""
+
+    accessor_id: str
+    name: str
+    node_id: str
+
+
+class FieldView(View):
+    """Both values are null if they aren't stored: for secrets, and for very large changes."""
+
+    name: str
+    new: Any
+    old: Any
+
+
+class ChangeView(View):
+    """A change of a volume. `By` and `Summary` describe it in words."""
+
+    by: str
+    fields: list[FieldView]
+    id: str
+    index: int
+    namespace: str
+    summary: str
+    time: str
+    who: WhoView | None
+
+
+class VolumeChange(NamedTuple):
+    key: Key
+    change: Change
+
+
+def _view(entry: VolumeChange) -> ChangeView:
+    change, who = entry.change, entry.change.who
+    fields = []
+    for moved in change.fields:
+        old, new = shown(moved) or (None, None)
+        fields.append(FieldView(moved.name, new, old))
+    return ChangeView(
+        by=who_words(who),
+        fields=fields,
+        id=entry.key[1],
+        index=change.index,
+        namespace=entry.key[0],
+        summary=change_words(change),
+        time=go_time(change.date),
+        who=None
+        if who is None or who.kind not in (TOKEN, NODE)
+        else WhoView(who.id if who.kind == TOKEN else "", who.name, who.id if who.kind == NODE else ""),
+    )
+
+
+def _token(text: str) -> tuple[int, Key]:
+    index, _, key = text.partition(".")
+    namespace, _, id = key.partition(".")
+    if not (index.isascii() and index.isdigit()) or len(index) > 20:
+        raise ApiError(400, f'Invalid next_token: "{printable(text, 64)}"; give it back as it came')
+    return int(index), (namespace, id)
+
+
+_ORDER = Order(lambda entry: (entry.change.index, entry.key), lambda key: f"{key[0]}.{key[1][0]}.{key[1][1]}", _token)
+
+
+class Moment(Struct, frozen=True):
+    """An index, or a date in nanoseconds since 1970; the other is None."""
+
+    index: int | None
+    date: int | None
+
+    def before(self, change: Change) -> bool:
+        """Whether the moment is before the change."""
+        return change.index > self.index if self.index is not None else change.date > (self.date or 0)
+
+
+def moment(text: str, name: str) -> Moment:
+    """Parse an index or a time, with up to nanoseconds, as in the dates of changes. Raises ApiError 400."""
+    if text.isascii() and text.isdigit() and len(text) <= 18:
+        return Moment(int(text), None)
+    try:
+        date = datetime.fromisoformat(text)
+        if date.tzinfo is None:
+            raise ValueError
+        below = _NANOSECONDS.search(text)  # datetime drops nanoseconds
+        nanoseconds = int(below[1].ljust(3, "0")) if below else 0
+        return Moment(None, (date - _EPOCH) // timedelta(microseconds=1) * 1000 + nanoseconds)
+    except (ValueError, OverflowError):
+        raise ApiError(
+            400,
+            f'Invalid {name}: "{printable(text, 64)}"; write an index, or a time and its zone: 2026-01-31T14:05:00Z',
+        ) from None
+
+
+def past_moment(text: str) -> Moment:
+    """Parse `as_of`. Raises ApiError 400, also for a time to come. Clocks may differ by CLOCKS nanoseconds."""
+    parsed = moment(text, "as_of")
+    if parsed.date is not None and parsed.date > time.time_ns() + CLOCKS:
+        raise ApiError(400, f"Invalid as_of: {printable(text, 64)} is still to come")
+    return parsed
+
+
+def not_found(state: State, namespace: str, id: str) -> str:
+    """The error for an unknown volume. If it was there, the text says until when, and who removed it."""
+    last = end_of(state, namespace, id)
+    if last is None:
+        return "volume not found"
+    did = "it was there until a backup was restored" if last.cause == RESTORED else "it was deregistered"
+    by = f" by {words}" if (words := who_words(last.who)) else ""
+    return f"volume not found: {did} at {go_time(last.date)[:19]}Z{by} (index {last.index})"
+
+
+class ReadHistory(Struct, frozen=True):
+    namespace: str
+    id: str
+    since: Moment
+    want: Asked
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        volume = state.volume(self.namespace, self.id)
+        return VolumeTopic(self.namespace, self.id), "" if volume is None else volume.plugin_id
+
+    def moved_since(self, state: State, index: int) -> bool:
+        changes = changes_of(state, self.namespace, self.id)
+        return bool(changes) and changes[-1].index > index
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        key = self.namespace, self.id
+        changes = changes_of(state, *key)
+        if not changes and state.volume(*key) is None:
+            raise Absent("volume not found")
+        entries = [VolumeChange(key, change) for change in changes if self.since.before(change)]
+        return await answer(entries, self.want, _ORDER, _view, VOLUME)
+
+
+class ListHistory(Struct, frozen=True):
+    """All volumes' changes after a moment, oldest first."""
+
+    namespace: str
+    since: Moment
+    want: Asked
+    caller: HttpCaller
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return VolumeQuery(None if self.namespace == EVERY else self.namespace), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        registered = next(state.newest_volumes(), None)  # which may not be recorded
+        return state.recorder.table.newest > index or (registered is not None and registered.create_index > index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        visible = visible_namespaces(state, self.caller.rights(state).acl, READ_VOLUME)
+        want, start = self.want, _ORDER.read(self.want.token) if self.want.token else None
+        found: list[VolumeChange] = []
+        floor = 0
+        """With the newest first, no change before this index is on the page."""
+
+        def counts(change: Change) -> bool:
+            return change.index >= floor and self.since.before(change)
+
+        async for key, changes in self._changed(state, None if visible is None else frozenset(visible), counts):
+            entries = [VolumeChange(key, change) for change in changes if counts(change)]
+            if start is not None:
+                entries = [
+                    one for one in entries if _ORDER.key(one) == start or (_ORDER.key(one) < start) == want.reverse
+                ]
+            found += entries
+            if len(found) <= MOST_CHANGES:
+                continue
+            if not 0 < want.size <= MOST_CHANGES // 2:
+                raise ApiError(
+                    400,
+                    f"validation: more than {MOST_CHANGES} changes came since then: ask for pages (per_page, at most "
+                    f"{MOST_CHANGES // 2}), or for what came since index {changes[-1].index}",
+                )
+            found = sorted(found, key=_ORDER.key, reverse=want.reverse)[: want.size + 1]
+            if want.reverse:
+                floor = found[-1].change.index
+        found.sort(key=_ORDER.key)
+        return await answer(found, want, _ORDER, _view, VOLUME)
+
+    async def _changed(
+        self, state: State, visible: frozenset[str] | None, counts: Callable[[Change], bool]
+    ) -> AsyncIterator[tuple[Key, list[Change]]]:
+        """The volumes that changed since: first those with recorded changes, then those that were only registered.
+        Other requests run in between. Changes that arrive meanwhile are left out, so that a reader who continues from
+        the last change misses none.
+        """
+        newest, seen, looked = state.index, set[Key](), 0
+        registered = ((volume.namespace, volume.id) for volume in list(state.newest_volumes()))
+        for keys in (state.recorder.table.latest(), registered):
+            for key in keys:
+                looked += 1
+                if self.namespace in (EVERY, key[0]) and (visible is None or key[0] in visible) and key not in seen:
+                    changes = [change for change in own_changes(state, key) if change.index <= newest]
+                    looked += _COST * (1 + len(changes))
+                    if changes:
+                        if not counts(changes[-1]):
+                            break
+                        seen.add(key)
+                        yield key, changes
+                if looked >= LOOKED_AT:
+                    looked = 0
+                    await next_slice()
+
+
+class ReadPast(Struct, frozen=True):
+    """A volume at an earlier moment. Its allocations and its plugin's health at that time are unknown, so they aren't
+    shown."""
+
+    namespace: str
+    id: str
+    moment: Moment
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return VolumeTopic(self.namespace, self.id), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return True
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        index, date = self.moment.index, self.moment.date
+        if index is not None and index > state.index:
+            raise ApiError(400, f"Invalid as_of: index {index} is still to come; the newest is {state.index}")
+        try:
+            if index is None:
+                index = index_at(state, self.namespace, self.id, date or 0)
+            row = as_of(state, self.namespace, self.id, index)
+        except Forgotten as error:
+            raise ApiError(410, f"the volume isn't known as of then: {error}") from None
+        if row is None:
+            raise Absent("volume not found: it wasn't there then")
+        return Reply(json=Json(encode(volume_view(state, row, None, nobody))))
+
+
+def _asked(call: Call) -> Asked:
+    return Asked(call.query.per_page, call.query.text("next_token"), call.query.reverse)
+
+
+def _since(call: Call) -> Moment:
+    return moment(call.query.text("since") or "0", "since")
+
+
+def _read(call: Call) -> Question:
+    return ReadHistory(call.query.namespace, call.path_id("missing volume ID"), _since(call), _asked(call))
+
+
+def _list(call: Call) -> Question:
+    return ListHistory(call.query.namespace, _since(call), _asked(call), call.caller)
+
+
+_PAGES = ("since", "per_page", "next_token", "reverse")
+
+READ = Read(
+    name="readVolumeHistory",
+    need=Need(READ_VOLUME),
+    summary="A volume's history, also of a removed one",
+    answer=list[ChangeView],
+    parameters=("namespace", *_PAGES, *BLOCKING),
+    statuses=(404,),
+    ask=_read,
+)
+LIST = Read(
+    name="listVolumeHistory",
+    need=Need(READ_VOLUME),
+    summary="The changes of all volumes, in order",
+    answer=list[ChangeView],
+    parameters=("namespace", *_PAGES, *BLOCKING),
+    ask=_list,
+)

@@ -1,0 +1,494 @@
+"""The endpoints of host volumes.
+
+The node's agent makes a volume. A request waits for that as long as requests wait for a leader. If it takes longer, the
+answer says `pending`, and the agent goes on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+import uuid
+from collections.abc import Generator
+from dataclasses import replace as replaced
+from functools import lru_cache, partial
+from typing import Any, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from volstore.api.attachments.views import Body, HostVolumeBody, ReportedView
+from volstore.api.common.filters import shape_of
+from volstore.api.common.large_views import AT_ONCE_BYTES, Render, encoded, stubs, weight
+from volstore.api.common.paging import Asked, Order, answer, wanted
+from volstore.api.common.schemas import CAPABILITY, IDENTIFIER, NAME, TEXT_MAP
+from volstore.api.common.views import IndexView, encode
+from volstore.api.host_volumes.views import (
+    HostVolumePutView,
+    HostVolumeView,
+    host_volume_item,
+    host_volume_view,
+    visible_users,
+)
+from volstore.core.acl.callers import HOST_VOLUME_CREATE, HOST_VOLUME_READ, HOST_VOLUME_REGISTER, Rights
+from volstore.core.commands import Command
+from volstore.core.host_volumes.apply import refusal_anywhere
+from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
+from volstore.core.host_volumes.placement import MOST_CONSTRAINTS, constraint_flaw, place
+from volstore.core.host_volumes.rows import DEFAULT_PLUGIN, Constraint, HostVolume
+from volstore.core.log_format import Outcome
+from volstore.core.model import Capability
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.wording import for_people
+from volstore.formats.filter.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW, BadPattern, compile_pattern
+from volstore.http.auth.caller import Denied, HttpCaller
+from volstore.http.auth.rights import EVERY, allows_somewhere
+from volstore.http.json.names import REQUESTS
+from volstore.http.json.parameters import BLOCKING
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import Boolean, FlatOrWrapped, Integer, ListOf, Misshapen, Object, Text, printable
+from volstore.http.limits.slices import next_slice
+from volstore.http.limits.turns import SLICE
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Absent, Question, Read, Write
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import HostVolumesTopic, HostVolumeTopic, Topic
+
+# Reads bodies with a host volume: `{"Volume": {…}}`, as Nomad's client sends them.
+
+
+_PATH = Text(longest=1024, one_line=True)
+CONSTRAINT: Object[Constraint] = Object(
+    Constraint,
+    {"LTarget": ("left", NAME), "RTarget": ("right", NAME), "Operand": ("operand", NAME)},
+)
+_CONSTRAINTS = ListOf(CONSTRAINT, most=MOST_CONSTRAINTS)
+_CAPABILITIES: ListOf[Capability] = ListOf(CAPABILITY, most=64)
+
+
+def _volume(override: bool = False, **members: Any) -> HostVolume:
+    if override:
+        raise Misshapen("PolicyOverride: volstore has no Sentinel policies that could be overridden")
+    plugin_id = members.pop("plugin_id", "") or DEFAULT_PLUGIN
+    return HostVolume(**{"id": "", "namespace": "", "node_pool": "", "plugin_id": plugin_id, **members})
+
+
+class _VolumeKind(Object[HostVolume]):
+    """A volume; null is none."""
+
+    __slots__ = ()
+
+    def read(self, value: object) -> HostVolume:
+        if value is None:
+            raise Misshapen("missing volume definition")
+        return Object.read(self, value)
+
+
+HOST_VOLUME_BODY = _VolumeKind(
+    _volume,
+    {
+        "ID": ("id", IDENTIFIER),
+        "Namespace": ("namespace", NAME),
+        "Name": ("name", IDENTIFIER),
+        "PluginID": ("plugin_id", IDENTIFIER),
+        "NodePool": ("node_pool", IDENTIFIER),
+        "NodeID": ("node_id", IDENTIFIER),
+        "Constraints": ("constraints", _CONSTRAINTS),
+        "RequestedCapacityMinBytes": ("capacity_min", Integer()),
+        "RequestedCapacityMaxBytes": ("capacity_max", Integer()),
+        "CapacityBytes": ("capacity", Integer()),
+        "RequestedCapabilities": ("capabilities", _CAPABILITIES),
+        "Parameters": ("parameters", TEXT_MAP),
+        "HostPath": ("path", _PATH),
+        "PolicyOverride": ("override", Boolean()),
+    },
+    passed=(
+        "Allocations",
+        "CreateIndex",
+        "CreateTime",
+        "ModifyIndex",
+        "ModifyTime",
+        "State",
+        *REQUESTS,
+    ),
+)
+BODY = FlatOrWrapped("Volume", HOST_VOLUME_BODY)
+
+
+def read_host_volume(body: bytes) -> HostVolume:
+    """Raises ApiError 400, also for constraints that can't be judged."""
+    volume = read_json(body, BODY)
+    patterns = sum(constraint.operand == "regexp" for constraint in volume.constraints)
+    if patterns > MOST_PATTERNS:
+        raise ApiError(400, f"validation: {patterns} constraints have the operand regexp, at most {MOST_PATTERNS} may")
+    for constraint in volume.constraints:
+        flaw = constraint_flaw(constraint)
+        if not flaw and constraint.operand == "regexp" and not constraint.right.startswith("${"):
+            try:
+                compile_pattern(constraint.right)
+            except BadPattern as error:
+                flaw = f"invalid constraint: {error}"
+        if flaw:
+            raise ApiError(400, f"validation: volume validation failed: {flaw}")
+    return volume
+
+
+_compiled = lru_cache(64)(compile_pattern)
+_MOST_STEPS = MOST_STEPS_OF_ROW // MOST_PATTERNS
+
+
+def found_in(pattern: str, text: str) -> bool:
+    """Whether a node's value matches. An invalid pattern, which may come from a node, matches nothing, and none matches
+    a value that is too long for it."""
+    try:
+        compiled = _compiled(pattern)
+    except BadPattern:
+        return False
+    value = text.encode()
+    return compiled.steps(value) <= _MOST_STEPS and compiled.search(value)
+
+
+# The endpoints of host volumes.
+
+
+T = TypeVar("T")
+MISSING = "missing volume ID"
+_LONGEST = 4096
+"""The most bytes of a path or an error reported by an agent."""
+_REPORT = Body(HostVolumeBody)
+
+
+def by_namespace_and_id() -> Order:
+    """Tokens are `NAMESPACE.ID`; a namespace has no dot in its name."""
+    return Order(
+        lambda row: (row.namespace, row.id),
+        lambda key: f"{key[0]}.{key[1]}",
+        lambda text: text.partition(".")[::2],
+        sort=True,
+    )
+
+
+_ORDER = by_namespace_and_id()
+
+
+class ListHostVolumes(Struct, frozen=True):
+    """Lists host volumes of the namespaces in which the caller may read them. Without any, the list is empty, as in
+    Nomad. `node_id` and `node_pool` are exact; `prefix` is a prefix of the ID or the name, `plugin_id` one of the
+    plugin's ID.
+    """
+
+    namespace: str
+    prefix: str
+    node_id: str
+    node_pool: str
+    plugin_id: str
+    want: Asked
+    caller: HttpCaller
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return HostVolumesTopic(), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.host_volumes.list_moved_since(index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        acl = self.caller.rights(state).acl
+
+        def is_listed(volume: HostVolume) -> bool:
+            return (
+                self.namespace in (EVERY, volume.namespace)
+                and self.node_id in ("", volume.node_id)
+                and self.node_pool in ("", volume.node_pool)
+                and volume.plugin_id.startswith(self.plugin_id)
+                and (volume.id.startswith(self.prefix) or volume.name.startswith(self.prefix))
+                and acl.allows(HOST_VOLUME_READ, volume.namespace)
+            )
+
+        seen = host_volume_view
+        return await answer(
+            state.host_volumes.volumes, self.want, _ORDER, host_volume_item, HOST_VOLUME, seen, only=is_listed
+        )
+
+
+class ReadHostVolume(Struct, frozen=True):
+    """`namespace`: if given, the volume must be in it. The ID alone is enough otherwise."""
+
+    id: str
+    namespace: str
+    call: Call
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return HostVolumeTopic(self.id), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.host_volumes.moved_since(self.id, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        volume = state.host_volumes.get(self.id)
+        if volume is None or self.namespace not in ("", EVERY, volume.namespace):
+            raise Absent("volume not found")
+
+        def begin() -> Render:
+            shown = visible_users(state, self.call.caller.rights(state), volume)
+            return lambda: encoded(host_volume_view(volume), allocations=stubs(shown))
+
+        return await self.call.large_reply(state, HostVolumeTopic(self.id), begin)
+
+
+HOST_VOLUME = shape_of(HostVolumeView, "structs.HostVolume")
+
+
+def list_host_volumes(call: Call) -> Question:
+    """Of `/v1/volumes?type=host`."""
+    query = call.query
+    return ListHostVolumes(
+        query.namespace,
+        query.text("prefix"),
+        query.text("node_id"),
+        query.text("node_pool"),
+        query.text("plugin_id"),
+        wanted(query, HOST_VOLUME),
+        call.caller,
+    )
+
+
+def _read(call: Call) -> Question:
+    namespace = call.query.namespace if call.query.given("namespace") else ""
+    return ReadHostVolume(call.path_id(MISSING), namespace, call)
+
+
+# Making and changing.
+
+
+def _create(call: Call) -> Command:
+    volume = read_host_volume(call.body)
+    if volume.path:
+        raise ApiError(
+            400,
+            "validation: HostPath: its node says where a new volume is; to register one that is there, "
+            "use /v1/volume/host/register",
+        )
+    return _put(call, volume)
+
+
+def _register(call: Call) -> Command:
+    volume = read_host_volume(call.body)
+    if not volume.node_id:
+        raise ApiError(400, "validation: cannot register volume: node ID is required")
+    if not volume.path:
+        raise ApiError(400, "validation: cannot register volume: host path is required")
+    return _put(call, replace(volume, registered=True))
+
+
+def _put(call: Call, volume: HostVolume) -> Command:
+    """The body's namespace takes precedence. A volume without an ID is a new one."""
+    new = not volume.id
+    named = replace(
+        volume,
+        id=str(uuid.uuid4()) if new else volume.id.lower(),
+        namespace=volume.namespace or call.query.namespace,
+    )
+    return PutHostVolume(named, update=not new)
+
+
+async def _placed(call: Call, command: Command) -> Command:
+    """A new volume on the node that fits. Raises ApiError."""
+    state = call.service.registry.state
+    if not isinstance(command, PutHostVolume) or command.update or command.volume.registered:
+        return command
+    if refusal_anywhere(state, command.volume) is not None:
+        return command  # `apply` reports all errors
+    found = await _result(place(state, command.volume, found_in))
+    if isinstance(found, str):
+        return replaced_node(command, found)
+    raise ApiError(found.status, for_people(state, found.text) if found.status == 409 else found.text)
+
+
+async def _result(steps: Generator[None, None, T]) -> T:
+    """Run the steps to their result, with turns for other tasks in between."""
+    until = time.perf_counter() + SLICE
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        if time.perf_counter() > until:
+            await next_slice()
+            until = time.perf_counter() + SLICE
+
+
+def replaced_node(command: PutHostVolume, node_id: str) -> PutHostVolume:
+    return replace(command, volume=replace(command.volume, node_id=node_id))
+
+
+def _made(state: State, command: Command, outcome: Outcome) -> HostVolume | None:
+    """The new volume. A repeated request with an Idempotency-Key gets that of the first one."""
+    assert isinstance(command, PutHostVolume)
+    return state.host_volumes.get(command.volume.id) or next(
+        (row for row in state.host_volumes.volumes if row.create_index == outcome.index), None
+    )
+
+
+async def _until_made(call: Call, command: Command, outcome: Outcome) -> None:
+    """Wait until the volume is made. Raises ApiError if the node fails; a new volume is then removed."""
+    registry = call.service.registry
+    until = asyncio.get_running_loop().time() + call.service.settings.deadline
+    while (row := _made(registry.state, command, outcome)) is not None and row.todo and not _late(until):
+        await registry.watch.wait(HostVolumeTopic(row.id), until)
+    if row is not None and row.error:
+        if not row.path:
+            await registry.submit(DeleteHostVolume(row.id, True, row.modify_index), until + 1)
+        node = for_people(registry.state, f"node {row.node_id}")
+        raise ApiError(409, f"could not create volume {printable(row.name)} on {node}: {row.error}")
+
+
+def _late(until: float) -> bool:
+    return asyncio.get_running_loop().time() >= until
+
+
+def _answered(call: Call, command: Command, outcome: Outcome) -> Json:
+    state = call.service.registry.state
+    row = _made(state, command, outcome)
+    if row is None:
+        raise ApiError(404, "volume not found: somebody else has removed it meanwhile")
+    try:
+        shown, warnings = visible_users(state, call.caller.rights(state), row), ""
+    except Denied:
+        shown, warnings = [], ""
+    if weight(state, (one.id for one in shown)) > AT_ONCE_BYTES:
+        shown, warnings = [], "this answer has no room for the volume's allocations: a read shows them"
+    return Json(encode(HostVolumePutView(index=outcome.index, volume=host_volume_view(row, shown), warnings=warnings)))
+
+
+# Removing.
+
+
+def _delete(call: Call) -> Command:
+    text = call.query.text("force")
+    if text not in ("", "true", "false", "1", "0"):
+        raise ApiError(400, "invalid force value")
+    return DeleteHostVolume(call.path_id("missing volume ID to delete"), text in ("true", "1"))
+
+
+async def _in_its_namespace(call: Call, command: Command) -> Command:
+    """Raises ApiError 404 if the request names another namespace than the volume's."""
+    assert isinstance(command, DeleteHostVolume)
+    volume = call.service.registry.state.host_volumes.get(command.id)
+    if volume is not None and call.query.given("namespace") and call.query.namespace not in (EVERY, volume.namespace):
+        raise ApiError(404, f"no such volume: {printable(command.id)}")
+    return command
+
+
+async def _until_removed(call: Call, command: Command, outcome: Outcome) -> None:
+    """Wait until the volume is removed. Raises ApiError if the node fails; its agent keeps trying."""
+    assert isinstance(command, DeleteHostVolume)
+    registry = call.service.registry
+    until = asyncio.get_running_loop().time() + call.service.settings.deadline
+    while (row := registry.state.host_volumes.get(command.id)) is not None and not row.error and not _late(until):
+        await registry.watch.wait(HostVolumeTopic(row.id), until)
+    if row is not None and row.error:
+        node = for_people(registry.state, f"node {row.node_id}")
+        raise ApiError(
+            409,
+            f"could not delete volume {printable(row.name)} on {node}: {row.error}; its agent goes on "
+            "trying; force=true forgets the volume and leaves what is there",
+        )
+
+
+def _index(call: Call, command: Command, outcome: Outcome) -> Json:
+    """Go's client treats an empty answer as an error."""
+    return Json(encode(IndexView(index=outcome.index)))
+
+
+# The outcome that a node's agent reports.
+
+
+def _report(call: Call) -> Command:
+    body = _REPORT.of(call.body)
+    if len(body.path.encode(errors="surrogatepass")) > _LONGEST:
+        raise ApiError(400, f"validation: Path has more than {_LONGEST} bytes")
+    return ReportHostVolume(
+        call.path_id("missing node ID"), body.id, body.path, body.capacity_bytes, body.removed, body.error[:_LONGEST]
+    )
+
+
+def _reported(call: Call, command: Command, outcome: Outcome) -> Json:
+    return Json(encode(ReportedView(index=outcome.index)))
+
+
+# Rights.
+
+
+def _may_read(call: Call, state: State, rights: Rights) -> bool:
+    """Checks the right in the volume's own namespace; for an unknown volume, in any."""
+    volume = state.host_volumes.get(call.ids[0])
+    namespace = EVERY if volume is None else volume.namespace
+    return allows_somewhere(state, rights.acl, (HOST_VOLUME_READ,), namespace)
+
+
+def _anywhere(capability: str, call: Call, state: State, rights: Rights) -> bool:
+    """The namespace is in the body, so first check for the right in any."""
+    return allows_somewhere(state, rights.acl, (capability,), EVERY)
+
+
+def _some_node(call: Call, state: State, rights: Rights) -> bool:
+    return bool(rights.node_secret_hash)
+
+
+READ = Read(
+    name="readHostVolume",
+    need=_may_read,
+    summary="Read one host volume",
+    answer=HostVolumeView,
+    parameters=("namespace", *BLOCKING),
+    statuses=(404,),
+    ask=_read,
+)
+CREATE = Write(
+    name="createHostVolume",
+    before_body=partial(_anywhere, HOST_VOLUME_CREATE),
+    summary="Create a host volume on a node, or change one",
+    answer=HostVolumePutView,
+    statuses=(404,),
+    body=BODY,
+    command=_create,
+    complete=_placed,
+    settled=_until_made,
+    render=_answered,
+)
+REGISTER = Write(
+    name="registerHostVolume",
+    before_body=partial(_anywhere, HOST_VOLUME_REGISTER),
+    summary="Register a host volume that is on its node already",
+    answer=HostVolumePutView,
+    statuses=(404,),
+    body=BODY,
+    command=_register,
+    render=_answered,
+)
+DELETE = Write(
+    name="deleteHostVolume",
+    summary="Delete a host volume",
+    answer=IndexView,
+    parameters=("force",),
+    statuses=(404,),
+    command=_delete,
+    complete=_in_its_namespace,
+    settled=_until_removed,
+    render=_index,
+)
+DELETE_SO = replaced(DELETE, name="deleteHostVolumeSo")
+"""The same by a longer path, which some clients use."""
+REPORT = Write(
+    name="reportHostVolume",
+    before_body=_some_node,
+    summary="Report a node's result for one of its host volumes",
+    answer=ReportedView,
+    statuses=(404,),
+    body=_REPORT,
+    command=_report,
+    render=_reported,
+)

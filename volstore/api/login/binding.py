@@ -1,0 +1,183 @@
+"""Evaluates binding rules: maps verified claims to names, and finds roles and policies by selectors."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import structlog
+from msgspec import Struct
+
+from volstore.core.acl.apply import LONGEST_TOKEN_NAME
+from volstore.core.acl.methods import BIND_MANAGEMENT, BIND_ROLE
+from volstore.core.acl.rows import AuthMethod, BindingRule
+from volstore.core.acl.tables import Access
+from volstore.formats.filter import EvaluationError, Predicate, SyntaxFault, compile_filter
+from volstore.formats.filter.schema import STRING, Record, Sequence, Table
+from volstore.http.json.schema import printable
+
+DEFAULT_NAME = "${auth_method_type}-${auth_method_name}"
+_STEP = re.compile(r"\$\{([^{}]*)\}")
+_OF_METHOD = ("auth_method_type", "auth_method_name")
+
+_log = structlog.get_logger("volstore.login")
+
+
+@dataclass(frozen=True, slots=True)
+class Known:
+    """The mapped claims, as selectors see them."""
+
+    value: dict[str, str] = field(default_factory=dict)
+    list: dict[str, tuple[str, ...]] = field(default_factory=dict)
+
+
+SHAPE = Record(
+    {"value": (Table(STRING), lambda known: known.value), "list": (Table(Sequence(STRING)), lambda known: known.list)},
+    "structs.ACLClaims",
+)
+
+
+class Bound(Struct, frozen=True):
+    """The result of the binding rules. `rules`: the matching ones, with their ModifyIndexes; `roles` are IDs."""
+
+    rules: tuple[tuple[str, int], ...] = ()
+    policies: tuple[str, ...] = ()
+    roles: tuple[str, ...] = ()
+    management: bool = False
+
+
+def known_of(method: AuthMethod, claims: Mapping[str, Any]) -> Known:
+    """Map the claims. Missing ones and those of a wrong type are left out."""
+    values = {name: _text(_claim(claims, claim)) for claim, name in method.config.claims.items()}
+    lists = {name: _texts(_claim(claims, claim)) for claim, name in method.config.list_claims.items()}
+    return Known(
+        {name: value for name, value in values.items() if value is not None},
+        {name: texts for name, texts in lists.items() if texts is not None},
+    )
+
+
+def _claim(claims: Mapping[str, Any], name: str) -> Any:
+    """A claim by its name, or by a JSON pointer (RFC 6901)."""
+    if not name.startswith("/"):
+        return claims.get(name)
+    found: Any = claims
+    for step in name[1:].split("/"):
+        if isinstance(found, Mapping):
+            found = found.get(step.replace("~1", "/").replace("~0", "~"))
+        elif isinstance(found, list) and re.fullmatch("0|[1-9][0-9]{0,8}", step) and int(step) < len(found):
+            found = found[int(step)]
+        else:
+            return None
+    return found
+
+
+def _text(value: Any) -> str | None:
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    return str(value) if isinstance(value, str | int | float) else None
+
+
+def _texts(value: Any) -> tuple[str, ...] | None:
+    listed = value if isinstance(value, list) else [value]
+    texts = tuple(text for text in map(_text, listed) if text is not None)
+    return texts if texts or isinstance(value, list) else None
+
+
+class _Any(dict[str, Any]):
+    """A value that has every field, to check selectors."""
+
+    def __init__(self, value: object) -> None:
+        super().__init__()
+        self._value = value
+
+    def __contains__(self, name: object) -> bool:
+        return True
+
+    def __getitem__(self, name: str) -> Any:
+        return self._value
+
+    def get(self, name: str, default: object = None) -> Any:
+        return self._value
+
+
+def check_selector(text: str) -> None:
+    """Raises ValueError for a selector that can't be evaluated for any claims."""
+    predicate = selector(text)
+    if predicate is not None:
+        try:
+            predicate.begin()(Known(_Any("x"), _Any(("x",))))
+        except EvaluationError as error:
+            raise ValueError(f"Selector: {error}") from None
+
+
+def selector(text: str) -> Predicate | None:
+    """Compile a selector; None for an empty one, which matches everybody. Raises ValueError."""
+    if not text:
+        return None
+    try:
+        return compile_filter(text, SHAPE)
+    except SyntaxFault as fault:
+        raise ValueError(f"Selector: {fault}") from None
+
+
+def check_template(text: str, *, of_method: bool = False) -> None:
+    """`of_method`: also allow the names of the auth method. Raises ValueError for an unknown `${…}`."""
+    for name in _STEP.findall(text):
+        if not (name.startswith("value.") or (of_method and name in _OF_METHOD)):
+            raise ValueError(f"${{{printable(name, 64)}}} means nothing here; write ${{value.NAME}}")
+    if "${" in _STEP.sub("", text):
+        raise ValueError("a ${ has no end")
+
+
+def filled(template: str, known: Known, method: AuthMethod | None = None) -> str | None:
+    """Fill in the template's values, unchanged; None if one is missing."""
+    names = {f"value.{name}": value for name, value in known.value.items()}
+    if method is not None:
+        names |= {"auth_method_type": method.type, "auth_method_name": method.name}
+    if any(name not in names for name in _STEP.findall(template)):
+        return None
+    return _STEP.sub(lambda found: names[found[1]], template)
+
+
+def token_name(method: AuthMethod, known: Known) -> str:
+    name = printable(filled(method.name_format or DEFAULT_NAME, known, method) or method.name, LONGEST_TOKEN_NAME)
+    return name.encode()[:LONGEST_TOKEN_NAME].decode(errors="ignore")
+
+
+def bind(access: Access, method: AuthMethod, known: Known) -> Bound:
+    """The combined result of all rules of the method that match `known`. Missing roles and policies are left out."""
+    rules, policies, roles, management = [], [], [], False
+    for rule in sorted((rule for rule in access.rules if rule.method == method.name), key=lambda rule: rule.id):
+        name = filled(rule.bind_name, known)
+        if name is None or not _takes(rule, known):
+            continue
+        if rule.bind_type == BIND_MANAGEMENT:
+            management = True
+        elif rule.bind_type == BIND_ROLE:
+            role = access.role_named(name)
+            if role is None:
+                continue
+            roles.append(role.id)
+        elif name in access.policies.rows:
+            policies.append(name)
+        else:
+            continue
+        rules.append((rule.id, rule.modify_index))
+    if management:
+        return Bound(tuple(rules), management=True)
+    return Bound(tuple(rules), tuple(dict.fromkeys(policies)), tuple(dict.fromkeys(roles)))
+
+
+def _takes(rule: BindingRule, known: Known) -> bool:
+    """Whether the rule's selector matches. If it can't be evaluated, it doesn't."""
+    try:
+        predicate = selector(rule.selector)
+        if predicate is None:
+            return True
+        test: Callable[[Any], bool] = predicate.begin()
+        return test(known)
+    except (ValueError, EvaluationError) as error:
+        _log.warning("binding_rule_undecided", rule=rule.id, reason=str(error))
+        return False

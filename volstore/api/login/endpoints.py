@@ -1,0 +1,242 @@
+"""Logins: exchange a signed token, or a browser's login at an identity provider, for a token of this cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+import uuid
+from collections.abc import Mapping
+from importlib import import_module
+from typing import Any
+
+import msgspec
+import structlog
+
+from volstore.api.acl.bodies import LINE
+from volstore.api.acl.tokens import draw
+from volstore.api.acl.views import AclTokenView, token_view
+from volstore.api.common.views import View, encode
+from volstore.api.login.binding import bind, known_of, token_name
+from volstore.api.login.provider import ProviderError
+from volstore.core.acl.commands import LogIn
+from volstore.core.acl.methods import JWT, OIDC
+from volstore.core.acl.rows import AuthMethod
+from volstore.core.named import named_in
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.caller import hash_secret
+from volstore.http.auth.rights import must_be_on, nothing
+from volstore.http.json.names import REQUESTS
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import Object, Text, printable
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Operation
+
+LONGEST_SUBJECT = 512
+SHARES = 64
+"""The groups into which the tokens of one subject's programs are divided. In each, a further token replaces the oldest:
+all jobs of a CI system may have the same subject, and none may end the tokens of those that still run."""
+_LONG = Text(longest=64 * 1024, one_line=True)
+
+_log = structlog.get_logger("volstore.login")
+
+
+class LoginBody(msgspec.Struct, frozen=True):
+    method: str = ""
+    token: str = ""
+
+    def __repr__(self) -> str:
+        return f"LoginBody({self.method})"
+
+
+_LOGIN: Object[LoginBody] = Object(
+    LoginBody, {"AuthMethodName": ("method", LINE), "LoginToken": ("token", _LONG)}, passed=REQUESTS
+)
+
+
+class OidcBody(msgspec.Struct, frozen=True):
+    """The body of both steps. In the first, state and code are empty."""
+
+    method: str = ""
+    redirect_uri: str = ""
+    nonce: str = ""
+    state: str = ""
+    code: str = ""
+    issuer: str = ""
+
+    def __repr__(self) -> str:
+        return f"OidcBody({self.method})"
+
+
+_FIRST = {
+    "AuthMethodName": ("method", LINE),
+    "RedirectURI": ("redirect_uri", LINE),
+    "ClientNonce": ("nonce", LINE),
+}
+_ADDRESS: Object[OidcBody] = Object(OidcBody, _FIRST, passed=REQUESTS)
+_COMPLETE: Object[OidcBody] = Object(
+    OidcBody, {**_FIRST, "State": ("state", LINE), "Code": ("code", _LONG), "Iss": ("issuer", LINE)}, passed=REQUESTS
+)
+
+
+class AddressView(View):
+    auth_url: str = msgspec.field(name="AuthURL")
+
+
+async def _ready_to_verify(call: Call) -> None:
+    """Load the modules that logins need, in a thread. A server without logins never needs them, and loading them in the
+    loop would block it for 80 ms at the first login. In a crowd, also wait for a turn: signatures are costly."""
+    await asyncio.to_thread(import_module, "volstore.api.login.oidc")
+    if call.is_in_a_crowd():
+        await call.turn()
+
+
+async def _login(call: Call) -> Reply:
+    must_be_on(call)
+    body = read_json(call.body, _LOGIN)
+    method = await _method(call, body.method, JWT)
+    await _ready_to_verify(call)
+    from volstore.api.login.signed import Unverified, verified
+
+    try:
+        claims = await verified(body.token, method.config, call.service.settings.providers, time.time_ns())
+    except (Unverified, ProviderError) as error:
+        raise _unverified(call, method, error) from None
+    return await _token_for(call, method, claims, f"\n{hash_secret(body.token)[0] % SHARES}")
+
+
+async def _begin(call: Call) -> Reply:
+    must_be_on(call)
+    body = read_json(call.body, _ADDRESS)
+    method = await _method(call, body.method, OIDC)
+    if not body.nonce:
+        raise ApiError(400, "missing client nonce")
+    await _ready_to_verify(call)
+    from volstore.api.login.oidc import address
+    from volstore.api.login.signed import Unverified
+
+    try:
+        url = await address(method, body.redirect_uri, body.nonce, call.service.settings.providers, time.time_ns())
+    except Unverified as error:
+        raise ApiError(400, f"unauthorized redirect_uri: {error}") from None
+    except ProviderError as error:
+        raise _unverified(call, method, error) from None
+    return Reply(json=Json(encode(AddressView(url))))
+
+
+async def _complete(call: Call) -> Reply:
+    must_be_on(call)
+    body = read_json(call.body, _COMPLETE)
+    method = await _method(call, body.method, OIDC)
+    await _ready_to_verify(call)
+    from volstore.api.login.oidc import claims_for
+    from volstore.api.login.signed import Unverified
+
+    try:
+        claims = await claims_for(
+            method,
+            body.code,
+            body.state,
+            body.redirect_uri,
+            body.nonce,
+            body.issuer,
+            call.service.settings.providers,
+            time.time_ns(),
+        )
+    except (Unverified, ProviderError) as error:
+        raise _unverified(call, method, error) from None
+    return await _token_for(call, method, claims)
+
+
+async def _method(call: Call, name: str, kind: str) -> AuthMethod:
+    """Looks after a barrier: the method, its rules or their roles may just have been made through another node."""
+    registry = call.service.registry
+    await registry.barrier(stale=False, deadline=_deadline(call))
+    method = registry.state.access.methods.get(name)
+    if method is None:
+        raise ApiError(400, f'auth-method "{printable(name, 128)}" not found')
+    if method.type != kind:
+        raise ApiError(400, f'auth-method "{method.name}" is of type {method.type}, not {kind}')
+    return method
+
+
+def _unverified(call: Call, method: AuthMethod, error: Exception) -> ApiError:
+    call.warn("login_refused", method=method.name, reason=str(error))
+    return ApiError(401, f"unable to validate provided token: {error}")
+
+
+def _deadline(call: Call) -> float:
+    return asyncio.get_running_loop().time() + call.service.settings.deadline
+
+
+async def _token_for(call: Call, method: AuthMethod, claims: Mapping[str, Any], share: str = "") -> Reply:
+    """Make a new token with the rights from the binding rules. `share`: the subject's group of tokens (SHARES). Raises
+    ApiError."""
+    registry = call.service.registry
+    known = known_of(method, claims)
+    bound = bind(registry.state.access, method, known)
+    # A subject's new token replaces its oldest. If the claims have no subject, use the mapped claims to tell users
+    # apart.
+    named = claims.get("sub") or " ".join(f"{name}={value}" for name, value in sorted(known.value.items()))
+    subject = printable(str(named), LONGEST_SUBJECT)
+    if method.config.verbose:
+        _log.info("login_claims", method=method.name, subject=subject, value=known.value, list=known.list)
+    if not bound.rules:
+        call.warn("login_unbound", method=method.name, subject=subject)
+        raise ApiError(400, "no role or policy bindings matched")
+    command = LogIn(
+        method=method.name,
+        method_index=method.modify_index,
+        rules=bound.rules,
+        subject=subject + share,
+        accessor_id=str(uuid.uuid4()),
+        secret_hash=draw(call),
+        name=token_name(method, known),
+        policies=bound.policies,
+        roles=bound.roles,
+        management=bound.management,
+    )
+    call.audited.concerns(named_in(command))
+    await call.audited.attempted()
+    outcome = await registry.submit(command, _deadline(call))
+    if outcome.status != 200:
+        raise ApiError(outcome.status, outcome.text)
+    access = registry.state.access
+    token = access.token(command.accessor_id)
+    if token is None:
+        raise ApiError(404, "ACL token not found: it was removed meanwhile")
+    _log.info("logged_in", method=method.name, subject=subject, accessor_id=token.accessor_id)
+    body = Json(encode(token_view(access, token, call.drawn[0])))
+    return Reply(json=body, headers={"X-Nomad-Index": str(outcome.index)})
+
+
+LOGIN = Operation(
+    name="login",
+    need=nothing,
+    summary="Log in with a token that somebody else signed (JWT)",
+    answer=AclTokenView,
+    statuses=(401, 404, 409, 503),
+    body=_LOGIN,
+    reply=_login,
+    quiet=True,
+)
+BEGIN = Operation(
+    name="beginOidcLogin",
+    need=nothing,
+    summary="Where a browser logs in",
+    answer=AddressView,
+    statuses=(401, 503),
+    body=_ADDRESS,
+    reply=_begin,
+    quiet=True,
+)
+COMPLETE = Operation(
+    name="completeOidcLogin",
+    need=nothing,
+    summary="Complete a login with the code from the browser",
+    answer=AclTokenView,
+    statuses=(401, 404, 409, 503),
+    body=_COMPLETE,
+    reply=_complete,
+    quiet=True,
+)

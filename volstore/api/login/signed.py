@@ -1,0 +1,153 @@
+"""Verifies signed tokens (JWT): signature, issuer, audience and times.
+
+joserfc checks signatures. Only algorithms with public keys are allowed, regardless of the token's header: otherwise a
+public key could be used as a shared secret, or "none" as an algorithm.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from joserfc import jwk, jws, jwt
+from joserfc.errors import JoseError, MissingCritHeaderError, SecurityWarning, UnsupportedHeaderError
+
+from volstore.api.login.provider import AGAIN_AFTER, ProviderError, Providers
+from volstore.core.acl.rows import MethodConfig
+
+ALGORITHMS = ("RS256", "RS384", "RS512", "ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "EdDSA")
+DEFAULT_ALGORITHMS = ("RS256",)
+LONGEST = 64 * 1024
+"""The most characters of a token."""
+MOST_KEYS = 64
+"""The most keys of a provider tried for a token that names none."""
+CLOCK_LEEWAY = 60 * 10**9
+"""The allowed difference between clocks in nanoseconds, if ClockSkewLeeway isn't set."""
+
+Claims = dict[str, Any]
+
+
+class Unverified(Exception):
+    """The token is invalid; the text says why."""
+
+
+def _registry(algorithms: Iterable[str]) -> Any:
+    """Unknown fields of a header are ignored unless `crit` names them (RFC 7515 §4). A header may hold certificates."""
+    registry = jws.JWSRegistry(algorithms=list(algorithms), strict_check_header=False)
+    registry.max_header_length = registry.max_payload_length = registry.max_signature_length = LONGEST
+    return registry
+
+
+def public_key(pem: str) -> Any:
+    """Raises ValueError."""
+    for kind in ("RSA", "EC", "OKP"):
+        try:
+            key = jwk.import_key(pem, kind)
+        except (JoseError, ValueError, TypeError):
+            continue
+        if key.is_private:
+            raise ValueError("this is a private key: give its public key")
+        return key
+    raise ValueError("this is no public key in PEM form (RSA, EC or Ed25519)")
+
+
+async def verified(token: str, config: MethodConfig, providers: Providers, now: int) -> Claims:
+    """Verify a token for an auth method. Returns its claims. `now`: nanoseconds since 1970. Raises Unverified, and
+    ProviderError if the keys can't be fetched."""
+    issuer = ""
+    if config.public_keys:
+        claims = _signed(token, [public_key(pem) for pem in config.public_keys], config)
+    else:
+        url, ca = config.jwks_url, config.jwks_ca
+        if not url:
+            ca = "\n".join(config.discovery_ca)
+            found = await providers.discover(config.discovery_url, ca)
+            url, issuer = str(found.get("jwks_uri", "")), str(found["issuer"])
+        claims = await signed_by_provider(token, url, ca, config, providers)
+    check(claims, config, issuer, config.audiences, now)
+    return claims
+
+
+async def signed_by_provider(token: str, url: str, ca: str, config: MethodConfig, providers: Providers) -> Claims:
+    """Verify the signature with the provider's present keys. Fetches them again for an unknown key. Raises as
+    `verified` does."""
+    try:
+        return _signed(token, _keys(await providers.document(url, ca)), config)
+    except Unverified:
+        return _signed(token, _keys(await providers.document(url, ca, no_older_than=AGAIN_AFTER)), config)
+
+
+def _keys(document: Mapping[str, Any]) -> list[Any]:
+    """The keys of a key set (RFC 7517 §5) that can verify signatures."""
+    found = []
+    listed = document.get("keys")
+    for one in listed if isinstance(listed, list) else []:
+        if isinstance(one, dict) and one.get("kty") in ("RSA", "EC", "OKP") and one.get("use", "sig") == "sig":
+            try:
+                found.append(jwk.import_key({name: value for name, value in one.items() if name != "d"}))
+            except (JoseError, ValueError, TypeError, KeyError):
+                continue
+    if not found:
+        raise ProviderError("the provider has no key that signatures can be checked with")
+    return found
+
+
+def _signed(token: str, keys: Iterable[Any], config: MethodConfig) -> Claims:
+    if len(token) > LONGEST:
+        raise Unverified(f"it is longer than {LONGEST} characters")
+    algorithms = config.algorithms or DEFAULT_ALGORITHMS
+    registry = _registry(algorithms)
+    try:
+        header = jws.extract_compact(token.encode(), registry=registry).headers()
+    except (JoseError, ValueError, TypeError, RecursionError):
+        raise Unverified("it is no signed JWT") from None
+    if header.get("alg") not in algorithms:
+        raise Unverified(f"it is signed by {str(header.get('alg'))[:32]!r}, and {', '.join(algorithms)} will do")
+    name = header.get("kid")
+    fitting = [key for key in keys if name is None or key.kid is None or key.kid == name][:MOST_KEYS]
+    if not fitting:
+        raise Unverified(f"its key {str(name)[:64]!r} is unknown")
+    for key in fitting:
+        try:
+            with warnings.catch_warnings():
+                warnings.simplefilter("ignore", SecurityWarning)  # for EdDSA, which the operator has allowed
+                return dict(jwt.decode(token, key, registry=registry).claims)
+        except (UnsupportedHeaderError, MissingCritHeaderError):
+            raise Unverified(f"its header demands unknown extensions (crit): {str(header.get('crit'))[:200]}") from None
+        except (JoseError, ValueError, TypeError, RecursionError):
+            continue
+    raise Unverified("its signature is wrong")
+
+
+def check(claims: Claims, config: MethodConfig, issuer: str, audiences: tuple[str, ...], now: int) -> None:
+    """Check the claims of RFC 7519 §4.1. A token with an audience is valid only for that audience. `issuer`: the
+    provider's, "" if unknown; BoundIssuer is also checked. Raises Unverified."""
+    signer = claims.get("iss")
+    if (issuer and signer != issuer) or (config.issuers and signer not in config.issuers):
+        raise Unverified(f"its issuer is {str(signer)[:200]!r}")
+    stated = claims.get("aud")
+    named = stated if isinstance(stated, list) else [] if stated is None else [stated]
+    if (audiences or named) and not any(one in audiences for one in named if isinstance(one, str)):
+        whom = ", ".join(map(str, named))[:200] or "nobody"
+        raise Unverified(f"it is for {whom!r}, which BoundAudiences doesn't name")
+    skew = config.clock_leeway or CLOCK_LEEWAY
+    expires = _time(claims, "exp")
+    if expires is None:
+        raise Unverified("it never expires (exp)")
+    if now > expires + skew + config.expiration_leeway:
+        raise Unverified("it has expired")
+    for name in ("nbf", "iat"):
+        begins = _time(claims, name)
+        if begins is not None and now < begins - skew - config.not_before_leeway:
+            raise Unverified(f"it isn't valid yet ({name})")
+
+
+def _time(claims: Claims, name: str) -> int | None:
+    """A claim's time in nanoseconds since 1970."""
+    stated = claims.get(name)
+    if stated is None:
+        return None
+    if isinstance(stated, bool) or not isinstance(stated, int | float) or not 0 <= stated < 2**40:
+        raise Unverified(f"its {name} is no time")
+    return int(stated * 10**9)

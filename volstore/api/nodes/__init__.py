@@ -1,0 +1,1 @@
+"""The API of nodes, node pools and plugins."""

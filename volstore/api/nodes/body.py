@@ -1,0 +1,285 @@
+"""A node's report: `{"Node": {…}}` or flat, with all fields that Nomad's clients send.
+
+Fields that volstore doesn't use are returned as given, so they must have Go's types (see allocation_body.py).
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass
+from typing import Any
+
+from volstore.api.claims.allocation_body import Checked, GoTimeKind
+from volstore.api.common.schemas import IDENTIFIER, LONGEST_NAME, NAME, TOPOLOGY, TimeKind
+from volstore.core.model import NODE_STATUSES
+from volstore.core.nodes.rows import DEFAULT_POOL, ControllerFlags, FullFingerprint, NodeFlags, ReportedNode, SeenVolume
+from volstore.http.json.names import REQUESTS
+from volstore.http.json.reader import read_json
+from volstore.http.json.schema import (
+    Boolean,
+    FlatOrWrapped,
+    Integer,
+    Kind,
+    ListOf,
+    MapOf,
+    Nullable,
+    Object,
+    Text,
+    expected,
+)
+
+# Kinds of JSON values in bodies about nodes: secrets and statuses.
+
+
+_STATUS = Text(longest=LONGEST_NAME, one_line=True, one_of=NODE_STATUSES)
+
+
+class SecretKind:
+    """A node's SecretID, as its SHA-256 (empty for none): the secret itself is dropped here."""
+
+    _text = Text(longest=4096)
+
+    def read(self, value: object) -> bytes:
+        secret = self._text.read(value)
+        return hashlib.sha256(secret.encode()).digest() if secret else b""
+
+    def schema(self) -> dict[str, Any]:
+        return {**self._text.schema(), "writeOnly": True}
+
+
+STATUS: Object[str] = Object(
+    lambda status="": status, {"Status": ("status", _STATUS)}, passed=("NodeID", "UpdatedAt", *REQUESTS)
+)
+
+
+def read_status(body: bytes) -> str:
+    """The status of `{"Status": "down"}`; the rules check its value. Raises InvalidBody."""
+    return read_json(body, STATUS)
+
+
+# A node's report: `{"Node": {…}}` or flat, with all fields that Nomad's clients send.
+
+
+MOSTTEXTS = 1000
+"""The most attributes of a node, and entries of its meta and links. Nomad's clients have some 60."""
+LONGEST_TEXT = 4096
+"""The most bytes of each."""
+MOST_PLUGINS = 100
+"""The most node plugins of one node, and the most controllers. A report or a new status rewrites the row of each."""
+MOST_HOST_VOLUMES = 1000
+"""The most host volumes of one node. The report's size is also limited, as it is read in one turn of the loop."""
+
+_TEXT, _INT, _BOOLEAN = Text(longest=LONGEST_TEXT), Integer(), Boolean()
+_UINT = Integer(minimum=0)
+_UINT16 = Integer(minimum=0, maximum=2**16 - 1)
+TEXTS = MapOf(_TEXT, most=MOSTTEXTS)
+
+CONTROLLER_FLAGS: Object[ControllerFlags] = Object(
+    ControllerFlags,
+    {
+        "SupportsReadOnlyAttach": ("supports_read_only_attach", _BOOLEAN),
+        "SupportsAttachDetach": ("supports_attach_detach", _BOOLEAN),
+        "SupportsListVolumes": ("supports_list_volumes", _BOOLEAN),
+        "SupportsListVolumesAttachedNodes": ("supports_list_volumes_attached_nodes", _BOOLEAN),
+        "SupportsCreateDelete": ("supports_create_delete", _BOOLEAN),
+        "SupportsGetCapacity": ("supports_get_capacity", _BOOLEAN),
+        "SupportsCreateDeleteSnapshot": ("supports_create_delete_snapshot", _BOOLEAN),
+        "SupportsListSnapshots": ("supports_list_snapshots", _BOOLEAN),
+        "SupportsClone": ("supports_clone", _BOOLEAN),
+        "SupportsExpand": ("supports_expand", _BOOLEAN),
+        "SupportsCondition": ("supports_condition", _BOOLEAN),
+        "SupportsGet": ("supports_get", _BOOLEAN),
+    },
+)
+NODE_FLAGS: Object[NodeFlags] = Object(
+    NodeFlags,
+    {
+        "ID": ("id", NAME),
+        "MaxVolumes": ("max_volumes", _INT),
+        "AccessibleTopology": ("accessible_topology", Nullable(TOPOLOGY)),
+        "RequiresNodeStageVolume": ("requires_node_stage_volume", _BOOLEAN),
+        "SupportsStats": ("supports_stats", _BOOLEAN),
+        "SupportsExpand": ("supports_expand", _BOOLEAN),
+        "SupportsCondition": ("supports_condition", _BOOLEAN),
+    },
+)
+FINGERPRINT: Object[FullFingerprint] = Object(
+    FullFingerprint,
+    {
+        "PluginID": ("plugin_id", IDENTIFIER),
+        "AllocID": ("alloc_id", IDENTIFIER),
+        "Healthy": ("healthy", _BOOLEAN),
+        "HealthDescription": ("health_description", _TEXT),
+        "UpdateTime": ("update_time", TimeKind()),
+        "Provider": ("provider", NAME),
+        "ProviderVersion": ("provider_version", NAME),
+        "RequiresControllerPlugin": ("requires_controller_plugin", _BOOLEAN),
+        "RequiresTopologies": ("requires_topologies", _BOOLEAN),
+        "ControllerInfo": ("controller_info", Nullable(CONTROLLER_FLAGS)),
+        "NodeInfo": ("node_info", Nullable(NODE_FLAGS)),
+    },
+)
+_FINGERPRINTS = MapOf(FINGERPRINT, key=IDENTIFIER, most=MOST_PLUGINS)
+
+HOST_VOLUME: Object[SeenVolume] = Object(
+    SeenVolume,
+    {"Path": ("path", _TEXT), "ReadOnly": ("read_only", _BOOLEAN), "ID": ("id", IDENTIFIER)},
+    passed=("Name",),
+)
+_HOST_VOLUMES = MapOf(HOST_VOLUME, key=NAME, most=MOST_HOST_VOLUMES)
+
+_DRIVER = Checked(
+    {
+        "Attributes": MapOf(_TEXT),
+        "Detected": _BOOLEAN,
+        "Healthy": _BOOLEAN,
+        "HealthDescription": _TEXT,
+        "UpdateTime": GoTimeKind(),
+    }
+)
+_PORTS = ListOf(Checked({"Label": _TEXT, "Value": _INT, "To": _INT, "HostNetwork": _TEXT}))
+_NETWORKS = ListOf(
+    Checked(
+        {
+            "Mode": _TEXT,
+            "Device": _TEXT,
+            "CIDR": _TEXT,
+            "IP": _TEXT,
+            "MBits": _INT,
+            "Hostname": _TEXT,
+            "ReservedPorts": _PORTS,
+            "DynamicPorts": _PORTS,
+        }
+    )
+)
+_OLD_RESOURCES = Checked(
+    {
+        "CPU": _INT,
+        "Cores": _INT,
+        "MemoryMB": _INT,
+        "MemoryMaxMB": _INT,
+        "DiskMB": _INT,
+        "IOPS": _INT,
+        "Networks": _NETWORKS,
+        "Devices": ListOf(Checked({"Name": _TEXT, "Count": _UINT})),
+    }
+)
+_INSTANCES = ListOf(Checked({"ID": _TEXT, "Healthy": _BOOLEAN, "HealthDescription": _TEXT}))
+_DEVICES = ListOf(Checked({"Vendor": _TEXT, "Type": _TEXT, "Name": _TEXT, "Instances": _INSTANCES}))
+_RESOURCES = Checked(
+    {
+        "Cpu": Checked({"CpuShares": _INT, "TotalCpuCores": _UINT16, "ReservableCpuCores": ListOf(_UINT16)}),
+        "Memory": Checked({"MemoryMB": _INT}),
+        "Disk": Checked({"DiskMB": _INT}),
+        "Networks": _NETWORKS,
+        "Devices": _DEVICES,
+        "MinDynamicPort": _INT,
+        "MaxDynamicPort": _INT,
+    }
+)
+_RESERVED = Checked(
+    {
+        "Cpu": Checked({"CpuShares": _UINT}),
+        "Memory": Checked({"MemoryMB": _UINT}),
+        "Disk": Checked({"DiskMB": _UINT}),
+        "Networks": Checked({"ReservedHostPorts": _TEXT}),
+    }
+)
+_HOST_NETWORK = Checked({"Name": _TEXT, "CIDR": _TEXT, "Interface": _TEXT, "ReservedPorts": _TEXT})
+
+DETAILS: dict[str, Kind[Any]] = {
+    "CgroupParent": _TEXT,
+    "Drivers": MapOf(_DRIVER, key=NAME),
+    "HostNetworks": MapOf(_HOST_NETWORK, key=NAME),
+    "NodeMaxAllocs": _INT,
+    "NodeResources": _RESOURCES,
+    "Reserved": _OLD_RESOURCES,
+    "ReservedResources": _RESERVED,
+    "Resources": _OLD_RESOURCES,
+}
+"""Fields that are returned as given."""
+
+_WORKED_OUT = (
+    "Address",
+    "ComputedClass",
+    "CreateIndex",
+    "Drain",
+    "DrainStrategy",
+    "Events",
+    "LastAllocUpdateIndex",
+    "LastDrain",
+    "LastMissedHeartbeatIndex",
+    "ModifyIndex",
+    "SchedulingEligibility",
+    "StatusDescription",
+    "StatusUpdatedAt",
+    "Version",
+)
+"""Fields that the registry computes or operators set. Clients send them back as they read them."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeReport:
+    """`manages`: the node's agent manages its volumes. `says`: whether the body has any field of a node."""
+
+    node: ReportedNode
+    manages: bool
+    says: bool
+
+
+def _report(manages: bool = False, **members: Any) -> NodeReport:
+    """An absent status is "initializing", as in Nomad."""
+    details = {name: found for name in DETAILS if (found := members.pop(name, None))}
+    node = ReportedNode(
+        **{
+            "id": "",
+            **members,
+            "status": members.get("status") or "initializing",
+            "node_pool": members.get("node_pool") or DEFAULT_POOL,
+            "details": details,
+        }
+    )
+    return NodeReport(node, manages, bool(details) or manages or any(v for k, v in members.items() if k != "id"))
+
+
+class _NodeKind(Object[NodeReport]):
+    """A node; null is not one."""
+
+    __slots__ = ()
+
+    def read(self, value: object) -> NodeReport:
+        if value is None:
+            raise expected("an object", value)
+        return Object.read(self, value)
+
+
+NODE = _NodeKind(
+    _report,
+    {
+        "ID": ("id", IDENTIFIER),
+        "Name": ("name", NAME),
+        "Datacenter": ("datacenter", NAME),
+        "NodeClass": ("node_class", NAME),
+        "NodePool": ("node_pool", NAME),
+        "SecretID": ("secret_hash", SecretKind()),
+        "Status": ("status", _STATUS),
+        "HTTPAddr": ("http_addr", NAME),
+        "TLSEnabled": ("tls_enabled", _BOOLEAN),
+        "Attributes": ("attributes", TEXTS),
+        "Meta": ("meta", TEXTS),
+        "Links": ("links", TEXTS),
+        "HostVolumes": ("host_volumes", _HOST_VOLUMES),
+        "GCVolumesOnNodeGC": ("gc_volumes", _BOOLEAN),
+        "CSIControllerPlugins": ("controller_plugins", _FINGERPRINTS),
+        "CSINodePlugins": ("node_plugins", _FINGERPRINTS),
+        "ManagesVolumes": ("manages", _BOOLEAN),
+        **{name: (name, kind) for name, kind in DETAILS.items()},
+    },
+    passed=_WORKED_OUT,
+)
+REPORT = FlatOrWrapped("Node", NODE)
+
+
+def read_node(body: bytes) -> NodeReport:
+    """A node's report. Raises InvalidBody."""
+    return read_json(body, REPORT)

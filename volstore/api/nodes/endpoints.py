@@ -1,0 +1,488 @@
+"""The endpoints of nodes. Client nodes report themselves and their plugins here (in Nomad by internal RPC)."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+from functools import partial
+from operator import attrgetter
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from volstore.api.claims.allocation_views import allocation_view
+from volstore.api.common.filter_schemas import ALLOCATION, NODE
+from volstore.api.common.paging import Asked, Order, answer, by_index_and, itself, wanted
+from volstore.api.common.schemas import IDENTIFIER
+from volstore.api.common.views import encode
+from volstore.api.nodes.body import REPORT, STATUS, TEXTS, read_node, read_status
+from volstore.api.nodes.views import (
+    NodeItem,
+    NodeMetaView,
+    NodeReportedView,
+    NodeUpdatedView,
+    NodeView,
+    node_item,
+    node_view,
+)
+from volstore.api.volumes.endpoints import no_body
+from volstore.core.acl.callers import Rights, may_control, may_join, sees_allocation
+from volstore.core.commands import Command, DeleteNode, SetNodeStatus
+from volstore.core.log_format import Outcome
+from volstore.core.model import Allocation
+from volstore.core.nodes.apply import not_allowed
+from volstore.core.nodes.commands import DescribeNode, EndDrain, SetEligibility, UpdateDrain, UpdateDrainV2
+from volstore.core.nodes.rows import Drain
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.caller import HttpCaller
+from volstore.http.auth.rights import Need, nothing, speaks_for_nodes
+from volstore.http.json.names import REQUESTS
+from volstore.http.json.parameters import BLOCKING, LISTING, READS
+from volstore.http.json.reader import PIECE_BYTES, read_json
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import Boolean, Integer, Nullable, Object, Text, printable
+from volstore.http.server.call import Call, path_disagrees
+from volstore.http.server.declaration import Absent, AtOnce, Local, Operation, Question, Read, Write
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import AllocationsTopic, NodesTopic, NodeTopic, Topic
+
+_ORDER = Order(attrgetter("id"))
+
+_MISSING = "missing node ID"
+NO_NODES = frozenset(
+    (
+        "allocations",
+        "attachments",
+        "drain",
+        "eligibility",
+        "evaluate",
+        "fence",
+        "heartbeat",
+        "host-volume",
+        "purge",
+        "status",
+        "volumes",
+        "work",
+    )
+)
+"""Ends of paths below a node. Without the node's ID they would name a new one."""
+
+
+class ListNodes(Struct, frozen=True):
+    prefix: str
+    want: Asked
+    os: bool = False
+    resources: bool = False
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return NodesTopic(self.prefix), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.nodes_moved_since(self.prefix, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        shown = partial(node_item, os=self.os, resources=self.resources)
+        return await answer(state.nodes(self.prefix), self.want, _ORDER, shown, NODE, itself)
+
+
+class ReadNode(Struct, frozen=True):
+    id: str
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return NodeTopic(self.id), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.node_moved_since(self.id, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        node = state.node(self.id)
+        if node is None:
+            raise Absent("node not found")
+        return Reply(json=Json(encode(node_view(node))))
+
+
+class ReadMeta(AtOnce):
+    __slots__ = ("_id",)
+
+    def __init__(self, id: str) -> None:
+        self._id = id
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        node = state.node(self._id)
+        if node is None:
+            raise Absent("node not found")
+        meta = node_view(node).meta or {}
+        return Reply(json=Json(encode(NodeMetaView(dynamic={}, meta=meta, static=meta))))
+
+
+def _read_meta(call: Call) -> Question:
+    if not call.query.text("node_id"):
+        raise ApiError(400, "validation: a server is no node: name one with ?node_id=ID (-node-id)")
+    return ReadMeta(call.query.text("node_id"))
+
+
+def _apply_meta(call: Call) -> Reply:
+    raise ApiError(501, "a node reports its own Meta: set it with `volstore node run --meta KEY=VALUE` on the node")
+
+
+def _list(call: Call) -> Question:
+    os, resources = (
+        call.query.field_flag(name, doing="Failed to parse node list fields: ") for name in ("os", "resources")
+    )
+    return ListNodes(call.query.text("prefix"), wanted(call.query, NODE), os, resources)
+
+
+def _read(call: Call) -> Question:
+    return ReadNode(call.path_id(_MISSING))
+
+
+def _put(call: Call) -> Command:
+    path_id, report = call.new_id(_MISSING), read_node(call.body)
+    if path_id in NO_NODES:
+        raise ApiError(400, f"validation: {path_id} is no node's ID, but what is asked of one: /v1/node/ID/{path_id}")
+    node = report.node
+    if node.id not in ("", path_id):
+        raise path_disagrees("node", path_id, node.id)
+    if not report.says:
+        raise ApiError(400, f"validation: the body says nothing of node {printable(path_id)}: give it a Name, at least")
+    call.caller.shows(call.service.registry.state, node.secret_hash)
+    return DescribeNode(replace(node, id=path_id), report.manages)
+
+
+async def _vouched(call: Call, command: Command) -> Command:
+    """The report, in which the controllers that this node may not have are unhealthy (core.acl.check). So they get no
+    calls."""
+    assert isinstance(command, DescribeNode)
+    if not call.caller.restricted:
+        return command
+    state = call.service.registry.state
+    agent = command.manages or state.attachments.host(command.node.id) is not None
+    if may_control(state, call.caller.rights(state), command.node.id, agent=agent):
+        return command
+    why = not_allowed(command.node.id)
+    denied = {
+        id: replace(one, healthy=False, health_description=why)
+        for id, one in command.node.controller_plugins.items()
+        if one.controller_info is not None and one.controller_info.supports_attach_detach
+    }
+    if denied:
+        call.warn("controllers_not_allowed", node=command.node.id, plugins=sorted(denied), reason=why)
+    node = replace(command.node, controller_plugins=command.node.controller_plugins | denied)
+    return replace(command, node=node, trusted=False)
+
+
+def _set_status(call: Call) -> Command:
+    return SetNodeStatus(call.path_id(_MISSING), read_status(call.body))
+
+
+def _delete(call: Call) -> Command:
+    return DeleteNode(call.path_id(_MISSING))
+
+
+def _reported(call: Call, command: Command, outcome: Outcome) -> Json:
+    """The answer to a report. A node that is down needn't send heartbeats."""
+    registry, id = call.service.registry, call.path_id(_MISSING)
+    node = registry.state.node(id)
+    return Json(
+        encode(
+            NodeReportedView(
+                heartbeat_ttl=0 if node is None or node.status == "down" else registry.heartbeat_ttl(id),
+                index=outcome.index,
+                node_modify_index=outcome.index if node is None else node.modify_index,
+                num_nodes=registry.state.node_count(),
+            )
+        )
+    )
+
+
+async def _heartbeat(call: Call) -> Reply:
+    """The leader counts heartbeats. They need no command unless they make the node ready."""
+    deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
+    heard = await call.service.registry.heartbeat(call.path_id(_MISSING), deadline)
+    return Reply(
+        json=Json(
+            encode(
+                NodeReportedView(
+                    heartbeat_ttl=heard.ttl,
+                    index=heard.index,
+                    node_modify_index=heard.node_modify_index,
+                    num_nodes=heard.node_count,
+                )
+            )
+        )
+    )
+
+
+def _may_report(call: Call, state: State, rights: Rights) -> bool:
+    """A report of a node with a secret needs no token: the report itself may contain the secret."""
+    if rights.acl.allows_area("node", "write") or may_join(state, rights, call.ids[0]):
+        return True
+    known = state.node(call.ids[0])
+    return known is not None and bool(known.secret_hash)
+
+
+def _is_node(call: Call, state: State, rights: Rights) -> bool:
+    node = state.node(call.ids[0])
+    if rights.acl.allows_area("node", "write"):
+        return True
+    return node is not None and bool(node.secret_hash) and node.secret_hash == rights.node_secret_hash
+
+
+LIST = Read(
+    name="listNodes",
+    need=Need(area=("node", "read")),
+    summary="List nodes",
+    answer=list[NodeItem],
+    parameters=("prefix", "os", "resources", *LISTING, *BLOCKING),
+    ask=_list,
+)
+READ = Read(
+    name="readNode",
+    need=Need(area=("node", "read")),
+    summary="Read one node",
+    answer=NodeView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=_read,
+)
+META = Read(
+    name="readNodeMeta",
+    need=Need(area=("node", "read")),
+    summary="Read the Meta of the node whose whole ID is node_id",
+    answer=NodeMetaView,
+    parameters=("node_id", *READS),
+    statuses=(404,),
+    blocking=False,
+    ask=_read_meta,
+)
+APPLY_META = Local(
+    name="applyNodeMeta",
+    need=nothing,
+    summary="Not supported",
+    parameters=("node_id",),
+    largest_body=PIECE_BYTES,
+    statuses=(501,),
+    reply=_apply_meta,
+)
+PUT = Write(
+    name="reportNode",
+    before_body=_may_report,
+    summary="Replace a node's earlier report",
+    answer=NodeReportedView,
+    statuses=(403,),
+    body=REPORT,
+    command=_put,
+    complete=_vouched,
+    render=_reported,
+)
+SET_STATUS = Write(
+    name="setNodeStatus",
+    before_body=speaks_for_nodes,
+    summary="Set a node's status",
+    answer=NodeReportedView,
+    statuses=(404,),
+    body=STATUS,
+    command=_set_status,
+    render=_reported,
+)
+HEARTBEAT = Operation(
+    name="heartbeat",
+    need=_is_node,
+    summary="Send a node's heartbeat",
+    answer=NodeReportedView,
+    statuses=(404, 429, 503),
+    reply=_heartbeat,
+    quiet=True,
+)
+DELETE = Write(name="deleteNode", summary="Remove a node", statuses=(404,), command=_delete, render=no_body)
+
+
+# The operators' endpoints of a node, as in Nomad: drain, eligibility, purge, and its allocations.
+
+
+_AS_MADE = by_index_and(lambda allocation: str(allocation.id))
+ELIGIBILITIES = {"eligible": True, "ineligible": False}
+
+
+class NodeAllocations(Struct, frozen=True):
+    """Lists a node's allocations in namespaces where the caller may read jobs; all of them for the node itself.
+    Empty for an unknown node, as in Nomad."""
+
+    node_id: str
+    want: Asked
+    caller: HttpCaller
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return AllocationsTopic("", None), ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.allocations_moved_since("", None, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        rights = self.caller.rights(state)
+
+        def is_listed(allocation: Allocation) -> bool:
+            return allocation.node_id == self.node_id and sees_allocation(state, rights, allocation)
+
+        return await answer(
+            state.allocations_in_any_order(), self.want, _AS_MADE, allocation_view, ALLOCATION, only=is_listed
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class DrainRequest:
+    """`DrainSpec` null ends a drain."""
+
+    node_id: str = ""
+    spec: Drain | None = None
+    eligible: bool = False
+    meta: dict[str, str] = field(default_factory=dict)
+    asks: bool = True
+
+
+_SPEC: Object[Drain] = Object(
+    Drain, {"Deadline": ("deadline", Integer()), "IgnoreSystemJobs": ("ignore_system_jobs", Boolean())}
+)
+
+
+class _DrainKind(Object[DrainRequest]):
+    """A body without DrainSpec is refused: treating it as null would end a drain that the caller wanted to begin."""
+
+    __slots__ = ()
+
+    def read(self, value: object) -> DrainRequest:
+        request = Object.read(self, value)
+        asks = isinstance(value, dict) and any(name.lower() == "drainspec" for name in value)
+        return DrainRequest(request.node_id, request.spec, request.eligible, request.meta, asks)
+
+
+DRAIN_REQUEST = _DrainKind(
+    DrainRequest,
+    {
+        "NodeID": ("node_id", IDENTIFIER),
+        "DrainSpec": ("spec", Nullable(_SPEC)),
+        "MarkEligible": ("eligible", Boolean()),
+        "Meta": ("meta", TEXTS),
+    },
+    passed=REQUESTS,
+)
+
+
+class EligibilityRequest(Struct, frozen=True):
+    node_id: str = ""
+    eligibility: str = ""
+
+
+ELIGIBILITY_REQUEST: Object[EligibilityRequest] = Object(
+    EligibilityRequest,
+    {"NodeID": ("node_id", IDENTIFIER), "Eligibility": ("eligibility", Text(one_of=tuple(ELIGIBILITIES)))},
+    passed=REQUESTS,
+)
+
+
+def _allocations(call: Call) -> Question:
+    return NodeAllocations(call.path_id(_MISSING), wanted(call.query, ALLOCATION), call.caller)
+
+
+def _id(call: Call, given: str) -> str:
+    id = call.path_id(_MISSING)
+    if given not in ("", id):
+        raise path_disagrees("node", id, given)
+    return id
+
+
+_AT_ONCE = -1_000_000_000
+
+
+def _drain(call: Call) -> Command:
+    if call.query.text("enable"):  # the form of clients before Nomad 0.8, and of python-nomad today
+        on = call.query.flag("enable")
+        return UpdateDrainV2(call.path_id(_MISSING), Drain(deadline=_AT_ONCE) if on else None, eligible=not on)
+    request = read_json(call.body, DRAIN_REQUEST)
+    if not request.asks:
+        raise ApiError(
+            400, 'validation: missing DrainSpec: {"DrainSpec": {"Deadline": 0}} drains a node, null ends its drain'
+        )
+    return UpdateDrainV2(_id(call, request.node_id), request.spec, request.eligible, request.meta)
+
+
+def _undrain(call: Call) -> Command:
+    return UpdateDrainV2(call.path_id(_MISSING), eligible=True)
+
+
+def _end_if_done(state: State, command: Command) -> Command | None:
+    """Without claims the drain ends at once. That is a separate change, as clients wait for one."""
+    if isinstance(command, UpdateDrain) and command.drain is not None and not state.volumes_claimed_on(command.id):
+        return EndDrain(command.id)
+    return None
+
+
+def _eligibility(call: Call) -> Command:
+    request = read_json(call.body, ELIGIBILITY_REQUEST)
+    if request.eligibility not in ELIGIBILITIES:
+        raise ApiError(
+            400,
+            f'validation: invalid scheduling eligibility "{printable(request.eligibility, 64)}", one of: '
+            f"{', '.join(ELIGIBILITIES)}",
+        )
+    return SetEligibility(_id(call, request.node_id), ELIGIBILITIES[request.eligibility])
+
+
+def _purge(call: Call) -> Command:
+    return DeleteNode(call.path_id(_MISSING))
+
+
+def _updated(call: Call, command: Command, outcome: Outcome) -> Json:
+    """There are no evaluations: nothing is scheduled here."""
+    node = call.service.registry.state.node(call.path_id(_MISSING))
+    index = outcome.index if node is None else min(node.modify_index, outcome.index)
+    return Json(encode(NodeUpdatedView(eval_create_index=0, eval_ids=[], index=outcome.index, node_modify_index=index)))
+
+
+def _writes_nodes(call: Call, state: State, rights: Rights) -> bool:
+    return rights.acl.allows_area("node", "write")
+
+
+ALLOCATIONS = Read(
+    name="listNodeAllocations",
+    need=Need(area=("node", "read"), own_node=True),
+    summary="List the allocations of a node, whole",
+    answer=list[dict[str, Any]],
+    parameters=(*LISTING, *BLOCKING),
+    ask=_allocations,
+)
+DRAIN = Write(
+    name="drainNode",
+    before_body=_writes_nodes,
+    summary="Release all volumes of a node, and refuse new ones; or end that",
+    answer=NodeUpdatedView,
+    parameters=("enable",),
+    statuses=(404,),
+    body=DRAIN_REQUEST,
+    command=_drain,
+    then=_end_if_done,
+    render=_updated,
+)
+UNDRAIN = Write(
+    name="undrainNode",
+    summary="Let a node take volumes again",
+    answer=NodeUpdatedView,
+    statuses=(404,),
+    command=_undrain,
+    render=_updated,
+)
+ELIGIBILITY = Write(
+    name="setNodeEligibility",
+    before_body=_writes_nodes,
+    summary="Set whether schedulers may place new allocations on a node",
+    answer=NodeUpdatedView,
+    statuses=(404,),
+    body=ELIGIBILITY_REQUEST,
+    command=_eligibility,
+    render=_updated,
+)
+PURGE = Write(
+    name="purgeNode", summary="Remove a node", answer=NodeUpdatedView, statuses=(404,), command=_purge, render=_updated
+)

@@ -1,0 +1,317 @@
+"""The API's views of nodes. Unreported fields have the values that Go's clients expect.
+
+These clients fail if resources are null, so answers always have some, possibly of size 0.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import UNSET, UnsetType
+
+from volstore.api.acl.views import go_time
+from volstore.api.common.views import ZERO_TIME, View
+from volstore.core.model import Fingerprint, Node, Topology
+from volstore.core.nodes.rows import Drain, LastDrain, ReportedNode, SeenVolume, full, reported
+
+TopologyView = dict[str, Any]
+"""`{"Segments": {…}}` or flat, as given."""
+
+
+class ControllerInfoView(View):
+    supports_attach_detach: bool
+    supports_clone: bool
+    supports_condition: bool
+    supports_create_delete: bool
+    supports_create_delete_snapshot: bool
+    supports_expand: bool
+    supports_get: bool
+    supports_get_capacity: bool
+    supports_list_snapshots: bool
+    supports_list_volumes: bool
+    supports_list_volumes_attached_nodes: bool
+    supports_read_only_attach: bool
+
+
+class NodeInfoView(View):
+    accessible_topology: TopologyView | None
+    id: str
+    max_volumes: int
+    requires_node_stage_volume: bool
+    supports_condition: bool
+    supports_expand: bool
+    supports_stats: bool
+
+
+class FingerprintView(View, kw_only=True):
+    alloc_id: str
+    controller_info: ControllerInfoView | UnsetType = UNSET
+    health_description: str
+    healthy: bool
+    node_info: NodeInfoView | UnsetType = UNSET
+    plugin_id: str
+    provider: str
+    provider_version: str
+    requires_controller_plugin: bool
+    requires_topologies: bool
+    update_time: str
+
+
+class DrainStrategyView(View):
+    """`Deadline` is in nanoseconds: 0 none, below 0 at once."""
+
+    deadline: int
+    force_deadline: str
+    ignore_system_jobs: bool
+    started_at: str
+
+
+class LastDrainView(View):
+    accessor_id: str
+    meta: dict[str, str] | None
+    started_at: str
+    status: str
+    updated_at: str
+
+
+class SeenVolumeView(View):
+    """A host volume as its node reports it; `ID` is empty for one of the node's own configuration."""
+
+    id: str
+    name: str
+    path: str
+    read_only: bool
+
+
+class NodeItem(View, kw_only=True):
+    """A node in a list. Attributes and resources are included on request."""
+
+    address: str
+    attributes: dict[str, str] | UnsetType = UNSET
+    create_index: int
+    datacenter: str
+    drain: bool
+    drivers: dict[str, Any] | None
+    host_volumes: dict[str, SeenVolumeView] | None
+    id: str
+    last_drain: LastDrainView | None
+    modify_index: int
+    name: str
+    node_class: str
+    node_pool: str
+    node_resources: dict[str, Any] | UnsetType = UNSET
+    reserved_resources: dict[str, Any] | UnsetType = UNSET
+    scheduling_eligibility: str
+    status: str
+    status_description: str
+    version: str
+
+
+class NodeView(View):
+    """A single node; its secret is always empty."""
+
+    attributes: dict[str, str]
+    csi_controller_plugins: dict[str, FingerprintView]
+    csi_node_plugins: dict[str, FingerprintView]
+    cgroup_parent: str
+    create_index: int
+    datacenter: str
+    drain: bool
+    drain_strategy: DrainStrategyView | None
+    drivers: dict[str, Any] | None
+    events: None
+    gc_volumes_on_node_gc: bool
+    http_addr: str
+    host_networks: dict[str, Any] | None
+    host_volumes: dict[str, SeenVolumeView] | None
+    id: str
+    last_drain: LastDrainView | None
+    links: dict[str, str] | None
+    meta: dict[str, str]
+    modify_index: int
+    name: str
+    node_class: str
+    node_max_allocs: int
+    node_pool: str
+    node_resources: dict[str, Any]
+    reserved: dict[str, Any]
+    reserved_resources: dict[str, Any]
+    resources: dict[str, Any]
+    scheduling_eligibility: str
+    secret_id: str
+    status: str
+    status_description: str
+    status_updated_at: int
+    tls_enabled: bool
+
+
+class NodeMetaView(View):
+    """Nomad's `Dynamic` entries are set over HTTP. Here a node reports all of its own."""
+
+    dynamic: dict[str, str]
+    meta: dict[str, str]
+    static: dict[str, str]
+
+
+class NodeReportedView(View):
+    """The answer to a node's report. `HeartbeatTTL` is in nanoseconds; 0: heartbeats are not expected (it is down)."""
+
+    heartbeat_ttl: int
+    index: int
+    node_modify_index: int
+    num_nodes: int
+
+
+class NodeUpdatedView(View):
+    """The answer to an operator's change of a node, as Nomad's client expects it."""
+
+    eval_create_index: int
+    eval_ids: list[str]
+    index: int
+    node_modify_index: int
+
+
+_OLD_RESOURCES = {"CPU": 0, "MemoryMB": 0, "DiskMB": 0, "IOPS": 0}
+_RESOURCES: dict[str, dict[str, Any]] = {"Cpu": {"CpuShares": 0}, "Memory": {"MemoryMB": 0}, "Disk": {"DiskMB": 0}}
+VERSIONS = ("nomad.version", "volstore.version")
+"""Attributes with the version of the program that reports the node."""
+OS = "os.name"
+
+
+def node_item(node: Node, *, os: bool = False, resources: bool = False) -> NodeItem:
+    """`os`: include attributes; `resources`: include resources."""
+    known = reported(node)
+    details = known.details
+    return NodeItem(
+        address=known.http_addr.rpartition(":")[0].strip("[]"),
+        attributes={OS: known.attributes.get(OS, "")} if os else UNSET,
+        create_index=node.create_index,
+        datacenter=node.datacenter,
+        drain=known.drain is not None,
+        drivers=details.get("Drivers"),
+        host_volumes=_host_volumes(known.host_volumes),
+        id=node.id,
+        last_drain=_last_drain(known.last_drain),
+        modify_index=node.modify_index,
+        name=node.name,
+        node_class=node.node_class,
+        node_pool=known.node_pool,
+        node_resources=_with(_RESOURCES, details.get("NodeResources")) if resources else UNSET,
+        reserved_resources=_with(_RESOURCES, details.get("ReservedResources")) if resources else UNSET,
+        scheduling_eligibility=_eligibility(known),
+        status=node.status,
+        status_description="",
+        version=next((known.attributes[name] for name in VERSIONS if name in known.attributes), ""),
+    )
+
+
+def node_view(node: Node) -> NodeView:
+    known = reported(node)
+    details = known.details
+    return NodeView(
+        attributes=known.attributes,
+        csi_controller_plugins={key: fingerprint_view(seen) for key, seen in node.controller_plugins.items()},
+        csi_node_plugins={key: fingerprint_view(seen) for key, seen in node.node_plugins.items()},
+        cgroup_parent=details.get("CgroupParent", ""),
+        create_index=node.create_index,
+        datacenter=node.datacenter,
+        drain=known.drain is not None,
+        drain_strategy=_strategy(known.drain),
+        drivers=details.get("Drivers"),
+        events=None,
+        gc_volumes_on_node_gc=known.gc_volumes,
+        http_addr=known.http_addr,
+        host_networks=details.get("HostNetworks"),
+        host_volumes=_host_volumes(known.host_volumes),
+        id=node.id,
+        last_drain=_last_drain(known.last_drain),
+        links=known.links or None,
+        meta=known.meta,
+        modify_index=node.modify_index,
+        name=node.name,
+        node_class=node.node_class,
+        node_max_allocs=details.get("NodeMaxAllocs", 0),
+        node_pool=known.node_pool,
+        node_resources=_with(_RESOURCES, details.get("NodeResources")),
+        reserved=_with(_OLD_RESOURCES, details.get("Reserved")),
+        reserved_resources=_with(_RESOURCES, details.get("ReservedResources")),
+        resources=_with(_OLD_RESOURCES, details.get("Resources")),
+        scheduling_eligibility=_eligibility(known),
+        secret_id="",
+        status=node.status,
+        status_description="",
+        status_updated_at=node.status_updated_at,
+        tls_enabled=known.tls_enabled,
+    )
+
+
+def _with(least: dict[str, Any], said: dict[str, Any] | None) -> dict[str, Any]:
+    """The reported value, with the fields that clients rely on."""
+    return {**least, **{name: value for name, value in (said or {}).items() if value is not None}}
+
+
+def _eligibility(node: ReportedNode) -> str:
+    return "ineligible" if node.ineligible else "eligible"
+
+
+def _host_volumes(seen: dict[str, SeenVolume]) -> dict[str, SeenVolumeView] | None:
+    return {
+        name: SeenVolumeView(id=one.id, name=name, path=one.path, read_only=one.read_only) for name, one in seen.items()
+    } or None
+
+
+def _strategy(drain: Drain | None) -> DrainStrategyView | None:
+    if drain is None:
+        return None
+    return DrainStrategyView(
+        deadline=drain.deadline,
+        force_deadline=go_time(drain.started_at + drain.deadline) if drain.deadline > 0 else ZERO_TIME,
+        ignore_system_jobs=drain.ignore_system_jobs,
+        started_at=go_time(drain.started_at),
+    )
+
+
+def _last_drain(last: LastDrain | None) -> LastDrainView | None:
+    if last is None:
+        return None
+    return LastDrainView(
+        accessor_id=last.accessor_id,
+        meta=last.meta or None,
+        started_at=go_time(last.started_at),
+        status=last.status,
+        updated_at=go_time(last.updated_at),
+    )
+
+
+def fingerprint_view(seen: Fingerprint) -> FingerprintView:
+    known = full(seen)
+    controller, node = known.controller_info, known.node_info
+    return FingerprintView(
+        alloc_id=seen.alloc_id,
+        controller_info=UNSET
+        if controller is None
+        else ControllerInfoView(**{name: getattr(controller, name) for name in ControllerInfoView.__struct_fields__}),
+        health_description=seen.health_description,
+        healthy=seen.healthy,
+        node_info=UNSET
+        if node is None
+        else NodeInfoView(
+            accessible_topology=None if node.accessible_topology is None else topology_view(node.accessible_topology),
+            id=node.id,
+            max_volumes=node.max_volumes,
+            requires_node_stage_volume=node.requires_node_stage_volume,
+            supports_condition=node.supports_condition,
+            supports_expand=node.supports_expand,
+            supports_stats=node.supports_stats,
+        ),
+        plugin_id=seen.plugin_id,
+        provider=seen.provider,
+        provider_version=seen.provider_version,
+        requires_controller_plugin=seen.requires_controller_plugin,
+        requires_topologies=seen.requires_topologies,
+        update_time=seen.update_time or ZERO_TIME,
+    )
+
+
+def topology_view(topology: Topology) -> TopologyView:
+    return dict(topology.segments or {}) if topology.flat else {"Segments": topology.segments}

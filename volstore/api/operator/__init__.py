@@ -1,0 +1,1 @@
+"""The API of the cluster itself: members, health, metrics and logs."""

@@ -1,0 +1,312 @@
+"""Endpoints about this node and its cluster: leader, peers, members, health, regions."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+from msgspec import Struct
+
+from volstore.api.common.views import View, encode
+from volstore.core.store.errors import ApiError, NoLeader
+from volstore.http.auth.rights import Need, nothing
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import printable
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Local
+from volstore.http.server.registry import ClusterView, ServerView
+
+
+class MemberView(View):
+    """A server as in Nomad's gossip. The protocol numbers are those of Nomad."""
+
+    addr: str
+    delegate_cur: int
+    delegate_max: int
+    delegate_min: int
+    name: str
+    port: int
+    protocol_cur: int
+    protocol_max: int
+    protocol_min: int
+    status: str
+    tags: dict[str, str]
+
+
+class MembersView(View):
+    members: list[MemberView]
+    server_dc: str
+    server_name: str
+    server_region: str
+
+
+class HealthOfServer(Struct, frozen=True):
+    message: str
+    ok: bool
+
+
+class HealthView(Struct, frozen=True):
+    """`{"server": {…}}`: Nomad has these keys in lower case, too."""
+
+    server: HealthOfServer
+
+
+def _leader(call: Call) -> Reply:
+    return Reply(json=Json(encode(_led(call).raft_address)))
+
+
+def _peers(call: Call) -> Reply:
+    _led(call)
+    voters = [server.raft_address for server in _view(call).servers if server.voter]
+    return Reply(json=Json(encode(sorted(voters))))
+
+
+def _led(call: Call) -> ServerView:
+    """The leader. Without one this raises at once, without waiting: the caller asks for the present status."""
+    leader = _view(call).leader
+    if leader is None:
+        raise NoLeader
+    return leader
+
+
+def _health(call: Call) -> Reply:
+    """Answers bad health as text that contains the same JSON, as Nomad does."""
+    kind = call.query.text("type") or "server"
+    if kind == "client":
+        return Reply(status=503, text='{"client":{"ok":false,"message":"client not enabled"}}')
+    if kind != "server":
+        raise ApiError(400, "Invalid type: expected server or client")
+    if _view(call).leader is None:
+        return Reply(status=503, text='{"server":{"ok":false,"message":"No cluster leader"}}')
+    return Reply(json=Json(b'{"server":{"message":"ok","ok":true}}'))
+
+
+def _members(call: Call) -> Reply:
+    view = _view(call)
+    return Reply(
+        json=Json(
+            encode(
+                MembersView(
+                    members=[_member(view, server) for server in sorted(view.servers, key=lambda server: server.name)],
+                    server_dc=view.datacenter,
+                    server_name=view.name,
+                    server_region=view.region,
+                )
+            )
+        )
+    )
+
+
+def _member(view: ClusterView, server: ServerView) -> MemberView:
+    host, _, port = server.raft_address.rpartition(":")
+    host = host.strip("[]")  # Nomad's clients put an IPv6 address in brackets themselves
+    http_host, _, http_port = server.http_address.rpartition(":")
+    tags = {
+        "build": server.version,
+        "dc": view.datacenter,
+        "expect": str(len(view.servers)),
+        "http_addr": http_host,
+        "http_port": http_port,
+        "id": server.incarnation,
+        "mvn": "1",
+        "port": port,
+        "raft_vsn": "3",
+        "region": view.region,
+        "role": "nomad",
+        "rpc_addr": host,
+        "vsn": "1",
+    }
+    return MemberView(
+        addr=host,
+        delegate_cur=4,
+        delegate_max=5,
+        delegate_min=2,
+        name=f"{server.name}.{view.region}",
+        port=int(port) if port.isdigit() else 0,
+        protocol_cur=2,
+        protocol_max=5,
+        protocol_min=1,
+        status=server.status,
+        tags=tags,
+    )
+
+
+def _self(call: Call) -> Reply:
+    view, settings = _view(call), call.service.settings
+    member = next((_member(view, server) for server in view.servers if server.name == view.name), None)
+    body: dict[str, Any] = {
+        "config": {
+            "Datacenter": view.datacenter,
+            "NodeName": view.name,
+            "Region": view.region,
+            "Server": {"Enabled": True},
+            "Version": {"Revision": "", "Version": settings.version, "VersionMetadata": "", "VersionPrerelease": ""},
+        },
+        "member": member,
+        "stats": {**view.stats, "nomad": _stats(view)},
+    }
+    return Reply(json=Json(encode(body)))
+
+
+def _stats(view: ClusterView) -> dict[str, str]:
+    """Figures for `nomad check` and for monitoring made for Nomad."""
+    leader = view.leader
+    return {
+        "bootstrap": "false",
+        "known_regions": "1",
+        "leader": str(leader is not None and leader.name == view.name).lower(),
+        "leader_addr": leader.raft_address if leader is not None else "",
+        "server": "true",
+    }
+
+
+def _servers(call: Call) -> Reply:
+    return Reply(json=Json(encode(sorted(server.raft_address for server in _view(call).servers))))
+
+
+def _regions(call: Call) -> Reply:
+    return Reply(json=Json(encode([call.service.settings.region])))
+
+
+def _view(call: Call) -> ClusterView:
+    return call.service.registry.cluster()
+
+
+LEADER = Local(
+    name="leader", need=nothing, summary="Raft address of the leader", answer=str, statuses=(503,), reply=_leader
+)
+PEERS = Local(
+    name="peers", need=nothing, summary="Raft addresses of the voters", answer=list[str], statuses=(503,), reply=_peers
+)
+HEALTH = Local(
+    name="health",
+    need=nothing,
+    summary="Whether this node can serve",
+    answer=HealthView,
+    parameters=("type",),
+    statuses=(503,),
+    reply=_health,
+)
+MEMBERS = Local(
+    name="members",
+    need=Need(area=("node", "read")),
+    summary="The cluster's servers",
+    answer=MembersView,
+    reply=_members,
+)
+SELF = Local(name="self", need=Need(area=("agent", "read")), summary="This server", answer=dict[str, Any], reply=_self)
+SERVERS = Local(
+    name="servers",
+    need=Need(area=("agent", "read")),
+    summary="Raft addresses of the servers that this one knows",
+    answer=list[str],
+    reply=_servers,
+)
+REGIONS = Local(name="regions", need=nothing, summary="The one region", answer=list[str], reply=_regions)
+
+
+# Facts about this node's host, as Nomad's agents give them: `/v1/agent/host` and `/v1/client/stats`.
+
+
+_KIB, _MIB = 1 << 10, 1 << 20
+_NOT_OF_NODES = "volstore doesn't ask its nodes for figures of their hosts; without node_id, it tells its own"
+
+
+def check_asked_here(call: Call, what: str, of_nodes: str) -> None:
+    """Raises ApiError if the query names another server (`server_id`) or a node (`node_id`; `of_nodes` is the text).
+    Nomad's agents forward such requests.
+    """
+    view = call.service.registry.cluster()
+    if call.query.text("node_id"):
+        raise ApiError(400, of_nodes)
+    wanted = call.query.text("server_id")
+    own = next((server for server in view.servers if server.name == view.name), None)
+    names = {"", view.name, f"{view.name}.{view.region}", own.incarnation if own else ""}
+    if wanted == "leader" and view.leader is not None:
+        wanted = view.leader.name
+    if wanted not in names:
+        known = {server.name: server.http_address for server in view.servers}
+        where = f" at {known[wanted]}" if known.get(wanted) else ""
+        raise ApiError(400, f'this is {view.name}: ask "{printable(wanted, 64)}" itself for {what}{where}')
+
+
+def _host(call: Call) -> Reply:
+    """Without the environment and the hosts file: they reveal more than a diagnosis needs."""
+    check_asked_here(call, "its host", _NOT_OF_NODES)
+    disk, system = _disk(call.service.settings.data_dir), os.uname()
+    body = {
+        "AgentID": call.service.registry.cluster().name,
+        "HostData": {
+            "Disk": {disk["Mountpoint"]: {"DiskMB": disk["Size"] // _MIB, "UsedMB": disk["Used"] // _MIB}},
+            "Environment": None,
+            "Hosts": "",
+            "Network": None,
+            "OS": " ".join((system.sysname, system.release, system.version, system.machine)),
+            "ResolvConf": "",
+        },
+    }
+    return Reply(json=Json(encode(body)))
+
+
+def _host_stats(call: Call) -> Reply:
+    node_id = call.query.text("node_id")
+    if node_id:
+        raise ApiError(404, _NOT_OF_NODES)
+    disk = _disk(call.service.settings.data_dir)
+    body = {
+        "AllocDirStats": disk,
+        "CPU": None,  # processor load would need state between two requests
+        "CPUTicksConsumed": 0,
+        "DeviceStats": None,
+        "DiskStats": [disk],
+        "Memory": _memory(),
+        "Uptime": int(float(Path("/proc/uptime").read_text().split()[0])),
+    }
+    return Reply(json=Json(encode(body)))
+
+
+def _memory() -> dict[str, int]:
+    """Bytes."""
+    said = dict(line.split(":", 1) for line in Path("/proc/meminfo").read_text().splitlines())
+    total, free, available = (int(said[name].split()[0]) * _KIB for name in ("MemTotal", "MemFree", "MemAvailable"))
+    return {"Available": available, "Free": free, "Total": total, "Used": total - available}
+
+
+def _disk(path: Path) -> dict[str, Any]:
+    """The file system of `path`; sizes in bytes."""
+    found = os.statvfs(path)
+    size, free, available = (count * found.f_frsize for count in (found.f_blocks, found.f_bfree, found.f_bavail))
+    used = size - free
+    return {
+        "Available": available,
+        "Device": "",
+        "InodesUsedPercent": _percent(found.f_files - found.f_ffree, found.f_files),
+        "Mountpoint": str(path),
+        "Size": size,
+        "Used": used,
+        "UsedPercent": _percent(used, used + available),
+    }
+
+
+def _percent(part: int, whole: int) -> float:
+    return round(100 * part / whole, 2) if whole else 0.0
+
+
+HOST = Local(
+    name="agentHost",
+    need=Need(area=("agent", "read")),
+    summary="This node's host: its system, and the disk of its data",
+    answer=dict[str, Any],
+    parameters=("node_id", "server_id"),
+    reply=_host,
+)
+STATS = Local(
+    name="clientStats",
+    need=Need(area=("node", "read")),
+    summary="Size and use of the host's memory, and of the disk with this node's data",
+    answer=dict[str, Any],
+    parameters=("node_id",),
+    statuses=(404,),
+    reply=_host_stats,
+)

@@ -1,0 +1,191 @@
+"""The interface for administration of a cluster: its members, a node's figures, and changes of members and leader."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Protocol
+
+from volstore.http.server.registry import ServerView
+
+
+@dataclass(frozen=True, slots=True)
+class PeerView:
+    """A member and its progress. Only the leader knows the progress; elsewhere those fields are None.
+
+    `last_contact` is in seconds; `lag` counts log entries that the member has not confirmed; `snapshot_progress` runs
+    from 0 to 1 while a snapshot is sent to it. `refused`: why this node refuses its connections, "" if it accepts them.
+    `obstacle`: why this node can't connect to it, or can't send it a snapshot.
+    """
+
+    server: ServerView
+    match_index: int | None = None
+    lag: int | None = None
+    last_contact: float | None = None
+    snapshot_progress: float | None = None
+    refused: str = ""
+    obstacle: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class BackupSchedule:
+    """The backups that the leader makes by itself: into the place `to`, `every` so many seconds.
+
+    Those `keep` seconds older than the newest are removed (0: none). Only the leader knows `last` and `fault`: the time
+    of the newest one there (since 1970; 0 for none), and the last attempt's error; and `problems`, about backups there
+    that pruning leaves alone.
+    """
+
+    to: str
+    every: float
+    keep: float
+    last: float | None = None
+    fault: str = ""
+    problems: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class NodeView:
+    """This node's view of itself. Indexes are log indexes, except `fsm_index`; times are in seconds.
+
+    `digest` is the digest of the state at `fsm_index`, in hexadecimal: it differs between members only if their states
+    do. `fault`: why this node acknowledges nothing, "" if it does. `log_fault`: why it can't write its log to stderr,
+    or couldn't recently; `log_dropped`: the number of dropped lines. `caught_up`: the node has caught up with the
+    leader since it started, and isn't receiving a snapshot. `disk_bytes` and `disk_inodes` are the file system's
+    totals, 0 if unknown. `has_reserve`: the log has a reserve of disk space. (An older node has none of these.)
+    `certificate_days`: how long its certificate and all its authorities are still valid, None without TLS.
+    `expiring_authority`: the authority that ends then, "" if all last longer. `revoked_callers`: the names in
+    revoked certificates that it refused in the last hour. `data_key` and `backup_key`: the names of the keys that
+    encrypt its files and its backups, "" if none does. `last_backup`: when it last made a backup of the current state
+    (since 1970), None if it didn't since it started. `schedule`: None if backup_to is not set. `advertised`: the raft
+    address with which it was started; the log may have another one. `started`: when its process began (since 1970).
+    `listens`: its raft_addr. `snapshot_fault`: why its disk didn't take the last snapshot. `join_waits`: why the
+    members haven't added it yet. `last_sync_age`: for how long its log has had nothing to sync.
+    """
+
+    name: str
+    cluster_id: str
+    version: str
+    role: str
+    term: int
+    leader: str
+    first_index: int
+    last_index: int
+    commit_index: int
+    applied_index: int
+    snapshot_index: int
+    fsm_index: int
+    digest: str
+    last_contact: float
+    last_sync_seconds: float
+    disk_free_bytes: int
+    fault: str
+    peers: tuple[PeerView, ...]
+    log_fault: str = ""
+    log_dropped: int = 0
+    caught_up: bool = True
+    disk_bytes: int = 0
+    disk_free_inodes: int = 0
+    disk_inodes: int = 0
+    has_reserve: bool = True
+    certificate_days: float | None = None
+    expiring_authority: str = ""
+    revoked_callers: tuple[str, ...] = ()
+    data_key: str = ""
+    backup_key: str = ""
+    last_backup: float | None = None
+    schedule: BackupSchedule | None = None
+    advertised: str = ""
+    started: float | None = None
+    listens: str = ""
+    snapshot_fault: str = ""
+    join_waits: str = ""
+    last_sync_age: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class NewPeer:
+    """A node that asks to be added. `address` is its raft "HOST:PORT", `incarnation` that of its disk.
+
+    `level` is the feature level of its build (1 if it gives none).
+    """
+
+    name: str
+    address: str
+    incarnation: bytes
+    level: int = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Past:
+    """The registry at FSM index `index`; `time`: the date of that index, in nanoseconds since 1970. `state` is encoded
+    as in a backup. `doubt`: why it may be of an earlier moment than was asked for."""
+
+    index: int
+    time: int
+    state: bytes
+    doubt: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Reach:
+    """The earliest moment that a node can rebuild. `time` as in Past; 0: since the cluster began."""
+
+    index: int
+    time: int
+    kept_bytes: int
+
+
+class LeadershipMoved(Exception):
+    """This node doesn't lead, or no longer: ask the leader."""
+
+
+class ClusterAdmin(Protocol):
+    """The administration of a running node's cluster.
+
+    Only the leader makes changes. Deadlines are loop time, in seconds.
+    """
+
+    def node(self) -> NodeView: ...
+
+    def backup_made(self) -> None:
+        """Note that this node made a backup of the current state now."""
+        ...
+
+    @property
+    def removes_the_dead(self) -> bool:
+        """Whether the leader removes members that are away for too long."""
+        ...
+
+    @property
+    def failure(self) -> str:
+        """Why this node has failed, so that its process is about to end; "" if it hasn't."""
+        ...
+
+    async def replayed(self) -> None:
+        """Wait until this node has applied every entry that it knows to be committed. Raises ApiError."""
+        ...
+
+    async def as_of(self, index: int | None, time: int | None) -> Past:
+        """The registry after the last change up to an FSM index, or up to a time in nanoseconds since 1970. Raises
+        ApiError, with 410 if this node no longer has the data."""
+        ...
+
+    async def reach(self) -> Reach:
+        """The earliest moment for `as_of`. Raises ApiError."""
+        ...
+
+    async def transfer_leadership(self, to: str | None, deadline: float) -> str:
+        """Transfer leadership to `to` (None: the member with the most of the log). Returns the new leader's name.
+
+        Raises LeadershipMoved, or ApiError with the reason.
+        """
+        ...
+
+    async def add_peer(self, peer: NewPeer, deadline: float) -> None:
+        """Add `peer` and wait until it has a vote; returns at once if it has one. A voter with its disk that comes
+        from another address, is moved there. A new disk replaces one that went back in time. Raises as above."""
+        ...
+
+    async def remove_peer(self, name: str, deadline: float) -> None:
+        """Remove a member. A leader that removes itself transfers its leadership first. Raises as above."""
+        ...

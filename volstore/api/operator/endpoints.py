@@ -1,0 +1,522 @@
+"""The operators' endpoints: the cluster's configuration, health, leader and members."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from volstore.api.attachments.problems import problem_view
+from volstore.api.backups import backup_endpoints
+from volstore.api.common.views import ZERO_TIME, View, encode
+from volstore.api.operator.cluster_admin import ClusterAdmin, NewPeer, NodeView, PeerView
+from volstore.api.operator.health import Report, judge, waiting
+from volstore.api.volumes.endpoints import no_body
+from volstore.api.volumes.restore import restore_volume
+from volstore.backup.sealed import BackupKeys
+from volstore.common.quorum import majority
+from volstore.common.text import command_line, host_and_port
+from volstore.core.attachments.problems import SERVER, Problem
+from volstore.core.commands import BoundHistory, Command
+from volstore.core.history.table import HistoryBounds, refusal_of
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.rights import Need, management, nothing
+from volstore.http.json.names import REQUESTS
+from volstore.http.json.reader import InvalidBody, read_json
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import Boolean, Integer, Kind, Object, Text
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import AtOnce, Local, Operation, Read, Write
+from volstore.http.server.members import MemberUnreachable
+from volstore.http.server.registry import Contact, ServerView
+from volstore.http.server.router import Route
+
+# `/v1/operator/history`: the bounds of volumes' histories.
+
+
+_DAY = 24 * 3600
+
+
+class BoundsView(View):
+    """`Changes` of one volume, for `Days` since its last one, and `Total` changes in all."""
+
+    changes: int
+    days: int
+    total: int
+
+
+@dataclass(frozen=True, slots=True)
+class ReadBounds(AtOnce):
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        kept = state.recorder.table.bounds
+        view = BoundsView(changes=kept.changes, days=kept.seconds // _DAY, total=kept.total)
+        return Reply(json=Json(encode(view)))
+
+
+BODY: Object[dict[str, int]] = Object(
+    dict, {"Changes": ("changes", Integer()), "Days": ("days", Integer()), "Total": ("total", Integer())}
+)
+
+
+def _set(call: Call) -> Command:
+    """Bounds that aren't given stay the same."""
+    given, kept = read_json(call.body, BODY), call.service.registry.state.recorder.table.bounds
+    bounds = HistoryBounds(
+        changes=given.get("changes", kept.changes),
+        seconds=given.get("days", kept.seconds // _DAY) * _DAY,
+        total=given.get("total", kept.total),
+    )
+    if why := refusal_of(bounds):
+        raise ApiError(400, why)
+    return BoundHistory(bounds)
+
+
+ROUTE = Route(
+    "/v1/operator/history",
+    {
+        "GET": Read(
+            name="readHistoryBounds",
+            need=Need(area=("operator", "read")),
+            summary="How much of volumes' histories is kept",
+            answer=BoundsView,
+            ask=lambda call: ReadBounds(),
+            blocking=False,
+        ),
+        "PUT": Write(
+            name="setHistoryBounds",
+            summary="Change how much of volumes' histories is kept",
+            body=BODY,
+            command=_set,
+            render=no_body,
+            index_only=True,
+        ),
+    },
+)
+
+
+# The operators' endpoints: the cluster's configuration, health, leader and members.
+
+
+MoreProblems = Callable[[], Sequence[Problem | str]]
+"""A plain text is a problem of the servers."""
+
+CHANGE_DEADLINE = 30.0
+"""Seconds for a change of members. A new member that needs longer stays a learner and continues to catch up."""
+_ASK_SECONDS = 2.0
+_LARGEST_LAG = 250
+_NAME = Text(longest=64, one_line=True)
+_NEW_PEER: Object[dict[str, Any]] = Object(
+    dict,
+    {
+        "Name": ("name", _NAME),
+        "Address": ("address", Text(longest=256, one_line=True)),
+        "Incarnation": ("incarnation", Text(longest=64, one_line=True)),
+        "Level": ("level", Integer(1, 255)),
+    },
+    passed=None,  # a newer member may send more fields
+)
+
+
+_AUTOPILOT: dict[str, Any] = {
+    "CleanupDeadServers": False,
+    "DisableUpgradeMigration": False,
+    "EnableCustomUpgrades": False,
+    "EnableRedundancyZones": False,
+    "LastContactThreshold": "200ms",
+    "MaxTrailingLogs": _LARGEST_LAG,
+    "MinQuorum": 0,
+    "ServerStabilizationTime": "10s",
+}
+"""volstore's fixed behaviour as settings of Nomad's autopilot. Only the first one depends on a setting."""
+
+
+def _setting(value: Any) -> Kind[Any]:
+    return Boolean() if isinstance(value, bool) else Integer() if isinstance(value, int) else Text(longest=64)
+
+
+_AUTOPILOT_BODY: Object[dict[str, Any]] = Object(
+    dict,
+    {name: (name, _setting(value)) for name, value in _AUTOPILOT.items()},
+    passed=("CreateIndex", "ModifyIndex", *REQUESTS),
+)
+
+
+def operator_routes(
+    admin: ClusterAdmin, backup_keys: BackupKeys | None = None, more_problems: MoreProblems = list
+) -> tuple[Route, ...]:
+    """The operators' routes of a node. `backup_keys` encrypt and decrypt its backups. `more_problems`: further
+    problems, besides those of the members."""
+    on = _On(admin, more_problems)
+    peer = {"DELETE": on.remove_peer, "PUT": on.add_peer, "POST": on.add_peer}
+    save, restore, reach, preview = backup_endpoints(admin, backup_keys or BackupKeys())
+    return (
+        Route("/v1/operator/raft/configuration", {"GET": on.configuration}),
+        Route("/v1/operator/raft/peer", peer),
+        Route("/v1/operator/raft/transfer-leadership", {"PUT": on.transfer, "POST": on.transfer}),
+        Route(
+            "/v1/operator/autopilot/configuration",
+            {"GET": on.autopilot, "PUT": on.set_autopilot, "POST": on.set_autopilot},
+        ),
+        Route("/v1/operator/autopilot/health", {"GET": on.autopilot_health}),
+        Route("/v1/operator/node", {"GET": on.node}),
+        Route("/v1/operator/health", {"GET": on.health}),
+        Route("/v1/operator/snapshot", {"GET": save, "PUT": restore, "POST": restore}),
+        Route("/v1/operator/snapshot/preview", {"PUT": preview, "POST": preview}),
+        Route("/v1/operator/snapshot/reach", {"GET": reach}),
+        Route("/v1/volume/csi/{id}/restore", dict.fromkeys(("PUT", "POST"), restore_volume(admin))),
+        ROUTE,
+        Route("/v1/agent/health/live", {"GET": on.live}),
+        Route("/v1/agent/health/ready", {"GET": on.ready}),
+        Route("/v1/agent/health/leader", {"GET": on.leads}),
+    )
+
+
+class _On:
+    """The endpoints over one node's admin."""
+
+    def __init__(self, admin: ClusterAdmin, more_problems: MoreProblems) -> None:
+        self._admin = admin
+        self._more_problems = more_problems
+        self.configuration = Local(
+            name="raftConfiguration",
+            need=management,
+            summary="The members",
+            answer=dict[str, Any],
+            reply=self._configuration,
+        )
+        self.remove_peer = _change(
+            "removeRaftPeer", "Remove a member by its ID, name or address", self._remove_peer, ("id", "address")
+        )
+        self.add_peer = Operation(
+            name="addRaftPeer",
+            need=management,
+            summary="Add a member that waits for it, with a vote once it caught up, or move one to another address",
+            body=_NEW_PEER,
+            statuses=(409, 503),
+            reply=self._add_peer,
+            on_leader=True,
+        )
+        self.transfer = _change(
+            "transferLeadership", "Hand leadership to a member", self._transfer, ("id", "address"), dict[str, Any]
+        )
+        self.autopilot = Local(
+            name="autopilotConfiguration",
+            need=Need(area=("operator", "read")),
+            summary="The settings of Nomad's autopilot; volstore has none",
+            answer=dict[str, Any],
+            reply=lambda call: _json({**self._autopilot(), "CreateIndex": 1, "ModifyIndex": 1}),
+        )
+        self.set_autopilot = Operation(
+            name="setAutopilotConfiguration",
+            need=management,
+            summary="Accepts the present settings, and refuses changes",
+            answer=bool,
+            parameters=("cas",),
+            body=_AUTOPILOT_BODY,
+            reply=self._set_autopilot,
+        )
+        self.autopilot_health = Operation(
+            name="autopilotHealth",
+            need=Need(area=("operator", "read")),
+            summary="The members' health as the leader sees it (429 when it is bad)",
+            answer=dict[str, Any],
+            statuses=(429, 503),
+            reply=self._autopilot_health,
+            on_leader=True,
+        )
+        self.node = Local(
+            name="operatorNode",
+            need=Need(area=("operator", "read")),
+            summary="This node's own figures",
+            answer=dict[str, Any],
+            reply=self._node,
+        )
+        self.health = Operation(
+            name="operatorHealth",
+            need=Need(area=("operator", "read")),
+            summary="The state of every server, and the problems in words",
+            answer=dict[str, Any],
+            reply=self._health,
+        )
+        self.live = _probe("live", "Whether the process works, and needn't be replaced", lambda: admin.failure)
+        self.ready = _probe("ready", "Whether requests should be sent here", self._unready)
+        self.leads = _probe("leads", "Whether this node leads", self._not_leading)
+
+    # Reads.
+
+    def _configuration(self, call: Call) -> Reply:
+        node = self._admin.node()
+        servers = [
+            {
+                "Address": peer.server.raft_address,
+                "ID": peer.server.incarnation or peer.server.name,
+                "Leader": peer.server.leader,
+                "Name": peer.server.name,
+                "Node": f"{peer.server.name}.{call.service.settings.region}",
+                "RaftProtocol": "3",
+                "Voter": peer.server.voter,
+            }
+            for peer in node.peers
+        ]
+        return _json({"ClusterID": node.cluster_id, "Index": 0, "Servers": servers})
+
+    def _autopilot(self) -> dict[str, Any]:
+        return {**_AUTOPILOT, "CleanupDeadServers": self._admin.removes_the_dead}
+
+    async def _set_autopilot(self, call: Call) -> Reply:
+        """Accepts only the present settings. Raises ApiError for others."""
+        wanted, is_so = read_json(call.body, _AUTOPILOT_BODY), self._autopilot()
+        for name, value in wanted.items():
+            if value != is_so[name]:
+                raise ApiError(
+                    400,
+                    f"{name} is {encode(is_so[name]).decode()}, and can't be changed here: volstore has no autopilot; "
+                    "its servers' setting remove_dead_after, and `volstore operator raft remove-peer`, remove members",
+                )
+        return _json(True)
+
+    def _node(self, call: Call) -> Reply:
+        return _json(msgspec.to_builtins(self._admin.node()))
+
+    def _unready(self) -> str:
+        node = self._admin.node()
+        if node.fault:
+            return node.fault
+        if not node.peers:
+            return f"this node {waiting(node)}"
+        if node.role in ("learner", "removed"):
+            return f"this node has no vote: it is {node.role}"
+        if not node.leader:
+            return "No cluster leader" + _moved(node)
+        if not node.caught_up:
+            return f"this node catches up: it has applied the log up to index {node.applied_index}"
+        return ""
+
+    def _not_leading(self) -> str:
+        node = self._admin.node()
+        if node.fault:
+            return node.fault
+        return "" if node.role == "leader" else f"this node doesn't lead; {node.leader or 'no node'} does"
+
+    # Changes.
+
+    async def _remove_peer(self, call: Call) -> Reply:
+        server = self._named(call)
+        if server is None:
+            raise ApiError(
+                400, "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove"
+            )
+        await self._admin.remove_peer(server.name, _deadline())
+        return Reply()
+
+    async def _add_peer(self, call: Call) -> Reply:
+        given = read_json(call.body, _NEW_PEER)
+        missing = [name for name, (key, _) in _NEW_PEER.members.items() if not given.get(key) and name != "Level"]
+        if missing:
+            raise InvalidBody(f"{' and '.join(missing)} must be given")
+        try:
+            incarnation = bytes.fromhex(given["incarnation"])
+        except ValueError:
+            raise InvalidBody("Incarnation: expected hexadecimal digits") from None
+        try:
+            host_and_port(given["address"])
+        except ValueError as error:
+            raise InvalidBody(f"Address: {error}") from None
+        call.audited.concerns((given["name"],))
+        peer = NewPeer(given["name"], given["address"], incarnation, given.get("level") or 1)
+        await self._admin.add_peer(peer, _deadline())
+        return Reply()
+
+    async def _transfer(self, call: Call) -> Reply:
+        server = self._named(call)
+        name = await self._admin.transfer_leadership(server.name if server else None, _deadline())
+        return _json({"Leader": name, "Success": True})
+
+    def _named(self, call: Call) -> ServerView | None:
+        """The member in the query, None if there is none. Raises ApiError 404."""
+        id, address = call.query.text("id"), call.query.text("address")
+        if not id and not address:
+            return None
+        for peer in self._admin.node().peers:
+            server = peer.server
+            if (id and id in (server.incarnation, server.name)) or (address and address == server.raft_address):
+                return server
+        what = f'id "{id}"' if id else f'address "{address}"'
+        raise ApiError(404, f"{what} was not found in the Raft configuration")
+
+    # Health.
+
+    async def _autopilot_health(self, call: Call) -> Reply:
+        node = self._admin.node()
+        servers = [_server_health(call, node, peer) for peer in node.peers]
+        voters = [one for one in servers if one["Voter"]]
+        tolerance = sum(one["Healthy"] for one in voters) - majority(len(voters))
+        healthy = all(one["Healthy"] for one in servers)
+        body = {
+            "FailureTolerance": max(tolerance, 0),
+            "Healthy": healthy,
+            "Leader": next((one["ID"] for one in servers if one["Leader"]), ""),
+            "Servers": servers,
+            "Voters": [one["ID"] for one in voters],
+        }
+        # Answers bad health as text that contains the JSON, as agent/health does. Go's clients can still read it.
+        return _json(body) if healthy else Reply(status=429, text=encode(body).decode())
+
+    async def _health(self, call: Call) -> Reply:
+        asked = self._admin.node()
+        reports = await asyncio.gather(*(self._ask(call, asked, peer.server) for peer in asked.peers))
+        found, more = judge(asked, reports), self._more_problems()
+        problems = [Problem(SERVER, one) if isinstance(one, str) else one for one in (*found.problems, *more)]
+        nodes = [{"Name": report.name, "Node": report.node, "Why": report.why} for report in reports]
+        return _json(
+            msgspec.to_builtins(
+                {
+                    "Details": [problem_view(one) for one in problems],
+                    "FailureTolerance": found.tolerance,
+                    "Healthy": found.healthy and not more,
+                    "Nodes": nodes,
+                    "Problems": [one.text for one in problems],
+                }
+            )
+        )
+
+    async def _ask(self, call: Call, asked: NodeView, server: ServerView) -> Report:
+        if server.name == asked.name:
+            return Report(server.name, asked)
+        if not server.http_address:
+            return Report(server.name, None, f"it can't be reached at {server.raft_address}")
+        members = call.service.settings.members
+        try:
+            answer = await members.ask(
+                server.http_address, "/v1/operator/node", headers=call.origin.headers, seconds=_ASK_SECONDS
+            )
+            if answer.status != 200:
+                return Report(server.name, None, f"it answered {answer.status}")
+            node = msgspec.json.decode(answer.body, type=NodeView)
+            if node.name != server.name:
+                return Report(server.name, None, f"{node.name} answers at its last address, {server.http_address}")
+            return Report(server.name, node)
+        except (MemberUnreachable, msgspec.MsgspecError) as error:
+            return Report(server.name, None, f"{server.http_address}: {error}")
+
+
+def _moved(node: NodeView) -> str:
+    """Advice for a node that the other members dial at another address; "" if they don't."""
+    known = next((peer.server.raft_address for peer in node.peers if peer.server.name == node.name), "")
+    if not node.advertised or known in ("", node.advertised):
+        return ""
+    return (
+        f": the members look for {node.name} at {known}, and it is at {node.advertised}; run "
+        f"`{command_line('operator move-peer', node.name, node.advertised)}` at another member"
+    )
+
+
+def _change(
+    name: str,
+    summary: str,
+    reply: Callable[[Call], Awaitable[Reply]],
+    parameters: tuple[str, ...],
+    answer: Any = None,
+) -> Operation:
+    return Operation(
+        name=name,
+        need=management,
+        summary=summary,
+        parameters=parameters,
+        answer=answer,
+        statuses=(404, 409, 503),
+        reply=reply,
+        on_leader=True,
+    )
+
+
+def _probe(name: str, summary: str, why_not: Callable[[], str]) -> Local:
+    """200 with an empty body, or 503 with the reason: the status is for load balancers, the text for people."""
+
+    def reply(call: Call) -> Reply:
+        reason = why_not()
+        return Reply(status=503, text=reason) if reason else Reply()
+
+    return Local(name=name, need=nothing, summary=summary, statuses=(503,), reply=reply)
+
+
+def _deadline() -> float:
+    return asyncio.get_running_loop().time() + CHANGE_DEADLINE
+
+
+def _json(body: Any) -> Reply:
+    return Reply(json=Json(encode(body)))
+
+
+def _server_health(call: Call, node: NodeView, peer: PeerView) -> dict[str, Any]:
+    server = peer.server
+    contact = peer.last_contact or 0.0
+    return {
+        "Address": server.raft_address,
+        "Healthy": server.status == "alive" and (peer.lag or 0) <= _LARGEST_LAG,
+        "ID": server.incarnation or server.name,
+        "LastContact": f"{contact * 1000:.3f}ms" if contact else "0s",
+        "LastIndex": peer.match_index or 0,
+        "LastTerm": node.term,
+        "Leader": server.leader,
+        "Name": f"{server.name}.{call.service.settings.region}",
+        "SerfStatus": server.status,
+        "StableSince": ZERO_TIME,  # Nobody keeps it; typed clients need the field.
+        "Version": server.version,
+        "Voter": server.voter,
+    }
+
+
+# `PUT /v1/operator/compact`: a node removes old data from its disk now, without waiting for its log to grow.
+
+
+class Compacted(View):
+    """`Index`: the log index of the new snapshot. `FirstLogIndex`: where the log on the disk begins. `Stayed`: the data
+    of earlier moments that `forget_past` couldn't remove yet."""
+
+    first_log_index: int
+    index: int
+    stayed: list[str]
+
+
+def compact_route(compact: Callable[[bool], Awaitable[Compacted]]) -> Route:
+    """`compact` gets whether to remove the data of earlier moments, too. It raises ApiError."""
+
+    async def reply(call: Call) -> Reply:
+        return Reply(json=Json(encode(await compact(call.query.flag("forget_past")))))
+
+    endpoint = Operation(
+        name="compactNode",
+        need=management,
+        summary="Write a new snapshot and log on this node, and remove older data",
+        parameters=("forget_past",),
+        answer=Compacted,
+        statuses=(503,),
+        reply=reply,
+    )
+    return Route("/v1/operator/compact", {"PUT": endpoint, "POST": endpoint})
+
+
+# `PUT /v1/system/gc`: sweeps abandoned nodes and claims at once, not within the next minute.
+
+
+def gc_route(sweep: Callable[[], Awaitable[None]]) -> Route:
+    """`sweep` applies the same rules as the regular sweep: it moves no clock."""
+
+    async def reply(call: Call) -> Reply:
+        await sweep()
+        return Reply()
+
+    endpoint = Operation(
+        name="collectGarbage",
+        need=management,
+        summary="Remove abandoned claims and nodes now, as the sweep does every minute",
+        statuses=(503,),
+        reply=reply,
+        on_leader=True,
+    )
+    return Route("/v1/system/gc", {"PUT": endpoint, "POST": endpoint})

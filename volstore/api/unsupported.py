@@ -1,0 +1,120 @@
+"""Paths of Nomad that volstore doesn't have: lists are empty, and other requests get an explanation.
+
+Common tools (`nomad status`, Nomad's web UI) read these lists first, and print the text of a refusal.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from volstore.api.common.paging import wanted
+from volstore.core.state import State
+from volstore.formats.filter.schema import Record
+from volstore.http.auth.rights import nothing
+from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.replies import Json, Reply
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Question, Read
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import Topic, WorkTopic
+
+_NOBODY = WorkTopic("")
+"""The topic of a node that doesn't exist, so nothing wakes its waiters."""
+
+
+class _NeverAny(Struct, frozen=True):
+    """An empty list. Blocking queries wait for their full time: otherwise clients would poll without a pause."""
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return _NOBODY, ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return False
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        return Reply(json=Json(b"[]"))
+
+
+def _ask(call: Call) -> Question:
+    wanted(call.query, Record({}, "structs.Job"))  # a malformed filter or page is an error here, too
+    return _NeverAny()
+
+
+def _list(name: str, *parameters: str) -> Read:
+    return Read(
+        name=name,
+        need=nothing,
+        summary="An empty list: volstore keeps volumes, and runs nothing",
+        answer=list[None],
+        parameters=("prefix", *parameters, *LISTING, *BLOCKING),
+        ask=_ask,
+    )
+
+
+EMPTY_LISTS = {
+    "/v1/allocation/{id}/services": _list("listServicesOfAllocation"),
+    "/v1/deployments": _list("listDeployments"),
+    "/v1/evaluations": _list("listEvaluations", "job", "status"),
+    "/v1/jobs": _list("listJobs", "meta"),
+    "/v1/jobs/statuses": _list("listJobStatuses", "include_children"),
+    "/v1/node/pool/{id}/jobs": _list("listJobsOfNodePool"),
+    "/v1/scaling/policies": _list("listScalingPolicies", "job", "type"),
+    "/v1/services": _list("listServices"),
+    "/v1/vars": _list("listVariables"),
+}
+
+_SCHEDULED = "a scheduler runs them, and reports its allocations with PUT /v1/allocations"
+_NO_JOBS = f"it has no jobs: {_SCHEDULED}"
+_NO_QUOTAS = "it has no quotas"
+_NO_SCHEDULER = "it has no scheduler"
+_KEYS = "it has no gossip, and no keyring; `volstore keys` makes keys for data and backups"
+_WORDS = {
+    "acl/identity": "`volstore acl token create -node ID` makes the token with which a node introduces itself",
+    "agent/force-leave": "a member is removed by DELETE /v1/operator/raft/peer?id=NAME",
+    "agent/join": "a server joins when it is started with --join ADDRESS",
+    "agent/keyring": _KEYS,
+    "agent/pprof": "it is written in Python, and has none of Go's profiles",
+    "agent/reload": "SIGHUP has a server read its settings again",
+    "agent/schedulers": _NO_SCHEDULER,
+    "client": "it runs no tasks, so there are no files, logs and figures of any",
+    "deployment": f"it has no deployments: {_SCHEDULED}",
+    "evaluation": f"it has no evaluations: {_SCHEDULED}",
+    "evaluations": f"it has no evaluations: {_SCHEDULED}",
+    "job": _NO_JOBS,
+    "jobs": _NO_JOBS,
+    "operator/keyring": _KEYS,
+    "operator/license": "it is free software, and has no license to install",
+    "operator/scheduler": _NO_SCHEDULER,
+    "operator/upgrade-check": "it has no jobs that an upgrade could concern",
+    "operator/utilization": "it reports nobody's use",
+    "quota": _NO_QUOTAS,
+    "quota-usage": _NO_QUOTAS,
+    "quota-usages": _NO_QUOTAS,
+    "quotas": _NO_QUOTAS,
+    "recommendation": _NO_SCHEDULER,
+    "recommendations": _NO_SCHEDULER,
+    "scaling": "it has no jobs, and scales none",
+    "sentinel": "it has no Sentinel policies",
+    "service": "it has no services",
+    "system": "it has no jobs whose summaries could be wrong",
+    "validate": _NO_JOBS,
+    "var": "it has no variables",
+}
+"""The explanations, by the first one or two segments of the path after the version."""
+_OF_ONE = {
+    ("allocation", "stop"): f"it stops no allocations: {_SCHEDULED}",
+    ("node", "evaluate"): _NO_SCHEDULER,
+}
+"""The explanations for longer paths, by the first segment after the version and the last one."""
+
+
+def why_not(path: str, *, known: bool) -> str:
+    """The text for an unknown path. `known`: its beginning is a known path."""
+    segments = path.split("/")
+    if segments[:2] == ["", "v1"] and len(segments) > 2:
+        words = _OF_ONE.get((segments[2], segments[-1]))
+        if words is None and not known:
+            words = _WORDS.get("/".join(segments[2:4])) or _WORDS.get(segments[2])
+        if words is not None:
+            return f"volstore has nothing here: {words}"
+    return "resource not found" if known else "resource not found: GET /v1/openapi.json lists what is there"

@@ -1,0 +1,313 @@
+"""Reads the body of a register: `{"Volumes": [{…}]}` or one flat volume. The fields of a volume are in a table."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import Any
+
+from msgspec import structs
+
+from volstore.api.common.schemas import (
+    CAPABILITY,
+    IDENTIFIER,
+    LONGEST_NAME,
+    MOUNT_OPTIONS,
+    NAME,
+    TEXT_MAP,
+    TOPOLOGY,
+    TOPOLOGY_REQUEST,
+)
+from volstore.api.volumes.views import AttachedVolumeView, ClaimedVolumeView, VolumeItem
+from volstore.core.model import KEPT_EMPTY, READER_AS_INIT_WRITES, READER_ONLY, Volume, is_top_level
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.register import reads_as_init_writes
+from volstore.http.json.names import REQUESTS, Names
+from volstore.http.json.reader import InvalidBody, in_one_turn, read_json
+from volstore.http.json.schema import Integer, Kind, ListOf, Misshapen, Nullable, Object, Text, expected, printable
+from volstore.http.json.typed import Typed
+
+
+class WithEmpty(Volume, frozen=True):
+    """A volume that was given with empty lists or maps, which mean something else than absent ones. `empty`: their
+    names, as in PutVolumes."""
+
+    empty: tuple[str, ...] = ()
+
+
+_MAY_BE_EMPTY = {
+    "context": "context",
+    "parameters": "parameters",
+    "topologies": "topologies",
+    "requestedtopologies.required": "required",
+    "requestedtopologies.preferred": "preferred",
+    "mountoptions.mountflags": "mount_flags",
+}
+_HAS_EMPTY_LIST = re.compile(rb'(?:Required|Preferred|MountFlags)"\s*+:\s*+\[\s*+]').search
+_HAS_EMPTY_FIELD = re.compile(rb'"(?:Context|Parameters|Topologies)"\s*+:\s*+[\[{]\s*+[]}]').search
+
+
+def _empty_in(value: dict[str, Any], around: str = "") -> Iterator[str]:
+    for name, member in value.items():
+        if member in ([], {}) and (found := _MAY_BE_EMPTY.get(around + name.lower())):
+            yield found
+        elif isinstance(member, dict) and not around and name.lower() in ("requestedtopologies", "mountoptions"):
+            yield from _empty_in(member, f"{name.lower()}.")
+
+
+class _VolumeKind(Object[Volume]):
+    """A volume in the list; null is refused."""
+
+    __slots__ = ()
+
+    def read(self, value: object) -> Volume:
+        if value is None:
+            raise Misshapen("missing volume definition: expected an object, got null")
+        volume = Object.read(self, value)
+        empty = tuple(sorted(_empty_in(value))) if isinstance(value, dict) else ()
+        if not volume.access_mode:  # only a volume with top-level modes loses fields so
+            empty = tuple(name for name in empty if name in KEPT_EMPTY)
+        fields: tuple[Any, ...] = (*structs.astuple(volume), empty) if empty else ()
+        return WithEmpty(*fields) if empty else volume
+
+
+_BESIDE = ("PolicyOverride", *REQUESTS)
+
+VOLUME = _VolumeKind(
+    partial(structs.replace, Volume(id="", namespace="")),  # the request's, if it names none
+    {
+        # The rules check the ID's length, as clients know their text.
+        "ID": ("id", Text(longest=LONGEST_NAME)),
+        "Namespace": ("namespace", NAME),
+        "Name": ("name", NAME),
+        "ExternalID": ("external_id", NAME),
+        "PluginID": ("plugin_id", IDENTIFIER),
+        "AccessMode": ("access_mode", NAME),
+        "AttachmentMode": ("attachment_mode", NAME),
+        "Topologies": ("topologies", ListOf(TOPOLOGY)),
+        "MountOptions": ("mount_options", Nullable(MOUNT_OPTIONS)),
+        "Secrets": ("secrets", TEXT_MAP),
+        "Parameters": ("parameters", TEXT_MAP),
+        "Context": ("context", TEXT_MAP),
+        "RequestedCapabilities": ("requested_capabilities", ListOf(CAPABILITY)),
+        "RequestedCapacityMin": ("requested_capacity_min", Integer()),
+        "RequestedCapacityMax": ("requested_capacity_max", Integer()),
+        "Capacity": ("capacity", Integer()),
+        "CloneID": ("clone_id", NAME),
+        "SnapshotID": ("snapshot_id", NAME),
+        "RequestedTopologies": ("requested_topologies", Nullable(TOPOLOGY_REQUEST)),
+    },
+    passed=(
+        *(
+            field.encode_name
+            for view in (VolumeItem, AttachedVolumeView, ClaimedVolumeView)
+            for field in structs.fields(view)
+        ),
+        *_BESIDE,
+    ),
+)
+_VOLUMES = ListOf(VOLUME)
+_SENT = (
+    *("ID", "Name", "ExternalID", "Namespace", "RequestedTopologies", "Topologies", "AccessMode", "AttachmentMode"),
+    *("MountOptions", "Secrets", "Parameters", "Context", "Capacity", "RequestedCapacityMin", "RequestedCapacityMax"),
+    *("RequestedCapabilities", "CloneID", "SnapshotID", "ReadAllocs", "WriteAllocs", "Allocations", "Schedulable"),
+    *("PluginID", "Provider", "ProviderVersion", "ControllerRequired", "ControllersHealthy", "ControllersExpected"),
+    *("NodesHealthy", "NodesExpected", "ResourceExhausted", "CreateIndex", "ModifyIndex", "CreateTime", "ModifyTime"),
+)
+"""The fields that Nomad's Go client sends for each volume, in its order. The registry computes some of them itself."""
+_AROUND = ("PolicyOverride", "Region", "Namespace", "SecretID")
+_ALIKE = ("RequestedTopologies", "Topologies", "RequestedCapabilities")
+_typed = Typed("Volumes", VOLUME, _VOLUMES.most, _SENT, _AROUND, ("Namespace",), _ALIKE)
+
+_MISSING = "missing volume definition"
+
+
+class RegisterKind:
+    """The whole body, read as a list of at least one volume."""
+
+    list_name, most = "Volumes", _VOLUMES.most
+    member: Kind[Volume] = VOLUME
+    names = Names(("Volumes",), _BESIDE, with_namespace=True)
+
+    def read(self, value: object) -> tuple[Volume, ...]:
+        if value is None:
+            raise Misshapen(f'{_MISSING}: expected {{"Volumes": [...]}}')
+        if not isinstance(value, dict):
+            raise expected("an object", value)
+        if not self.names.any_of(value):
+            if VOLUME.names.any_of(value):
+                return (VOLUME.read(value),)
+            raise Misshapen(f'{_MISSING}: expected {{"Volumes": [...]}} or the fields of a volume')
+        value = self.names.exact(value)
+        try:
+            volumes = _VOLUMES.read(value["Volumes"])
+        except Misshapen as error:
+            raise error.inside("Volumes") from None
+        if not volumes:
+            raise Misshapen(f"{_MISSING}: Volumes is empty")
+        return volumes
+
+    def stored_values(self, member: Volume, text: bytes) -> int:
+        request, options = member.requested_topologies, member.mount_options
+        topologies = member.topologies + (request.required + request.preferred if request else ())
+        flags = options.mount_flags if options else ()
+        flat = member.context, member.parameters, member.secrets, member.requested_capabilities, flags, topologies
+        return sum(map(len, flat)) + sum(len(one.segments or ()) for one in topologies)
+
+    def too_large(self, error: Misshapen) -> Volume:
+        raise error
+
+    def schema(self) -> dict[str, Any]:
+        volume = {**VOLUME.schema(), "type": "object"}
+        return {
+            "anyOf": [
+                {
+                    "type": "object",
+                    "properties": {"Volumes": {"type": "array", "minItems": 1, "items": volume}},
+                    "required": ["Volumes"],
+                },
+                {**volume, "required": ["PluginID"], "not": {"required": ["Volumes"]}},
+            ]
+        }
+
+
+REGISTER = RegisterKind()
+
+
+def read_volumes(body: bytes) -> tuple[Volume, ...]:
+    """The volumes in the body of a register. Only their form is checked. Raises InvalidBody. The text for a missing
+    definition begins like Nomad's, as clients look for it.
+    """
+    typed = _typed.read(body) if in_one_turn(body) and not _HAS_EMPTY_LIST(body) else None
+    if typed is not None and not (any(volume.access_mode for volume in typed) and _HAS_EMPTY_FIELD(body)):
+        return typed
+    try:
+        return read_json(body, REGISTER)
+    except InvalidBody as error:
+        text = error.text.removeprefix("validation: ")
+        if not text.startswith(_MISSING):
+            raise
+        raise ApiError(400, text) from None
+
+
+# Warnings in the answer to a register: ignored fields, and likely problems.
+
+
+SHOWN = 20
+"""The most warnings in one answer."""
+
+SHARING = 20
+"""The most volumes on one disk counted for a warning."""
+
+Visible = Callable[[str], bool]
+"""Whether the caller may learn the names of volumes in a namespace."""
+
+_CSI_STRING, _CSI_MAP = 128, 4096
+"""CSI's "Size Limits": the bytes of a string, and of all keys and values of a map. Mount flags count as a map."""
+_SECRET_KEY = re.compile(r"[-_.0-9A-Za-z]+").fullmatch
+"""CSI's "Secrets Requirements"."""
+_STAYING = {
+    "name": "Name",
+    "external_id": "ExternalID",
+    "context": "Context",
+    "parameters": "Parameters",
+    "topologies": "Topologies",
+    "requested_topologies": "RequestedTopologies",
+    "snapshot_id": "SnapshotID",
+    "clone_id": "CloneID",
+    "capacity": "Capacity",
+    "requested_capacity_min": "RequestedCapacityMin",
+    "requested_capacity_max": "RequestedCapacityMax",
+}
+"""The fields that an existing volume keeps if they aren't given, with their names in the API."""
+
+
+def listed(texts: list[tuple[str, str]]) -> str:
+    """Warnings in Nomad's layout, each from a volume's ID and a text."""
+    points = [f'* volume "{printable(id)}": {text}' for id, text in texts[:SHOWN]]
+    more = [f"* and {len(texts) - SHOWN} more"] if len(texts) > SHOWN else []
+    return "\n".join([f"{len(texts)} warning(s):", "", *points, *more])
+
+
+def of(state: State, given: Volume, row: Volume, visible: Visible, schedulable: bool) -> Iterator[str]:
+    """The warnings for a volume as `given`. `state` and `row` are those after its registration."""
+    if not schedulable:
+        yield f'nothing of plugin "{row.plugin_id}" is healthy yet, so it can\'t be claimed until that changes'
+    others = state.sharing_disk(row, SHARING + 1) if row.external_id else []
+    if others:
+        yield _sharing(row, others, visible)
+    if row.create_index != row.modify_index and not row.secrets and _lost_secrets(state, row):
+        yield "its secrets are removed, as none were given; keep_secrets=true would have kept them"
+    if reads_as_init_writes(given):
+        yield f'access mode "{READER_AS_INIT_WRITES}" is none of CSI\'s, and is read as "{READER_ONLY}"'
+    if given.requested_capabilities and (given.access_mode or given.attachment_mode) and not is_top_level(row):
+        yield from _ignored_modes(given)
+    if given.requested_topologies is not None and given.requested_topologies != row.requested_topologies:
+        yield "its topology request is ignored: a volume that exists stays where it is"
+    if given.topologies and given.topologies != row.topologies:
+        yield "its Topologies are ignored: a volume that exists stays where it is"
+    if given.requested_capacity_min > row.capacity > 0:
+        yield "the requested capacity is noted, but volstore doesn't expand volumes"
+    if not given.requested_capabilities and row.create_index != row.modify_index:
+        kept = [shown for name, shown in _STAYING.items() if getattr(row, name) and not getattr(given, name)]
+        request = given.requested_topologies
+        if "Topologies" in kept and request is not None and request.required == row.topologies:
+            kept.remove("Topologies")  # they follow the request
+        if kept:
+            yield f"it exists, and keeps what wasn't given: {', '.join(kept)}"
+    if given.snapshot_id and given.clone_id:
+        yield "it has both SnapshotID and CloneID, though a disk has one source; both are stored"
+    if given.id.startswith("-"):
+        yield "its ID begins with a dash, so commands take it for an option unless -- comes before it"
+    yield from _beyond_csi(given)
+
+
+def other_namespace(used: str, asked: str) -> str:
+    return f'it is in namespace "{used}", which it names itself, and not in "{printable(asked)}" of the request'
+
+
+def _beyond_csi(given: Volume) -> Iterator[str]:
+    """Values that a driver may refuse. The keys of secrets aren't quoted: a misplaced value may stand there."""
+    options = given.mount_options
+    for name, size, most in (
+        ("ExternalID", len(given.external_id.encode()), _CSI_STRING),
+        ("FSType", len(options.fs_type.encode()) if options else 0, _CSI_STRING),
+        ("MountFlags", len("".join(options.mount_flags).encode()) if options else 0, _CSI_MAP),
+        ("Secrets", _bytes_of(given.secrets), _CSI_MAP),
+        ("Context", _bytes_of(given.context), _CSI_MAP),
+        ("Parameters", _bytes_of(given.parameters), _CSI_MAP),
+    ):
+        if size > most:
+            yield f"{name} has {size} bytes, and CSI allows {most}: its driver may refuse that"
+    if not all(map(_SECRET_KEY, given.secrets)):
+        yield "a key of its Secrets isn't made of letters, digits, - _ and . as CSI demands: its driver may refuse it"
+
+
+def _bytes_of(values: Mapping[str, str]) -> int:
+    return len("".join((*values, *values.values())).encode()) if values else 0
+
+
+def _ignored_modes(given: Volume) -> Iterator[str]:
+    for mode, known in (
+        (given.access_mode, [one.access_mode for one in given.requested_capabilities]),
+        (given.attachment_mode, [one.attachment_mode for one in given.requested_capabilities]),
+    ):
+        if mode and mode not in known:
+            yield f'mode "{mode}" is ignored: its capabilities say how it can be used'
+
+
+def _lost_secrets(state: State, row: Volume) -> bool:
+    return state.recorder.table.last_moved((row.namespace, row.id), row.modify_index, "secrets")
+
+
+def _sharing(row: Volume, others: list[Volume], visible: Visible) -> str:
+    named = [f'"{other.id}" of namespace "{other.namespace}"' for other in others if visible(other.namespace)]
+    which = f"volume {named[0]}" if named else "a volume of another namespace"
+    count = f"over {SHARING - 1}" if len(others) > SHARING else str(len(others) - 1)
+    more = f" and {count} more" if len(others) > 1 else ""
+    return (
+        f'{which}{more} of the same plugin has the external ID "{printable(row.external_id)}" too: two writers of '
+        "one disk destroy each other's data, and claims on one volume don't count for the other"
+    )

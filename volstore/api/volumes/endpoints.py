@@ -1,0 +1,388 @@
+"""The endpoints of volumes: list, read, register, deregister, and refusals of operations that volstore doesn't have."""
+
+from __future__ import annotations
+
+from dataclasses import replace as replaced
+from functools import partial
+
+from msgspec import Struct
+from msgspec.structs import astuple, replace
+
+from volstore.api.common.filter_schemas import VOLUME
+from volstore.api.common.large_views import AT_ONCE_BYTES
+from volstore.api.common.paging import NEXT, wanted
+from volstore.api.common.views import encode
+from volstore.api.history import ReadPast, not_found, past_moment
+from volstore.api.host_volumes.endpoints import list_host_volumes
+from volstore.api.volumes import body as volume_body
+from volstore.api.volumes.body import REGISTER, WithEmpty, read_volumes
+from volstore.api.volumes.changes import ChangesView
+from volstore.api.volumes.lists import Page, VolumeLists
+from volstore.api.volumes.views import (
+    AttachedVolumeView,
+    RegisteredView,
+    Sees,
+    VolumeItem,
+    crowded_view,
+    nobody,
+    volume_view,
+    weight_of_claims,
+    with_attachments,
+    without_claims,
+)
+from volstore.core.acl.callers import WRITE_VOLUME, Rights, sees_allocation
+from volstore.core.attachments.claiming import listed_refusal
+from volstore.core.commands import Command, DeregisterVolume, PutVolumes
+from volstore.core.log_format import Outcome
+from volstore.core.model import Key, Volume
+from volstore.core.quota import rewriting_refusal
+from volstore.core.rules import Refusal, quoted
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.register import check_merge, merge_form_refusal
+from volstore.http.auth.caller import Denied, HttpCaller
+from volstore.http.auth.rights import (
+    EVERY,
+    LIST_VOLUMES,
+    READ_VOLUME,
+    Need,
+    allows_somewhere,
+    nothing,
+    visible_namespaces,
+)
+from volstore.http.json.parameters import BLOCKING, LISTING, WRITING
+from volstore.http.json.reader import PIECE_BYTES
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import printable
+from volstore.http.limits.slices import next_slice
+from volstore.http.server.call import Call, path_disagrees
+from volstore.http.server.declaration import Absent, Local, Question, Read, Write
+from volstore.http.server.pieces import Pieces
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import Topic, VolumeTopic
+
+_EMPTY_LIST = b"[]"
+MISSING_ID = "missing volume ID"
+
+NOT_OURS = (
+    "volstore does not support creating volumes, nor deleting, listing or snapshotting them at their provider: "
+    "it registers volumes that exist"
+)
+
+
+class ListVolumes(Struct, frozen=True):
+    lists: VolumeLists
+    page: Page
+    caller: HttpCaller
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return self.page.query, ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.volumes_moved_since(self.page.query, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        page = self.page
+        if page.since and self.caller.rights_moved_since(state, page.since):
+            raise ApiError(410, f"your rights may have changed after index {page.since}: read the whole list again")
+        if page.query.namespace is None or page.filter:
+            acl = self.caller.rights(state).acl
+            if page.query.namespace is None:
+                page = replace(page, visible=visible_namespaces(state, acl, LIST_VOLUMES))
+            if page.filter:
+                page = replace(page, readable=visible_namespaces(state, acl, READ_VOLUME))
+        listed = await self.lists.page(state, page)
+        headers = {NEXT: listed.next_token} if listed.next_token else {}
+        return Reply(json=listed.json, headers=headers)
+
+
+class ReadVolume(Struct, frozen=True):
+    namespace: str
+    id: str
+    call: Call
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        volume = state.volume(self.namespace, self.id)
+        return VolumeTopic(self.namespace, self.id), "" if volume is None else volume.plugin_id
+
+    def moved_since(self, state: State, index: int) -> bool:
+        key = self.namespace, self.id
+        return state.volume_moved_since(*key, index) or state.attachments.moved_since(*key, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        volume = state.volume(self.namespace, self.id)
+        if volume is None:
+            raise Absent(not_found(state, self.namespace, self.id))
+        rights = self.call.caller.rights(state)
+        json = self.call.service.renderer.view(state, volume, rights)
+        if json is None:
+            begin = partial(crowded_view, state, volume, partial(sees_allocation, state, rights))
+            return await self.call.large_reply(state, VolumeTopic(self.namespace, self.id), begin, self.moved_since)
+        return Reply(json=Json(with_attachments(state, volume, json) if state.attachments.rows.rows else json))
+
+
+def _list(call: Call) -> Question | Reply:
+    query = call.query
+    namespace, kind = query.namespace, query.text("type")
+    since = _since(call) if query.flag("changes") else 0
+    if kind == "host":
+        return list_host_volumes(call)
+    if kind not in ("", "csi"):
+        call.remarks.append(f'there are no volumes of type "{printable(kind, 64)}": the types are csi and host')
+    if query.given("node_pool"):
+        raise ApiError(400, "validation: node_pool is of host volumes: ask with type=host")
+    want = wanted(query, VOLUME)
+    if kind != "csi":
+        return Reply(json=Json(_EMPTY_LIST))
+    filters = VolumeQuery(
+        namespace=None if namespace == "*" else namespace,
+        prefix=query.text("prefix"),
+        plugin_id=query.text("plugin_id"),
+        node_id=query.text("node_id"),
+    )
+    page = Page(filters, _start(want.token) if want.token else None, want.size, want.reverse, want.filter, since=since)
+    return ListVolumes(call.service.lists, page, call.caller)
+
+
+def _since(call: Call) -> int:
+    """The index after which changes are requested. Raises ApiError for parameters that exclude `changes`."""
+    query = call.query
+    if query.text("type") != "csi":
+        raise ApiError(400, "validation: changes are of CSI volumes: ask with type=csi")
+    if not query.index:
+        raise ApiError(400, "validation: changes=true takes index=N, the X-Nomad-Index of the list that you have")
+    if query.per_page or query.text("next_token") or query.reverse:
+        raise ApiError(400, "validation: changes come whole: leave out per_page, next_token and reverse")
+    return query.index
+
+
+def _start(token: str) -> Key:
+    """`NAMESPACE.ID`: a namespace has no dot in its name."""
+    namespace, _, id = token.partition(".")
+    return namespace, id
+
+
+def _read(call: Call) -> Question:
+    if call.query.text("as_of"):
+        return ReadPast(call.query.namespace, call.path_id(MISSING_ID), past_moment(call.query.text("as_of")))
+    return ReadVolume(call.query.namespace, call.path_id(MISSING_ID), call)
+
+
+def _register(call: Call) -> Command:
+    """Register each volume in the namespace that it names, as in Nomad since 1.3, otherwise in the request's."""
+    volumes = read_volumes(call.body) if call.batch is None else call.batch
+    if len(volumes) == 1 and call.ids:
+        volumes = (_named_by_path(volumes[0], call.ids[0]),)
+    namespace = call.query.namespace
+    placed = tuple([volume if volume.namespace else replace(volume, namespace=namespace) for volume in volumes])
+    empty = {(volume.namespace, volume.id): volume.empty for volume in placed if isinstance(volume, WithEmpty)}
+    if empty:
+        placed = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in placed])
+    if_exists = 412 if call.only_if_absent else 409 if call.service.settings.strict_register else 0
+    return PutVolumes(placed, call.query.flag("keep_secrets"), if_exists, empty)
+
+
+async def _register_in_pieces(call: Call, command: Command, pieces: Pieces) -> Json:
+    """Check all volumes before any is written. Only a failure or another request can stop it halfway."""
+    assert isinstance(command, PutVolumes)
+    registry, seen, commands = call.service.registry, set[Key](), []
+    for volumes in pieces.of(command.volumes):
+        await next_slice()
+        keys = [(volume.namespace, volume.id) for volume in volumes]
+        empty = {key: command.empty[key] for key in keys if key in command.empty}
+        commands.append(piece := replace(command, volumes=tuple(volumes), empty=empty))
+        if twice := seen.intersection(keys):
+            raise ApiError(400, f"validation: volume id {quoted(min(twice)[1])} is given twice")
+        seen.update(keys)
+        refusal = check_merge(registry.state, piece) or rewriting_refusal(registry.state, piece)
+        if refusal is not None and not pieces.is_repeated:
+            raise ApiError(*refusal)
+    answer = _Registered(call)
+    for number, piece in enumerate(commands):
+        await pieces.write(number, piece)
+        answer.add(piece)
+    return answer.json(pieces.index)
+
+
+def _named_by_path(volume: Volume, path_id: str) -> Volume:
+    """The only volume of the body. An absent ID is taken from the path; otherwise both must be the same. If more than
+    the ID is missing, the refusal lists all missing fields.
+    """
+    if not volume.id and path_id:
+        filled = replace(volume, id=path_id)
+        if volume.plugin_id and _has_modes(volume):
+            volume = filled
+    malformed = merge_form_refusal(volume)
+    if malformed is not None:
+        raise ApiError(400, malformed)
+    if not path_id:
+        raise ApiError(400, f"{MISSING_ID}: validation: the path must name the volume: /v1/volume/csi/ID")
+    if volume.id != path_id:
+        raise path_disagrees("volume", path_id, volume.id)
+    return volume
+
+
+def _has_modes(volume: Volume) -> bool:
+    return bool(volume.requested_capabilities or (volume.access_mode and volume.attachment_mode))
+
+
+def _registered(call: Call, command: Command, outcome: Outcome) -> Json:
+    if not isinstance(command, PutVolumes):
+        raise TypeError(f"{type(command).__name__} registers no volumes")
+    answer = _Registered(call)
+    answer.add(command)
+    return answer.json(outcome.index)
+
+
+class _Registered:
+    """The answer to a register: the volumes as in reads, without those removed meanwhile."""
+
+    __slots__ = ("_call", "_texts", "_views", "_weight")
+
+    def __init__(self, call: Call) -> None:
+        self._call, self._weight = call, 0
+        self._views: list[bytes] = []
+        self._texts: list[tuple[str, str]] = []
+
+    def add(self, command: PutVolumes) -> None:
+        """Add the volumes of a command that was just applied."""
+        state, rights, texts = self._call.service.registry.state, _rights(self._call), self._texts
+        sees: Sees = nobody if rights is None else partial(sees_allocation, state, rights)
+        asked = self._call.query.text("namespace")
+
+        def visible(namespace: str) -> bool:
+            return rights is not None and rights.acl.allows_one(LIST_VOLUMES, namespace)
+
+        for given in command.volumes:
+            row = state.volume(given.namespace, given.id)
+            if row is None:
+                continue
+            if row.in_use and self._weight <= AT_ONCE_BYTES:
+                self._weight += weight_of_claims(state, row)
+                if self._weight > AT_ONCE_BYTES:
+                    texts.insert(0, (row.id, "from here on this answer has no room for claims: a read shows them"))
+            if self._weight > AT_ONCE_BYTES and row.in_use:
+                view = without_claims(state, row, state.plugin_row(row.plugin_id))
+            else:
+                view = volume_view(state, row, state.plugin_row(row.plugin_id), sees)
+            self._views.append(encode(view))
+            if asked not in ("", EVERY, row.namespace):
+                texts.append((row.id, volume_body.other_namespace(row.namespace, asked)))
+            for text in volume_body.of(state, given, row, visible, view.schedulable):
+                texts.append((row.id, text))
+
+    def json(self, index: int) -> Json:
+        return Json(
+            b'{"Index":%d,"KnownLeader":true,"LastContact":0,"NextToken":"","Volumes":[%b],"Warnings":%b}'
+            % (index, b",".join(self._views), encode(volume_body.listed(self._texts)) if self._texts else b'""')
+        )
+
+
+def _rights(call: Call) -> Rights | None:
+    """The caller's rights; None if its token was removed after the volumes were registered. The request isn't refused
+    then, as it was executed."""
+    try:
+        return call.caller.rights(call.service.registry.state)
+    except Denied:
+        return None
+
+
+def _deregister(call: Call) -> Command:
+    return DeregisterVolume(call.query.namespace, call.path_id(MISSING_ID), call.query.flag("force"))
+
+
+def _still_listed(state: State, command: Command) -> Refusal | None:
+    return (
+        listed_refusal(state, state.volume(command.namespace, command.id))
+        if isinstance(command, DeregisterVolume)
+        else None
+    )
+
+
+def no_body(call: Call, command: Command, outcome: Outcome) -> None:
+    return None
+
+
+def _not_ours(call: Call) -> Reply:
+    raise ApiError(501, NOT_OURS)
+
+
+def may_register(call: Call, state: State, rights: Rights) -> bool:
+    """The namespaces are in the volumes."""
+    acl = rights.acl
+    return acl.allows_area("plugin", "read") and (
+        acl.allows(WRITE_VOLUME, call.query.namespace) or allows_somewhere(state, acl, (WRITE_VOLUME,), EVERY)
+    )
+
+
+def _may_list(call: Call, state: State, rights: Rights) -> bool:
+    """For host volumes, each row is checked by itself."""
+    return call.query.text("type") == "host" or _LISTS(call, state, rights)
+
+
+_LISTS = Need(LIST_VOLUMES)
+
+LIST = Read(
+    name="listVolumes",
+    need=_may_list,
+    summary="List volumes",
+    answer=list[VolumeItem] | ChangesView,
+    parameters=("namespace", "type", "prefix", "plugin_id", "node_id", "node_pool", "changes", *LISTING, *BLOCKING),
+    statuses=(404, 410),
+    ask=_list,
+)
+READ = Read(
+    name="readVolume",
+    need=Need(READ_VOLUME, node_secret=True),
+    summary="Read one volume",
+    answer=AttachedVolumeView,
+    parameters=("namespace", "as_of", *BLOCKING),
+    statuses=(404, 410),
+    ask=_read,
+)
+REGISTER_VOLUMES = Write(
+    name="registerVolumes",
+    before_body=may_register,
+    summary="Register volumes, all or none",
+    answer=RegisteredView,
+    parameters=("namespace", "keep_secrets", "index", "wait"),
+    statuses=(412,),
+    body=REGISTER,
+    batch=REGISTER,
+    command=_register,
+    foresee=rewriting_refusal,
+    in_pieces=_register_in_pieces,
+    render=_registered,
+)
+REGISTER_ANY = replaced(REGISTER_VOLUMES, name="putVolumes")
+"""A register by the path of the list, which names no volume."""
+DEREGISTER = Write(
+    name="deregisterVolume",
+    summary="Deregister a volume",
+    parameters=("namespace", "force", "index", "wait"),
+    statuses=(404,),
+    command=_deregister,
+    foresee=_still_listed,
+    render=no_body,
+)
+_PAGED = ("plugin_id", "per_page", "next_token")
+
+
+def _unsupported(name: str, *parameters: str) -> Local:
+    return Local(
+        name=name,
+        need=nothing,
+        summary="Not supported",
+        parameters=parameters,
+        largest_body=PIECE_BYTES,  # the body isn't checked: the caller should learn that the operation doesn't exist
+        statuses=(501,),
+        reply=_not_ours,
+    )
+
+
+CREATE = _unsupported("createVolume", *WRITING)
+DELETE = _unsupported("deleteVolume", *WRITING)
+LIST_SNAPSHOTS = _unsupported("listSnapshots", *_PAGED)
+CREATE_SNAPSHOT = _unsupported("createSnapshot", *WRITING)
+DELETE_SNAPSHOT = _unsupported("deleteSnapshot", "plugin_id", "snapshot_id", *WRITING)

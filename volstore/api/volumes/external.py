@@ -1,0 +1,150 @@
+"""`/v1/volumes/external`: a plugin's storage as known to the registry, without asking the provider.
+
+`nomad volume status -verbose` reads it for each plugin with a controller, and fails without it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import chain, islice
+
+from msgspec import Struct
+
+from volstore.api.common.views import View, encode
+from volstore.core.acl.rights import Acl
+from volstore.core.model import Key, Volume
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.http.auth.caller import HttpCaller
+from volstore.http.auth.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
+from volstore.http.json.parameters import READS
+from volstore.http.json.replies import Json, Reply
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Absent, Question, Read
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import Topic, WorkTopic
+
+
+class ExternalVolumeView(View):
+    """`PublishedExternalNodeIDs`: the plugin's own IDs of the nodes that use it."""
+
+    capacity_bytes: int
+    clone_id: str
+    external_id: str
+    is_abnormal: bool
+    published_external_node_ids: list[str]
+    snapshot_id: str
+    status: str
+    volume_context: dict[str, str]
+
+
+class ExternalVolumesView(View):
+    next_token: str
+    volumes: list[ExternalVolumeView]
+
+
+MOST = 500
+"""The most volumes of one page."""
+MOST_BYTES = 512 * 1024
+"""A page also ends once its volumes have so many stored bytes."""
+LOOKED_AT = 5000
+"""The most rows looked at for one page, including those of other plugins: some 10 ms of work."""
+
+
+class ExternalVolumes(Struct, frozen=True):
+    """`namespace` None: all namespaces that the caller may list."""
+
+    plugin_id: str
+    namespace: str | None
+    start: Key | None
+    size: int
+    caller: HttpCaller
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return WorkTopic(""), ""  # it takes no index
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return True
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        if state.plugin(self.plugin_id) is None:
+            raise Absent("no such plugin")
+        acl = self.caller.rights(state).acl
+        visible = visible_namespaces(state, acl, LIST_VOLUMES)
+        rows = _rows(state, VolumeQuery(namespace=self.namespace, plugin_id=self.plugin_id), self.start, visible)
+        shown: list[Volume] = []
+        next_token, stored = "", 0
+        for volume in islice(rows, LOOKED_AT):
+            next_token = f"{volume.namespace}.{volume.id}"
+            if volume.plugin_id == self.plugin_id:
+                shown.append(volume)
+                stored += state.volume_bytes(volume.namespace, volume.id)
+                if len(shown) == self.size or stored >= MOST_BYTES:
+                    break
+        if next(rows, None) is None:
+            next_token = ""
+        return Reply(
+            json=Json(
+                encode(
+                    ExternalVolumesView(
+                        next_token=next_token,
+                        volumes=[_view(state, acl, volume) for volume in shown],
+                    )
+                )
+            )
+        )
+
+
+def _rows(state: State, query: VolumeQuery, after: Key | None, visible: tuple[str, ...] | None) -> Iterator[Volume]:
+    """Only volumes of `visible` namespaces, as a page's token names the last volume looked at."""
+    if visible is None:
+        return state.volumes(query, after)
+    names = [name for name in visible if query.namespace in (None, name) and (after is None or name >= after[0])]
+    return chain.from_iterable(state.volumes(replace(query, namespace=name), after) for name in names)
+
+
+def _view(state: State, acl: Acl, volume: Volume) -> ExternalVolumeView:
+    published = []
+    for node_id in state.claimed_nodes(volume):
+        node = state.node(node_id)
+        seen = None if node is None else node.node_plugins.get(volume.plugin_id)
+        published.append((seen.node_info.id if seen is not None and seen.node_info is not None else "") or node_id)
+    return ExternalVolumeView(
+        capacity_bytes=volume.capacity,
+        clone_id=volume.clone_id,
+        external_id=volume.external_id,
+        is_abnormal=False,
+        published_external_node_ids=sorted(published),
+        snapshot_id=volume.snapshot_id,
+        status=f"registered as {volume.namespace}/{volume.id}",
+        volume_context=volume.context if acl.allows_one(READ_VOLUME, volume.namespace) else {},
+    )
+
+
+def _ask(call: Call) -> Question:
+    query = call.query
+    plugin_id = query.text("plugin_id")
+    if not plugin_id:
+        raise ApiError(400, "missing plugin ID: plugin_id names one")
+    namespace, _, id = query.text("next_token").partition(".")
+    return ExternalVolumes(
+        plugin_id,
+        None if query.namespace == "*" else query.namespace,
+        (namespace, id) if namespace else None,
+        min(query.per_page or MOST, MOST),
+        call.caller,
+    )
+
+
+LIST = Read(
+    name="listExternalVolumes",
+    need=Need(LIST_VOLUMES),
+    summary="The storage of one plugin, as far as it is registered",
+    answer=ExternalVolumesView,
+    parameters=("namespace", "plugin_id", "per_page", "next_token", *READS),
+    statuses=(404,),
+    ask=_ask,
+    blocking=False,
+)

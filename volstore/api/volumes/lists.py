@@ -1,0 +1,302 @@
+"""Renders lists of volumes: rows of one moment, read and encoded in slices. Short answers are cached."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import sys
+import weakref
+from bisect import bisect_right
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Mapping
+from itertools import islice
+from operator import attrgetter
+
+from msgspec import Struct, msgpack
+from msgspec.structs import replace
+
+from volstore.api.common.filter_schemas import LISTED_VOLUME, VOLUME
+from volstore.api.common.filters import chosen, compiled
+from volstore.api.common.paging import RENDERED, in_order, itself, rendered
+from volstore.api.volumes.changes import left_out, moved, picked_volumes, removed_items
+from volstore.api.volumes.views import VolumeItem, volume_item
+from volstore.core.model import Key, Plugin, Volume
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.http.json.replies import Json
+from volstore.http.limits.slices import next_slice
+
+TAKEN = 2000
+"""Volumes read from the tables before other tasks of the loop get a turn: 1 to 3 ms of work."""
+
+PORTION_BYTES, ITEM_BYTES = 32 * 1024, 256
+"""The bytes of volumes that are rendered between two looks at the answer's size. Each counts as ITEM_BYTES and its
+topologies: nothing else in an item can be long."""
+
+LONG = 10_000
+"""Lists with at least this number of volumes are rendered one at a time."""
+
+KEPT_BYTES = 32 * 1024 * 1024
+"""The most bytes of cached answers."""
+
+_key: Callable[[Volume], Key] = attrgetter("namespace", "id")
+
+
+class Page(Struct, frozen=True):
+    """A page of a list: from the key `start` on, at most `size` volumes (0: all) that pass `filter`. `visible`: the
+    namespaces that the caller may list; None: all. `readable`: those whose volumes it may also read, and so filter by
+    all fields. `since`: only changes after that index (changes.py), and all of them; 0: the list itself.
+    """
+
+    query: VolumeQuery
+    start: Key | None = None
+    size: int = 0
+    reverse: bool = False
+    filter: str = ""
+    visible: tuple[str, ...] | None = None
+    readable: tuple[str, ...] | None = None
+    since: int = 0
+
+
+class Listed(Struct, frozen=True):
+    """A page as bytes, and the token of the next one ("" if this is the last)."""
+
+    json: Json
+    next_token: str
+
+
+class _Kept(Struct, frozen=True):
+    state: weakref.ref[State]
+    """A weak reference: a cached list must not keep a state in memory that a snapshot has replaced."""
+    index: int
+    listed: Listed
+
+
+class _Making:
+    """A page being rendered by one request, while requests for the same page wait for it."""
+
+    __slots__ = ("done", "made", "refused", "state")
+
+    def __init__(self, state: State) -> None:
+        self.state = state
+        self.done = asyncio.Event()
+        self.made: _Kept | None = None
+        """The result; None if the rendering request was cancelled or refused."""
+        self.refused: ApiError | None = None
+
+
+class VolumeLists:
+    """Renders each list once for all simultaneous requests, and again only after a change in it.
+
+    Items aren't cached one by one: rendering many at once takes no longer than looking each one up.
+    """
+
+    def __init__(self) -> None:
+        self._kept: OrderedDict[Page, _Kept] = OrderedDict()
+        self._kept_bytes = 0
+        self._making: dict[Page, _Making] = {}
+        self._long = asyncio.Lock()
+        """One long list at a time: in parallel they would take as long, and need memory for all of them."""
+
+    async def page(self, state: State, page: Page) -> Listed:
+        """The page as of one moment during the call, even if commands are applied meanwhile. Raises ApiError 400 for a
+        filter that can't be evaluated.
+        """
+        asked = state.index
+        while True:
+            kept = self._kept.get(page)
+            if kept is not None and kept.state() is state and not _moved(state, page.query, kept.index):
+                self._kept.move_to_end(page)
+                return kept.listed
+            making = self._making.get(page)
+            if making is None or making.state is not state:
+                return (await self._make(state, page)).listed
+            await making.done.wait()
+            if making.refused is not None:
+                raise making.refused
+            made = making.made
+            if made is not None and (made.index >= asked or not _moved(state, page.query, made.index)):
+                return made.listed
+
+    async def _make(self, state: State, page: Page) -> _Kept:
+        making = self._making[page] = _Making(state)
+        try:
+            making.made = await self._rendered(state, page)
+        except ApiError as error:
+            if error.status != 429:  # That concerns only this caller; one of the others renders the page.
+                making.refused = error
+            raise
+        finally:
+            if self._making.get(page) is making:
+                del self._making[page]
+            making.done.set()
+        return making.made
+
+    async def _rendered(self, state: State, page: Page) -> _Kept:
+        if page.since:
+            return await self._changes(state, page)
+        volumes, plugins, index = await rows_of_one_moment(state, page)
+        if page.filter:
+            volumes = await _filtered(page, volumes, plugins)
+        next_token = ""
+        if page.size and len(volumes) > page.size:
+            first_of_next = volumes.pop()
+            next_token = f"{first_of_next.namespace}.{first_of_next.id}"
+        kept = _Kept(weakref.ref(state), index, Listed(Json(await self._items(volumes, plugins)), next_token))
+        self._keep(page, kept)
+        return kept
+
+    async def _changes(self, state: State, page: Page) -> _Kept:
+        index = state.index
+        found = await moved(state, page.query, page.visible, page.since)
+        volumes, plugins, removed = found.volumes, found.plugins, list(found.removed)
+        if page.filter:
+            volumes = await _filtered(page, found.volumes, plugins)
+            # Before the change, the volume may have passed the filter.
+            removed += await left_out(found.volumes, volumes)
+        removed = await in_order(removed, itself)
+        gone = await rendered(removed_items(removed[at : at + RENDERED]) for at in range(0, len(removed), RENDERED))
+        while len(removed) > LONG:  # Freeing all keys at once would hold the loop.
+            await next_slice()
+            del removed[-LONG:]
+        text = await self._items(volumes, plugins, (b'{"Changed":', b',"Removed":%b}' % gone))
+        kept = _Kept(weakref.ref(state), index, Listed(Json(text), ""))
+        self._keep(page, kept)
+        return kept
+
+    async def _items(self, volumes: list[Volume], plugins: Plugins, around: tuple[bytes, bytes] = (b"", b"")) -> bytes:
+        if len(volumes) > LONG:
+            await next_slice()  # With the lock, it must not wait for its caller's other lists, which may need the lock.
+        async with self._long if len(volumes) > LONG else contextlib.nullcontext():
+            return await rendered(_portions(plugins, volumes), around)
+
+    def _keep(self, page: Page, kept: _Kept) -> None:
+        self._drop(page)
+        size = len(kept.listed.json.raw)
+        if size > KEPT_BYTES // 2:
+            return
+        self._kept[page] = kept
+        self._kept_bytes += size
+        while self._kept_bytes > KEPT_BYTES or len(self._kept) > 256:
+            self._drop(next(iter(self._kept)))
+
+    def _drop(self, page: Page) -> None:
+        kept = self._kept.pop(page, None)
+        if kept is not None:
+            self._kept_bytes -= len(kept.listed.json.raw)
+
+
+def _moved(state: State, query: VolumeQuery, index: int) -> bool:
+    # Checking a partial list for changes may cost as much as rendering it.
+    return state.index != index and (not query.whole or state.volumes_moved_since(query, index))
+
+
+Plugins = dict[str, Plugin | None]
+"""The plugin rows that volumes refer to, by ID, also of plugins without instances."""
+
+
+async def rows_of_one_moment(state: State, page: Page) -> tuple[list[Volume], Plugins, int]:
+    """The page's volumes (one more than its size if there are more), their plugins, and the index of this moment. For a
+    filtered page: all volumes to test.
+    """
+    if page.reverse:
+        return await _backwards(state, page)
+    wanted = page.size + 1 if page.size and not page.filter else sys.maxsize
+    if (indexed := state.indexed_part(page.query)) is not page.query:
+        volumes, rows, index = await rows_of_one_moment(state, replace(page, query=indexed, size=0))
+        return await picked_volumes(volumes, page.query.matches, wanted), rows, index
+    volumes = _taken(state, page, None, min(TAKEN, wanted))
+    if len(volumes) < TAKEN or len(volumes) == wanted:
+        return volumes, {id: state.plugin_row(id) for id in {volume.plugin_id for volume in volumes}}, state.index
+    index = state.index
+    await next_slice()  # It may wait long for its caller's other lists. Changes aren't collected meanwhile.
+    if _moved(state, page.query, index):
+        index, volumes = state.index, _taken(state, page, None, TAKEN)
+    plugins, named = state.plugin_rows(), {volume.plugin_id for volume in volumes}
+    after = _key(volumes[-1]) if len(volumes) == TAKEN else None
+    with state.earlier_volumes() as earlier:
+        while after is not None and len(volumes) < wanted:
+            await next_slice()
+            more = _taken(state, page, after, TAKEN)
+            last = _key(more[-1]) if len(more) == TAKEN else None
+            if earlier:
+                more = _as_they_were(more, earlier, page, after, last)
+            volumes += more
+            named.update(volume.plugin_id for volume in more)
+            after = last
+    del volumes[wanted:]
+    return volumes, {id: plugins.get(id) for id in named}, index
+
+
+def _as_they_were(
+    volumes: list[Volume], earlier: Mapping[Key, Volume | None], page: Page, after: Key, last: Key | None
+) -> list[Volume]:
+    """Undo the changes in `volumes`, the page's present rows behind `after` and up to `last` (None: the end)."""
+    changed = {key: row for key, row in earlier.items() if after < key and (last is None or key <= last)}
+    if not changed:
+        return volumes
+    same = [volume for volume in volumes if _key(volume) not in changed]
+    return sorted(same + [row for row in changed.values() if row is not None and _fits(page, row)], key=_key)
+
+
+def _fits(page: Page, volume: Volume) -> bool:
+    return page.query.matches(volume) and (page.visible is None or volume.namespace in page.visible)
+
+
+async def _backwards(state: State, page: Page) -> tuple[list[Volume], Plugins, int]:
+    """The rows in reverse order."""
+    forwards = replace(page, start=None, size=0, reverse=False)
+    volumes, plugins, index = await rows_of_one_moment(state, forwards)
+    if page.start is not None:
+        del volumes[bisect_right(volumes, page.start, key=_key) :]
+    volumes.reverse()
+    if page.size and not page.filter:
+        del volumes[page.size + 1 :]
+    return volumes, plugins, index
+
+
+def _taken(state: State, page: Page, after: Key | None, most: int) -> list[Volume]:
+    """Rows strictly after the key `after`. None: from the page's start on, whether that volume exists or not."""
+    if after is not None or page.start is None:
+        return list(islice(_volumes(state, page, after), most))
+    first = state.volume(*page.start)
+    begin = [first] if first is not None and _fits(page, first) else []
+    return [*begin, *islice(_volumes(state, page, page.start), max(most - len(begin), 0))]
+
+
+async def _filtered(page: Page, volumes: list[Volume], plugins: Plugins) -> list[Volume]:
+    predicate = compiled(page.filter, VOLUME)
+    test, readable = predicate.begin(), page.readable
+    narrow = test if readable is None else compiled(page.filter, LISTED_VOLUME).begin()
+
+    def passes(volume: Volume) -> bool:
+        asked = test if readable is None or volume.namespace in readable else narrow
+        return asked((volume, plugins[volume.plugin_id]))
+
+    return await chosen(volumes, passes, predicate, page.size + 1 if page.size else sys.maxsize)
+
+
+def _portions(plugins: Plugins, volumes: list[Volume]) -> Iterator[list[VolumeItem]]:
+    items: list[VolumeItem] = []
+    weighed, each, total = None, 0, 0
+    for volume in volumes:
+        if volume.topologies is not weighed:  # Most volumes share theirs.
+            weighed, each = volume.topologies, ITEM_BYTES + len(msgpack.encode(volume.topologies))
+        items.append(volume_item(volume, plugins[volume.plugin_id]))
+        total += each
+        if total >= PORTION_BYTES:
+            yield items
+            items, total = [], 0
+    if items:
+        yield items
+
+
+def _volumes(state: State, page: Page, after: Key | None) -> Iterator[Volume]:
+    if page.visible is None:
+        yield from state.volumes(page.query, after)
+        return
+    for namespace in page.visible:
+        if after is None or namespace >= after[0]:
+            yield from state.volumes(dataclasses.replace(page.query, namespace=namespace), after)

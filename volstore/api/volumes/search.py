@@ -1,0 +1,394 @@
+"""Searches volumes for people: by any part of their names and by state, in any order, with counts by state.
+
+A list (`volumes.LIST`) is for programs, in the order of its keys. This search reads the catalog of volumes, and
+keeps only the requested page, so that the console can show 100,000 volumes without fetching them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import cache, lru_cache
+from itertools import compress
+from operator import itemgetter
+from typing import Any
+
+from msgspec import Struct
+
+from volstore.api.common.views import View, encode
+from volstore.api.volumes.catalog import Block, Turn, VolumeCatalog, in_blocks, searched_text
+from volstore.api.volumes.lists import Page, rows_of_one_moment
+from volstore.core.model import Capability, Plugin, Volume, dates, shown_modes, shows_controller
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
+from volstore.http.auth.caller import HttpCaller
+from volstore.http.auth.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
+from volstore.http.json.parameters import BLOCKING, Query
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import printable
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Read
+from volstore.http.server.registry import Contact
+from volstore.http.watch.topics import Topic
+
+# Picks a search's page out of blocks of volumes, and counts the matches by state.
+#
+# Somebody waits for this at each letter. So no Python function is called for each volume: a search reads columns, and
+# decides once for all volumes with the same traits.
+
+
+IN_USE, FREE, RELEASING, UNSCHEDULABLE = 1, 2, 4, 8
+STATES = {"in-use": IN_USE, "free": FREE, "releasing": RELEASING, "unschedulable": UNSCHEDULABLE}
+"""The states of a volume; it may be in several. One that is being released still has a past claim."""
+
+SORTS: dict[str, Callable[[Volume], Any] | None] = {
+    "id": None,
+    "name": lambda volume: volume.name.lower(),
+    "plugin": lambda volume: volume.plugin_id,
+    "claims": lambda volume: len(volume.read_claims) + len(volume.write_claims),
+    "capacity": lambda volume: volume.capacity or volume.requested_capacity_min,
+    "changed": lambda volume: volume.modify_index,
+    "created": lambda volume: volume.create_index,
+}
+"""The sort keys; None: the tables' own order, by namespace and ID."""
+
+
+class Wanted(Struct, frozen=True):
+    """The search: volumes with all `words` in ID, name or external ID, and with all of `states` (bits)."""
+
+    query: VolumeQuery
+    allocation_id: str = ""
+    words: tuple[str, ...] = ()
+    states: int = 0
+    access_mode: str = ""
+    sort: str = "id"
+    reverse: bool = False
+    size: int = 50
+    offset: int = 0
+
+
+class _Traits(Struct, frozen=True, eq=False):
+    """The fields of a volume that filters and counts read. Most volumes share one object with many others, and are
+    counted by its identity. Two equal objects only cost time."""
+
+    namespace: str
+    plugin_id: str
+    states: int
+    capabilities: tuple[Capability, ...]
+
+
+_shared = lru_cache(maxsize=1024)(_Traits)
+
+
+def _traits(volume: Volume) -> _Traits:
+    states = (IN_USE if volume.read_claims or volume.write_claims else 0) | (RELEASING if volume.past_claims else 0)
+    return _shared(volume.namespace, volume.plugin_id, states or FREE, volume.requested_capabilities)
+
+
+async def matching(
+    blocks: list[Block], plugins: Mapping[str, Plugin], wanted: Wanted, namespaces: frozenset[str] | None, turn: Turn
+) -> tuple[list[Volume], Counter[int]]:
+    """The page, and the number of volumes for each combination of states. `namespaces`: those to search; None: all.
+    The caller has applied the filters for node and allocation."""
+
+    @cache
+    def states_of(traits: _Traits) -> int:
+        """0 if a filter excludes such volumes."""
+        if (
+            (namespaces is not None and traits.namespace not in namespaces)
+            or not traits.plugin_id.startswith(wanted.query.plugin_id)
+            or (wanted.access_mode and all(one.access_mode != wanted.access_mode for one in traits.capabilities))
+        ):
+            return 0
+        plugin = plugins.get(traits.plugin_id)
+        return traits.states if plugin is not None and plugin.schedulable else traits.states | UNSCHEDULABLE
+
+    counts: Counter[int] = Counter()
+    best = _Best(wanted)
+    for block in reversed(blocks) if best.backwards else blocks:
+        await turn.share()
+        first, last = block.rows[0].namespace, block.rows[-1].namespace
+        if namespaces is not None and first == last and first not in namespaces:
+            continue
+        hits, column, taken = _hits(block, wanted.words), block.column(_traits), set()
+        for traits, count in Counter(compress(column, hits)).items():
+            if states := states_of(traits):
+                counts[states] += count
+                if states & wanted.states == wanted.states:
+                    taken.add(traits)
+        if taken and best.may_gain_from(block):
+            best.add(block, [hit and traits in taken for hit, traits in zip(hits, column, strict=True)])
+    return best.page(), counts
+
+
+def _hits(block: Block, words: tuple[str, ...]) -> list[bool]:
+    """For each row, whether it has all words."""
+    if not words:
+        return [True] * len(block.rows)
+    texts, (first, *others) = block.column(searched_text), words
+    hits = [first in text for text in texts]
+    for word in others:
+        hits = [hit and word in text for hit, text in zip(hits, texts, strict=True)]
+    return hits
+
+
+class _Best:
+    """The first matches in the wanted order, up to the end of the page. Equal ones stay in the order of their keys."""
+
+    def __init__(self, wanted: Wanted) -> None:
+        self._key, self._reverse = SORTS[wanted.sort], wanted.reverse
+        self._offset, self._most = wanted.offset, wanted.offset + wanted.size
+        self._found: list[tuple[Any, Volume]] = []
+        self.backwards = self._key is None and wanted.reverse
+        """Whether the last block must come first."""
+
+    def may_gain_from(self, block: Block) -> bool:
+        if len(self._found) < self._most:
+            return True
+        if self._key is None:
+            return False
+        values, worst = block.column(self._key), self._found[-1][0]
+        return bool(max(values) > worst if self._reverse else min(values) < worst)
+
+    def add(self, block: Block, chosen: list[bool]) -> None:
+        if self._key is None:
+            found = [(None, row) for row in compress(block.rows, chosen)]
+            self._found += reversed(found) if self.backwards else found
+        else:
+            self._found += compress(zip(block.column(self._key), block.rows, strict=True), chosen)
+            self._found.sort(key=itemgetter(0), reverse=self._reverse)
+        del self._found[self._most :]
+
+    def page(self) -> list[Volume]:
+        return [row for _, row in self._found[self._offset :]]
+
+
+# Searches volumes for people: by any part of their names and by state, in any order, with counts by state.
+
+
+LARGEST_PAGE = 500
+"""The most volumes in one answer."""
+DEEPEST = 10_000
+"""The last position at which a page may begin: each answer sorts all volumes before it."""
+LONGEST_SEARCH = 256
+MOST_WORDS = 10
+MOST_NODES = 20
+"""The most nodes shown for a volume; thousands may share it."""
+
+
+class HolderView(View):
+    """A node with a claim on a volume. Its name is empty for callers that may not read nodes."""
+
+    id: str
+    name: str
+
+
+class FoundVolumeView(View):
+    """`HeldOn`: the nodes with claims, null for callers that may only list. `AccessModes`: the modes in which it may be
+    used. `Capacity`: the provider's, otherwise the requested minimum.
+    """
+
+    access_mode: str
+    access_modes: list[str]
+    capacity: int
+    controller_required: bool
+    controllers_expected: int
+    controllers_healthy: int
+    create_time: int
+    external_id: str
+    held_on: list[HolderView] | None
+    id: str
+    modify_index: int
+    modify_time: int
+    name: str
+    namespace: str
+    nodes_expected: int
+    nodes_healthy: int
+    plugin_id: str
+    provider: str
+    readers: int
+    releasing: int
+    schedulable: bool
+    writers: int
+
+
+class CountsView(View):
+    """The counts of all volumes that match the search, regardless of `state`."""
+
+    all: int
+    free: int
+    in_use: int
+    releasing: int
+    unschedulable: int
+
+
+class FoundVolumesView(View):
+    """`Total`: the number of all results; `Volumes`: the page."""
+
+    counts: CountsView
+    total: int
+    volumes: list[FoundVolumeView]
+
+
+class FindVolumes:
+    """The question (`declaration.Question`)."""
+
+    def __init__(self, wanted: Wanted, caller: HttpCaller, catalog: VolumeCatalog) -> None:
+        self._catalog = catalog
+        self._wanted = wanted
+        self._caller = caller
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return self._wanted.query, ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.volumes_moved_since(self._wanted.query, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        wanted, acl = self._wanted, self._caller.rights(state).acl
+        namespace = wanted.query.namespace
+        visible = visible_namespaces(state, acl, LIST_VOLUMES) if namespace is None else (namespace,)
+        readable = visible_namespaces(state, acl, READ_VOLUME)
+        turn = Turn()
+        async with await self._candidates(state, turn) as blocks:
+            plugins = state.plugin_rows()
+            page, counts = await matching(
+                blocks, plugins, wanted, None if visible is None else frozenset(visible), turn
+            )
+        names = acl.allows_area("node", "read")
+
+        def holders(volume: Volume) -> list[HolderView] | None:
+            if readable is not None and volume.namespace not in readable:
+                return None
+            nodes = sorted(claimed_nodes(volume))[:MOST_NODES]
+            return [HolderView(id, row.name if names and (row := state.node(id)) else "") for id in nodes]
+
+        found = FoundVolumesView(
+            counts=CountsView(
+                all=sum(counts.values()),
+                free=_having(counts, FREE),
+                in_use=_having(counts, IN_USE),
+                releasing=_having(counts, RELEASING),
+                unschedulable=_having(counts, UNSCHEDULABLE),
+            ),
+            total=_having(counts, wanted.states),
+            volumes=[_found(volume, plugins.get(volume.plugin_id), holders(volume)) for volume in page],
+        )
+        return Reply(json=Json(encode(found)))
+
+    async def _candidates(self, state: State, turn: Turn) -> AbstractAsyncContextManager[list[Block]]:
+        """The volumes of the wanted allocation or node, which the tables index; otherwise all."""
+        query, allocation_id = self._wanted.query, self._wanted.allocation_id
+        if allocation_id:
+            return nullcontext(in_blocks(list(filter(query.matches, state.volumes_claimed_by(allocation_id)))))
+        if query.node_id:
+            volumes, _, _ = await rows_of_one_moment(state, Page(query))
+            return nullcontext(in_blocks(volumes))
+        return self._catalog.blocks(state, turn)
+
+
+def _having(counts: Counter[int], states: int) -> int:
+    return sum(count for combination, count in counts.items() if combination & states == states)
+
+
+def _found(volume: Volume, plugin: Plugin | None, holders: list[HolderView] | None) -> FoundVolumeView:
+    shown = plugin or Plugin(id=volume.plugin_id, provider=volume.provider)
+    created, modified = dates(volume)
+    return FoundVolumeView(
+        access_mode=shown_modes(volume)[0],
+        access_modes=list(dict.fromkeys(offered.access_mode for offered in volume.requested_capabilities)),
+        capacity=volume.capacity or volume.requested_capacity_min,
+        controller_required=shows_controller(shown),
+        controllers_expected=shown.controllers_expected,
+        controllers_healthy=shown.controllers_healthy,
+        create_time=created,
+        external_id=volume.external_id,
+        held_on=holders,
+        id=volume.id,
+        modify_index=volume.modify_index,
+        modify_time=modified,
+        name=volume.name,
+        namespace=volume.namespace,
+        nodes_expected=shown.nodes_expected,
+        nodes_healthy=shown.nodes_healthy,
+        plugin_id=volume.plugin_id,
+        provider=shown.provider,
+        readers=len(volume.read_claims),
+        releasing=len(volume.past_claims),
+        schedulable=shown.schedulable,
+        writers=len(volume.write_claims),
+    )
+
+
+def _find(call: Call) -> FindVolumes:
+    query = call.query
+    search, size, offset = query.text("search"), query.per_page or 50, query.offset
+    if len(search) > LONGEST_SEARCH:
+        raise ApiError(400, f"validation: search has {len(search)} characters; {LONGEST_SEARCH} are taken")
+    words = tuple(dict.fromkeys(search.lower().split()))
+    if len(words) > MOST_WORDS:
+        raise ApiError(400, f"validation: search has {len(words)} words; {MOST_WORDS} are taken")
+    if size > LARGEST_PAGE:
+        raise ApiError(400, f"validation: per_page is {size}; at most {LARGEST_PAGE} are shown at once")
+    if offset > DEEPEST:
+        raise ApiError(
+            400,
+            f"validation: offset is {offset}, and a page begins at {DEEPEST} at the latest: search for less, turn the "
+            "order round, or list all with /v1/volumes",
+        )
+    namespace, sort = query.namespace, query.text("sort") or "id"
+    if sort not in SORTS:
+        raise ApiError(400, f'validation: sort is "{printable(sort, 64)}"; expected one of {", ".join(SORTS)}')
+    return FindVolumes(
+        Wanted(
+            query=VolumeQuery(
+                namespace=None if namespace == "*" else namespace,
+                plugin_id=query.text("plugin_id"),
+                node_id=query.text("node_id"),
+            ),
+            allocation_id=query.text("allocation_id"),
+            words=words,
+            states=_states(query),
+            access_mode=query.text("access_mode"),
+            sort=sort,
+            reverse=query.reverse,
+            size=size,
+            offset=offset,
+        ),
+        call.caller,
+        call.service.catalog,
+    )
+
+
+def _states(query: Query) -> int:
+    wanted = 0
+    for state in filter(None, query.text("state").split(",")):
+        if state not in STATES:
+            raise ApiError(400, f'validation: state is "{printable(state, 64)}"; expected {", ".join(STATES)}')
+        wanted |= STATES[state]
+    return wanted
+
+
+FIND = Read(
+    name="findVolumes",
+    need=Need(LIST_VOLUMES),
+    summary="Find volumes by text and state, in any order, with counts",
+    answer=FoundVolumesView,
+    parameters=(
+        "namespace",
+        "search",
+        "state",
+        "access_mode",
+        "plugin_id",
+        "node_id",
+        "allocation_id",
+        "sort",
+        "reverse",
+        "per_page",
+        "offset",
+        *BLOCKING,
+    ),
+    ask=_find,
+)

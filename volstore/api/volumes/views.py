@@ -1,0 +1,496 @@
+"""The API's views of volumes, made from rows."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import lru_cache, partial
+from itertools import chain
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec.structs import asdict, astuple, replace
+
+from volstore.api.claims.allocation_views import stub_of
+from volstore.api.common.large_views import (
+    AT_ONCE_BYTES,
+    ROW_BYTES,
+    Pieces,
+    Render,
+    encode_in_slices,
+    encoded,
+    stubs,
+    weight,
+)
+from volstore.api.common.paging import in_order, itself, picked
+from volstore.api.common.views import ZERO_TIME, View, encode
+from volstore.api.nodes.views import TopologyView, topology_view
+from volstore.core.acl.callers import READ_JOB, Rights, sees_allocation
+from volstore.core.model import (
+    KEPT_EMPTY,
+    Allocation,
+    Capability,
+    Claim,
+    Key,
+    MountOptions,
+    Plugin,
+    Topology,
+    TopologyRequest,
+    Volume,
+    dates,
+    given_empty,
+    is_top_level,
+    shown_modes,
+    shows_controller,
+)
+from volstore.core.state import State
+from volstore.core.store.interning import remembering
+from volstore.core.volumes.register import REDACTED
+
+
+class CapabilityView(View):
+    access_mode: str
+    attachment_mode: str
+
+
+class TopologyRequestView(View):
+    preferred: list[TopologyView] | None
+    required: list[TopologyView] | None
+
+
+class ClaimView(View):
+    allocation_id: str
+    mode: int
+    node_id: str
+    state: int
+
+
+class MountOptionsView(View):
+    """In plain reads, the flags show as `[REDACTED]`: they may contain credentials."""
+
+    fs_type: str
+    mount_flags: list[str] | None
+
+
+_NO_OPTIONS = MountOptionsView("", None)
+"""As Nomad shows a volume without any: typed clients take no null."""
+
+
+class VolumeItem(View):
+    """A volume in a list."""
+
+    access_mode: str
+    attachment_mode: str
+    controller_required: bool
+    controllers_expected: int
+    controllers_healthy: int
+    create_index: int
+    create_time: int
+    current_readers: int
+    current_writers: int
+    external_id: str
+    id: str
+    modify_index: int
+    modify_time: int
+    name: str
+    namespace: str
+    nodes_expected: int
+    nodes_healthy: int
+    plugin_id: str
+    provider: str
+    resource_exhausted: str
+    schedulable: bool
+    topologies: list[TopologyView]
+
+
+class VolumeView(View):
+    """A single volume."""
+
+    access_mode: str
+    allocations: list[dict[str, Any]]
+    attachment_mode: str
+    capacity: int
+    clone_id: str
+    context: dict[str, str]
+    controller_required: bool
+    controllers_expected: int
+    controllers_healthy: int
+    create_index: int
+    create_time: int
+    external_id: str
+    id: str
+    modify_index: int
+    modify_time: int
+    mount_options: MountOptionsView
+    name: str
+    namespace: str
+    nodes_expected: int
+    nodes_healthy: int
+    parameters: dict[str, str]
+    past_claims: dict[str, ClaimView]
+    plugin_id: str
+    provider: str
+    provider_version: str
+    read_allocs: dict[str, None]
+    read_claims: dict[str, ClaimView]
+    requested_capabilities: list[CapabilityView] | None
+    requested_capacity_max: int
+    requested_capacity_min: int
+    requested_topologies: TopologyRequestView | None
+    resource_exhausted: str
+    schedulable: bool
+    secrets: None
+    snapshot_id: str
+    topologies: list[TopologyView]
+    version: str
+    write_allocs: dict[str, None]
+    write_claims: dict[str, ClaimView]
+
+
+class ClaimedVolumeView(VolumeView):
+    """A volume in the answer to a claim, with the secrets and options needed to mount it."""
+
+    secrets: dict[str, str] | None  # type: ignore[assignment]  # a reader has none
+    publish_context: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
+    """Only after a `wait`."""
+
+
+class VolumeAttachmentView(View):
+    """A volume on a node with an agent. `OperationID`: the pending controller call, or empty."""
+
+    node_id: str
+    operation_id: str
+    staged: bool
+    state: str
+
+
+class AttachedVolumeView(VolumeView):
+    """A volume in a read. `Attachments` is absent if it has none."""
+
+    attachments: list[VolumeAttachmentView] | msgspec.UnsetType = msgspec.UNSET
+
+
+class RegisteredView(View):
+    """The answer to a register: the volumes as in reads."""
+
+    volumes: list[VolumeView]
+    warnings: str
+
+
+def plugin_of(volume: Volume) -> Plugin:
+    """In place of one that isn't there: as the volume remembers it."""
+    return Plugin(id=volume.plugin_id, provider=volume.provider, version=volume.provider_version)
+
+
+def volume_item(volume: Volume, plugin: Plugin | None) -> VolumeItem:
+    shown = plugin or plugin_of(volume)
+    readers, writers, (created, modified) = volume.read_claims, volume.write_claims, dates(volume)
+    access, attachment = shown_modes(volume)
+    # Arguments by position, in the order of the names, as in volume_view: a list may have 100,000 of them.
+    return VolumeItem(
+        access,
+        attachment,
+        shows_controller(shown),
+        shown.controllers_expected,
+        shown.controllers_healthy,
+        volume.create_index,
+        created,
+        len(readers),
+        len(writers),
+        volume.external_id,
+        volume.id,
+        volume.modify_index,
+        modified,
+        volume.name,
+        volume.namespace,
+        shown.nodes_expected,
+        shown.nodes_healthy,
+        volume.plugin_id,
+        shown.provider,
+        ZERO_TIME,  # resource_exhausted
+        shown.schedulable,
+        _topologies(volume.topologies) if volume.topologies else [],
+    )
+
+
+Sees = Callable[[Allocation], bool]
+"""Whether the caller may see an allocation's stub."""
+
+
+def nobody(allocation: Allocation) -> bool:
+    """For answers that show no allocations."""
+    return False
+
+
+def volume_view(state: State, volume: Volume, plugin: Plugin | None, sees: Sees) -> VolumeView:
+    shown = plugin or plugin_of(volume)
+    request = volume.requested_topologies
+    # A fast path for volumes without claims, which are most, above all in the answers to registers.
+    readers, writers, past = volume.read_claims, volume.write_claims, volume.past_claims
+    (access, attachment), (created, modified), empty = shown_modes(volume), dates(volume), given_empty(volume)
+    options = volume.mount_options
+    # Arguments by position, in the order of the names: passing 37 by name would double the time for a view.
+    return VolumeView(
+        access,
+        _claimants(state, volume, sees) if (readers or writers) and sees is not nobody else [],
+        attachment,
+        volume.capacity,
+        volume.clone_id,
+        volume.context,
+        shows_controller(shown),
+        shown.controllers_expected,
+        shown.controllers_healthy,
+        volume.create_index,
+        created,
+        volume.external_id,
+        volume.id,
+        volume.modify_index,
+        modified,
+        _NO_OPTIONS if options is None and not empty else _hidden_options(options or MountOptions(), empty),
+        volume.name,
+        volume.namespace,
+        shown.nodes_expected,
+        shown.nodes_healthy,
+        volume.parameters,
+        claim_views(past) if past else {},
+        volume.plugin_id,
+        shown.provider,
+        shown.version,
+        dict.fromkeys(readers) if readers else {},
+        claim_views(readers) if readers else {},
+        _capabilities(volume.requested_capabilities),
+        volume.requested_capacity_max,
+        volume.requested_capacity_min,
+        None if request is None else topology_request_view(volume, request),
+        ZERO_TIME,  # resource_exhausted
+        shown.schedulable,
+        None,  # secrets
+        volume.snapshot_id,
+        _topologies(volume.topologies) if volume.topologies else [],
+        shown.version,
+        dict.fromkeys(writers) if writers else {},
+        claim_views(writers) if writers else {},
+    )
+
+
+def with_attachments(state: State, volume: Volume, json: bytes) -> bytes:
+    """Turn the JSON of a VolumeView into that of an AttachedVolumeView. Attachments change without the volume's row, so
+    they aren't cached with it."""
+    views = attachment_views(state, volume)
+    return b'%b,"Attachments":%b}' % (json[:-1], encode(views)) if views else json
+
+
+def attachment_views(state: State, volume: Volume) -> list[VolumeAttachmentView]:
+    """Those for other volumes of the same disk aren't shown."""
+    rows, key = state.attachments.of_volume(volume.plugin_id, volume.external_id), (volume.namespace, volume.id)
+    if not rows:
+        return []
+    return [VolumeAttachmentView(*row.shown) for row in sorted(rows, key=lambda row: row.node_id) if key in row.volumes]
+
+
+def _claimants(state: State, volume: Volume, sees: Sees) -> list[dict[str, Any]]:
+    """The allocations with claims on the volume, readers first."""
+    ids = [*sorted(volume.read_claims), *sorted(volume.write_claims.keys() - volume.read_claims.keys())]
+    return [stub_of(found) for id in ids if (found := state.allocation(id)) is not None and sees(found)]
+
+
+@lru_cache(maxsize=64)
+def _capabilities(capabilities: tuple[Capability, ...]) -> list[CapabilityView]:
+    """One shared list for all volumes with the same capabilities."""
+    return [
+        CapabilityView(access_mode=wanted.access_mode, attachment_mode=wanted.attachment_mode)
+        for wanted in capabilities
+    ]
+
+
+def claimed_volume_view(
+    state: State, volume: Volume, plugin: Plugin | None, allocation_id: str, sees: Sees, *, held: bool
+) -> ClaimedVolumeView:
+    """The view for the answer to an allocation's claim or release. `held`: the allocation holds the volume now and gets
+    everything needed to mount it. So it must not be cached, nor shown to anybody else. It has only this allocation's
+    claims, so that its cost doesn't depend on the number of claims.
+    """
+
+    def own(claims: dict[str, Claim]) -> dict[str, Claim]:
+        return {allocation_id: claims[allocation_id]} if allocation_id in claims else {}
+
+    alone = replace(
+        volume,
+        read_claims=own(volume.read_claims),
+        write_claims=own(volume.write_claims),
+        past_claims=own(volume.past_claims),
+    )
+    shown = ClaimedVolumeView(*astuple(volume_view(state, alone, plugin, sees)))
+    if volume.in_use:  # by others too
+        shown.access_mode, shown.attachment_mode = volume.access_mode, volume.attachment_mode
+    if held:
+        if (options := volume.mount_options) is not None:
+            flags = list(options.mount_flags) or shown.mount_options.mount_flags
+            shown.mount_options = MountOptionsView(options.fs_type, flags)
+        shown.secrets = volume.secrets
+    return shown
+
+
+def _hidden_options(options: MountOptions, empty: tuple[str, ...]) -> MountOptionsView:
+    if options.mount_flags:
+        return MountOptionsView(options.fs_type, [REDACTED])
+    return MountOptionsView(options.fs_type, [] if "mount_flags" in empty else None)
+
+
+def topology_request_view(volume: Volume, request: TopologyRequest) -> TopologyRequestView:
+    """A list that wasn't given is null, as in today's Nomad. A volume with top-level modes always has both lists."""
+    return _request_view((request, KEPT_EMPTY if is_top_level(volume) else given_empty(volume)))
+
+
+@remembering
+def _request_view(given: tuple[TopologyRequest, tuple[str, ...]]) -> TopologyRequestView:
+    request, empty = given
+    return TopologyRequestView(
+        _topologies(request.preferred) if request.preferred or "preferred" in empty else None,
+        _topologies(request.required) if request.required or "required" in empty else None,
+    )
+
+
+@remembering
+def _topologies(topologies: tuple[Topology, ...]) -> list[TopologyView]:
+    return [topology_view(topology) for topology in topologies]
+
+
+def claim_views(claims: dict[str, Claim]) -> dict[str, ClaimView]:
+    return {
+        allocation_id: ClaimView(
+            allocation_id=claim.allocation_id, mode=claim.mode, node_id=claim.node_id, state=claim.state
+        )
+        for allocation_id, claim in claims.items()
+    }
+
+
+# Volumes whose claims and allocations are too much for one turn of the loop.
+
+
+_CLAIMS_AT_ONCE = 100
+
+
+def weight_of_claims(state: State, volume: Volume) -> int:
+    return weight(state, chain(volume.read_claims, volume.write_claims)) + ROW_BYTES * len(volume.past_claims)
+
+
+def without_claims(state: State, volume: Volume, plugin: Plugin | None) -> VolumeView:
+    """The view of a volume in use, with its modes."""
+    view = volume_view(state, replace(volume, read_claims={}, write_claims={}, past_claims={}), plugin, nobody)
+    return replace(view, access_mode=volume.access_mode, attachment_mode=volume.attachment_mode)
+
+
+def crowded_view(state: State, volume: Volume, sees: Sees) -> Render:
+    """The answer to a read. This takes a reference to each allocation; the result does the rest in slices."""
+    view = AttachedVolumeView(**asdict(without_claims(state, volume, state.plugin_row(volume.plugin_id))))
+    attachments = attachment_views(state, volume)
+    ids = chain(volume.read_claims, volume.write_claims.keys() - volume.read_claims.keys())
+    found = list(filter(None, map(state.allocation, ids)))
+
+    async def render() -> bytes:
+        allocations = await in_order(await picked(found, sees), lambda one: (one.id not in volume.read_claims, one.id))
+        parts = _claim_parts(volume, *[await in_order(list(claims), itself) for claims in _kinds(volume)])
+        return await encoded(view, allocations=stubs(allocations), attachments=_portions(attachments), **parts)
+
+    return render
+
+
+def crowded_payload(state: State, volume: Volume, plugin: Plugin | None, buffer: bytearray) -> Iterator[None]:
+    """Write the volume as events show it into an empty buffer; yields after each slice."""
+    parts = _claim_parts(volume, *(sorted(claims) for claims in _kinds(volume)))
+    yield
+    yield from encode_in_slices(without_claims(state, volume, plugin), parts, buffer)
+
+
+def _kinds(volume: Volume) -> tuple[dict[str, Claim], ...]:
+    return volume.read_claims, volume.write_claims, volume.past_claims
+
+
+def _claim_parts(volume: Volume, readers: list[str], writers: list[str], past: list[str]) -> dict[str, Pieces]:
+    return {
+        "past_claims": _claims(volume.past_claims, past),
+        "read_allocs": map(dict.fromkeys, _portions(readers)),
+        "read_claims": _claims(volume.read_claims, readers),
+        "write_allocs": map(dict.fromkeys, _portions(writers)),
+        "write_claims": _claims(volume.write_claims, writers),
+    }
+
+
+def _portions(rows: list[Any]) -> Iterator[list[Any]]:
+    return (rows[at : at + _CLAIMS_AT_ONCE] for at in range(0, len(rows), _CLAIMS_AT_ONCE))
+
+
+def _claims(claims: dict[str, Claim], ids: list[str]) -> Iterator[dict[str, Any]]:
+    return (claim_views({id: claims[id] for id in some}) for some in _portions(ids))
+
+
+# Caches the JSON of single volumes until the volume's row or its plugin's changes.
+
+
+VIEW_BYTES = 32 * 1024 * 1024
+
+
+class _Kept(NamedTuple):
+    """`json` shows the allocations of all `namespaces`, for callers that may read all of them."""
+
+    volume: Volume
+    plugin: Plugin | None
+    json: bytes
+    namespaces: tuple[str, ...]
+
+
+class VolumeRenderer:
+    """JSON of volumes by key, valid only for the rows from which it was made; at most VIEW_BYTES. A full cache accepts
+    nothing new until it had as many misses as it has entries; then it is emptied. Otherwise a client that reads more
+    volumes in turn than fit would always evict the next ones.
+    """
+
+    def __init__(self) -> None:
+        self._bytes = 0
+        self._missed = 0
+        self._kept: dict[Key, _Kept] = {}
+
+    def view(self, state: State, volume: Volume, rights: Rights) -> bytes | None:
+        """The volume's JSON for a caller with these rights. It is cached if the caller sees everything. None: it
+        is too much for one turn (volume_views.py)."""
+        plugin = state.plugin_row(volume.plugin_id)
+        key = volume.namespace, volume.id
+        kept = self._kept.get(key)
+        if kept is None or kept.volume is not volume or kept.plugin is not plugin:
+            if volume.in_use and weight_of_claims(state, volume) > AT_ONCE_BYTES:
+                return None
+            namespaces: set[str] = set()
+
+            def everything(allocation: Allocation) -> bool:
+                namespaces.add(allocation.namespace)
+                return True
+
+            json = encode(volume_view(state, volume, plugin, everything))
+            kept = _Kept(volume, plugin, json, tuple(namespaces))
+            self._keep(key, kept)
+            self._prune(state)
+        if rights.acl.management or all(rights.acl.allows_one(READ_JOB, name) for name in kept.namespaces):
+            return kept.json
+        return encode(volume_view(state, volume, plugin, partial(sees_allocation, state, rights)))
+
+    def _keep(self, key: Key, kept: _Kept) -> None:
+        self._drop(key)
+        if self._bytes + len(kept.json) > VIEW_BYTES:
+            self._missed += 1
+            if self._missed <= len(self._kept):
+                return
+            self._kept.clear()
+            self._bytes = self._missed = 0
+        self._kept[key] = kept
+        self._bytes += len(kept.json)
+
+    def _prune(self, state: State) -> None:
+        """Drop removed volumes once they outnumber the existing ones."""
+        if len(self._kept) > 2 * state.volume_count() + 1024:
+            for key in [key for key, kept in self._kept.items() if state.volume(*key) is not kept.volume]:
+                self._drop(key)
+
+    def _drop(self, key: Key) -> None:
+        kept = self._kept.pop(key, None)
+        if kept is not None:
+            self._bytes -= len(kept.json)

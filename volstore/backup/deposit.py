@@ -1,0 +1,68 @@
+"""Puts a server's backup into its place: a process of its own, started by the agent (`scheduled_backups.py`).
+
+    python -m volstore.backup.deposit PLACE [--cluster ID --origin N --index N] [--name NAME --size N --keep SECONDS]
+
+With a name, standard input is a backup of that size, to be written there; then the cluster's old ones go
+(`pruning.py`). Standard output gets lines of JSON: `newest` (the date of the cluster's newest backup in seconds since
+1970, 0 without one) with `problems`, then `removed` for each backup that went, and `stay` with the reason why one
+can't. If there is no answer, or nothing was written, the exit code is 1, and standard error says why. So the
+library for the storage takes memory only while it is used, and never the server's time.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import sys
+import time
+
+from volstore.backup.destinations import Place, PlaceError, place
+from volstore.backup.pruning import Owner, prune, survey
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        prog="python -m volstore.backup.deposit", description=(__doc__ or "").splitlines()[0]
+    )
+    parser.add_argument("place")
+    parser.add_argument("--name")
+    parser.add_argument("--size", type=int, default=0)
+    parser.add_argument("--keep", type=float, default=0.0)
+    parser.add_argument("--cluster", default="")
+    parser.add_argument("--origin", type=int, default=0)
+    parser.add_argument("--index", type=int, default=0)
+    asked = parser.parse_args()
+    owner = Owner(asked.cluster, asked.origin, asked.index)
+    try:
+        where = place(asked.place)
+        if not asked.name:
+            _look_after(where, owner)
+            return 0
+        content = sys.stdin.buffer.read()
+        if len(content) != asked.size:  # the agent was killed
+            raise PlaceError(f"{len(content)} bytes of a backup of {asked.size} came: nothing is written")
+        where.write(asked.name, content)
+    except PlaceError as error:
+        sys.stderr.write(str(error))
+        return 1
+    try:
+        _look_after(where, owner, asked.keep, asked.name)
+    except PlaceError as error:
+        _say(stay=str(error))
+    return 0
+
+
+def _look_after(where: Place, owner: Owner, keep: float = 0.0, written: str = "") -> None:
+    found = survey(where, time.time(), owner)
+    _say(newest=found.own[0].date if found.own else 0.0, problems=found.problems())
+    for gone in prune(where, found, keep, written) if keep else ():
+        _say(removed=gone.address)
+
+
+def _say(**facts: object) -> None:
+    sys.stdout.write(json.dumps(facts) + "\n")
+    sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    sys.exit(main())

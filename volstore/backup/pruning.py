@@ -1,0 +1,114 @@
+"""Decides which backups in a place are a cluster's own, and removes the old ones among them.
+
+A cluster that is made again with the same settings has the same ID. So a backup also names its cluster's origin: the
+moment at which that cluster began. What can't be shown to be a cluster's own and old stays.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import NamedTuple
+
+from volstore.backup.archive import HEAD_BYTES, BackupMeta, BadBackup, peek
+from volstore.backup.destinations import Kept, Place, PlaceError, ours
+
+NEWEST_KEPT = 3
+"""So many of a cluster's backups stay, however old they are."""
+
+
+class Owner(NamedTuple):
+    """A cluster: its ID, its origin (nanoseconds since 1970, 0 if unknown), and the index that it has reached."""
+
+    cluster_id: str
+    origin: int
+    reached: int
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """The backups with a name that volstore gave, each list the newest first. `unreadable` has the reasons."""
+
+    own: list[Kept] = field(default_factory=list)
+    foreign: list[Kept] = field(default_factory=list)
+    ahead: list[Kept] = field(default_factory=list)
+    unreadable: list[str] = field(default_factory=list)
+
+    def problems(self) -> list[str]:
+        """What stays for ever unless somebody looks after it."""
+        found = []
+        if self.foreign:
+            found.append(
+                f"{len(self.foreign)} backup(s) are another cluster's and are never removed, the newest is "
+                f"{self.foreign[0].address}: restore it if this cluster replaces that one, then move them elsewhere"
+            )
+        if self.ahead:
+            found.append(
+                f"{len(self.ahead)} backup(s) are dated in the future and are never removed, such as "
+                f"{self.ahead[0].address}: check the clocks, then move them elsewhere"
+            )
+        if self.unreadable:
+            found.append(f"{len(self.unreadable)} backup(s) can't be read and are never removed: {self.unreadable[0]}")
+        return found
+
+
+def survey(where: Place, now: float, owner: Owner | None = None) -> Survey:
+    """Sort the backups there. Without an `owner`, the cluster of the newest one is. Raises PlaceError."""
+    found = Survey()
+    read: list[tuple[Kept, BackupMeta]] = []
+    for one in ours(where):
+        if one.is_ahead(now):
+            found.ahead.append(one)
+            continue
+        try:
+            read.append((one, peek(where.read(one.name, HEAD_BYTES))))
+        except BadBackup as error:
+            found.unreadable.append(f"{one.address}: {error}")
+        except PlaceError as error:
+            found.unreadable.append(str(error))
+    if not read:
+        return found
+    if owner is None:
+        newest = read[0][1]
+        owner = Owner(newest.cluster_id, newest.origin, newest.index)
+    same_id = [(one, meta) for one, meta in read if meta.cluster_id == owner.cluster_id]
+    own = {one.name for one, meta in same_id if meta.origin == owner.origin != 0} | _without_origin(same_id, owner)
+    for one, _ in read:
+        (found.own if one.name in own else found.foreign).append(one)
+    return found
+
+
+def _without_origin(read: list[tuple[Kept, BackupMeta]], owner: Owner) -> set[str]:
+    """The names of the owner's backups among those that name no origin. They are from after its beginning, and a
+    cluster's index never falls: going back in time, the first higher one is of the cluster before it."""
+    unnamed = [(_made(meta), meta.index, one.name) for one, meta in read if not meta.origin]
+    own, reached = set(), owner.reached
+    for made, index, name in sorted(unnamed, reverse=True):
+        if made < owner.origin // 10**9 or index > reached:
+            break
+        own.add(name)
+        reached = index
+    return own
+
+
+def _made(meta: BackupMeta) -> float:
+    """The date of a backup's state in seconds since 1970; before every origin if it has none."""
+    with suppress(ValueError):
+        return datetime.fromisoformat(meta.time).timestamp()
+    return -1.0
+
+
+def prune(where: Place, found: Survey, seconds: float, written: str = "") -> Iterator[Kept]:
+    """Remove the own backups that are more than `seconds` older than the newest one, and yield each when it is gone.
+
+    The newest few stay, and the one named `written`; without a name, the one that came last. Raises PlaceError.
+    """
+    if not found.own:
+        return
+    written = written or max(found.own, key=lambda one: one.written).name
+    for one in found.own[NEWEST_KEPT:]:
+        if one.date < found.own[0].date - seconds and one.name != written:
+            where.remove(one.name)
+            yield one

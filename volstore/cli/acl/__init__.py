@@ -1,0 +1,1 @@
+"""`volstore acl`, `login` and `namespace`."""

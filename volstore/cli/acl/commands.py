@@ -1,0 +1,402 @@
+"""`volstore acl`: bootstrap, policies, roles, auth methods and binding rules."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import click
+
+from volstore.cli.acl.tokens import SECRET_FILE, show_token, token
+from volstore.cli.common.arguments import Group, connected, output_options, read_file, reading
+from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, print_json, table
+from volstore.cli.common.paging import Paging, list_options
+from volstore.cli.common.short_ids import find_token, only_one, with_whole_id
+from volstore.client import HttpError, SyncClient, segment
+from volstore.common.text import printable
+
+# `volstore acl role`: named sets of policies, for tokens.
+
+
+@click.group(cls=Group)
+def role() -> None:
+    """Manage roles. A token always has the present policies of its roles."""
+
+
+_ROLE = click.argument("name", metavar="NAME|ID")
+_POLICIES = click.option("--policy", "policies", metavar="NAME", multiple=True, help="A policy; repeat for others.")
+
+
+@role.command("list")
+@list_options
+@output_options
+@reading
+def list_roles(client: SyncClient, paging: Paging, form: Form) -> None:
+    """List all roles with a management token, otherwise those of the token."""
+    with failing("listing ACL roles"):
+        found = paging.fetch(client, "/v1/acl/roles")
+    if form.prints(found):
+        return
+    if found:
+        rows = [[item["Name"], item["Description"], _listed(item), item["ID"]] for item in found]
+        table(["Name", "Description", "Policies", "ID"], rows)
+    else:
+        complain("No roles found")
+
+
+@role.command("info")
+@_ROLE
+@output_options
+@reading
+def role_info(client: SyncClient, name: str, form: Form) -> None:
+    """Show a role."""
+    with failing("reading ACL role"):
+        found = _named(client, name)
+    _show(found, form)
+
+
+@role.command("create")
+@click.argument("name", metavar="NAME")
+@click.option("--description", metavar="TEXT", default="", help="The role's purpose.")
+@_POLICIES
+@output_options
+@connected
+def create_role(client: SyncClient, name: str, description: str, policies: Sequence[str], form: Form) -> None:
+    """Create a role."""
+    body = {"Name": name, "Description": description, "Policies": [{"Name": policy} for policy in policies]}
+    with failing("creating ACL role"):
+        made = client.put("/v1/acl/role", body)
+    _show(made, form)
+
+
+@role.command("update")
+@_ROLE
+@click.option("--name", "new_name", metavar="NAME", help="A new name.")
+@click.option("--description", metavar="TEXT", help="A new description.")
+@_POLICIES
+@output_options
+@connected
+def update_role(
+    client: SyncClient, name: str, new_name: str | None, description: str | None, policies: Sequence[str], form: Form
+) -> None:
+    """Change the given fields of a role; the others stay. --policy replaces all of its policies."""
+    with failing("updating ACL role"):
+        old = _named(client, name)
+        changed = {
+            **old,
+            "Name": new_name or old["Name"],
+            "Description": old["Description"] if description is None else description,
+            "Policies": [{"Name": policy} for policy in policies] or old["Policies"],
+        }
+        made = client.put(f"/v1/acl/role/{segment(old['ID'])}", changed)
+    _show(made, form)
+
+
+@role.command("delete")
+@_ROLE
+@connected
+def delete_role(client: SyncClient, name: str) -> None:
+    """Remove a role. Its tokens lose the role's policies."""
+    with failing("deleting ACL role"):
+        client.delete(f"/v1/acl/role/{segment(_named(client, name)['ID'])}")
+    echo(f"Successfully deleted {name} role!")
+
+
+def _named(client: SyncClient, given: str) -> Any:
+    """The role of this name, otherwise the one with this ID prefix: scripts for Nomad's command line give IDs."""
+    try:
+        return client.get(f"/v1/acl/role/name/{segment(given)}")
+    except HttpError as error:
+        if error.status not in (403, 404):  # callers without management get 403, whether the role exists or not
+            raise
+        listed = {role["ID"]: role for role in client.get("/v1/acl/roles", prefix=given)}
+        id = only_one("roles", given, listed)
+        if id is None:
+            raise
+        return listed[id]
+
+
+def _listed(role: dict[str, Any]) -> str:
+    return ", ".join(policy["Name"] for policy in role["Policies"])
+
+
+def _show(found: dict[str, Any], form: Form) -> None:
+    if form.prints(found):
+        return
+    indexes = [(name, found[name]) for name in ("CreateIndex", "ModifyIndex")]
+    fields(
+        [
+            *((name, found[name]) for name in ("ID", "Name", "Description")),
+            ("Policies", _listed(found)),
+            *indexes,
+        ]
+    )
+
+
+# `volstore acl auth-method` and `volstore acl binding-rule`: the methods to log in, and the rights that they give.
+
+
+@click.group(name="auth-method", cls=Group)
+def auth_method() -> None:
+    """Manage the ways to log in (`volstore login`)."""
+
+
+_NAME = click.argument("name", metavar="NAME")
+
+
+@auth_method.command("list")
+@list_options
+@output_options
+@reading
+def list_methods(client: SyncClient, paging: Paging, form: Form) -> None:
+    """List the ways to log in. This needs no token."""
+    with failing("listing ACL auth methods"):
+        found = paging.fetch(client, "/v1/acl/auth-methods")
+    if form.prints(found):
+        return
+    if found:
+        table(["Name", "Type", "Default"], [[item["Name"], item["Type"], item["Default"]] for item in found])
+    else:
+        complain("No ACL auth methods found")
+
+
+@auth_method.command("info")
+@_NAME
+@output_options
+@reading
+def method_info(client: SyncClient, name: str, form: Form) -> None:
+    """Print an auth method as JSON, as `apply` takes it."""
+    with failing("reading ACL auth method"):
+        found = client.get(f"/v1/acl/auth-method/{segment(name)}")
+    if not form.prints(found):
+        print_json(found)
+
+
+@auth_method.command("apply")
+@click.argument("file", metavar="FILE")
+@connected
+def apply_method(client: SyncClient, file: str) -> None:
+    """Create or replace the auth method in FILE (- is stdin): the API's JSON, with Nomad's names.
+
+    A client's secret that is "redacted", as `info` shows it, keeps its present value.
+    """
+    body = _object(file)
+    with failing("writing ACL auth method"):
+        made = client.put("/v1/acl/auth-method", body)
+    echo(f'Successfully wrote "{made["Name"]}" ACL auth method!')
+
+
+@auth_method.command("delete")
+@_NAME
+@connected
+def delete_method(client: SyncClient, name: str) -> None:
+    """Remove an auth method and its binding rules. Tokens that it gave last until they expire."""
+    with failing("deleting ACL auth method"):
+        client.delete(f"/v1/acl/auth-method/{segment(name)}")
+    echo(f"Successfully deleted {name} ACL auth method!")
+
+
+@click.group(name="binding-rule", cls=Group)
+def binding_rule() -> None:
+    """Manage binding rules: the roles and policies that users get by a login."""
+
+
+@binding_rule.command("list")
+@list_options
+@output_options
+@reading
+def list_rules(client: SyncClient, paging: Paging, form: Form) -> None:
+    """List all binding rules."""
+    with failing("listing ACL binding rules"):
+        found = paging.fetch(client, "/v1/acl/binding-rules")
+    if form.prints(found):
+        return
+    columns = {"Auth Method": "AuthMethod", "Selector": "Selector", "Bind Type": "BindType", "Bind Name": "BindName"}
+    if found:
+        table([*columns, "ID"], [[*(item[name] for name in columns.values()), item["ID"]] for item in found])
+    else:
+        complain("No ACL binding rules found")
+
+
+@binding_rule.command("create")
+@click.option("--auth-method", "method", metavar="NAME", required=True, help="The auth method to which it applies.")
+@click.option(
+    "--selector", metavar="EXPRESSION", default="", help='Which users it matches: "storage in list.groups"; all.'
+)
+@click.option("--bind-type", "kind", metavar="TYPE", required=True, help="role, policy or management.")
+@click.option("--bind-name", "bound", metavar="NAME", default="", help="Of the role or policy; may have ${value.x}.")
+@click.option("--description", metavar="TEXT", default="", help="What it is for.")
+@output_options
+@connected
+def create_rule(
+    client: SyncClient, method: str, selector: str, kind: str, bound: str, description: str, form: Form
+) -> None:
+    """Create a binding rule."""
+    body = {
+        "AuthMethod": method,
+        "Selector": selector,
+        "BindType": kind,
+        "BindName": bound,
+        "Description": description,
+    }
+    with failing("creating ACL binding rule"):
+        made = client.put("/v1/acl/binding-rule", body)
+    if not form.prints(made):
+        echo(f"Successfully created ACL binding rule {made['ID']}!")
+
+
+@binding_rule.command("delete")
+@click.argument("id", metavar="ID")
+@connected
+def delete_rule(client: SyncClient, id: str) -> None:
+    """Remove a binding rule. Tokens keep the rights that it gave them until they expire."""
+    with failing("deleting ACL binding rule"):
+        client.delete(f"/v1/acl/binding-rule/{segment(id)}")
+    echo(f"Successfully deleted ACL binding rule {id}!")
+
+
+def _object(file: str) -> dict[str, Any]:
+    text, name = read_file(file)
+    try:
+        found = json.loads(text)
+    except ValueError as error:
+        raise Failed(f"Failed to read {name}: {error}") from None
+    if not isinstance(found, dict):
+        raise Failed(f"Failed to read {name}: expected a JSON object")
+    return found
+
+
+# `volstore acl`: bootstrap access control, and manage policies and tokens.
+
+
+@click.group(cls=Group)
+def acl() -> None:
+    """Manage access control: policies grant rights, and tokens have policies.
+
+    Commands use the token in VOLSTORE_TOKEN (or NOMAD_TOKEN, or --token).
+    """
+
+
+@acl.command()
+@click.argument("file", metavar="[FILE]", default="")
+@SECRET_FILE
+@output_options
+@connected
+def bootstrap(client: SyncClient, file: str, secret_file: Path | None, form: Form) -> None:
+    """Create the first management token. This works once.
+
+    Its secret is drawn, or the UUID in FILE (- is stdin).
+
+    To allow it again, run `volstore operator reset-bootstrap` on that server, with the index that the refusal names.
+    """
+    # No token is needed, and an old one (of another cluster, or from before a reset) would be refused.
+    anonymous = SyncClient(replace(client.connection, token=""))
+    body = {"BootstrapSecret": read_file(file)[0].strip()} if file else {}
+    show_token(lambda: anonymous.put("/v1/acl/bootstrap", body), "bootstrapping", form, secret_file)
+
+
+@acl.command()
+@click.argument("accessor_id", metavar="TOKEN")
+@click.argument("capability", metavar="CAPABILITY")
+@click.option("--volume", metavar="ID", default="", help="A volume in that namespace, to make sure of it.")
+@output_options
+@connected
+def why(client: SyncClient, accessor_id: str, capability: str, volume: str, form: Form) -> None:
+    """Explain which policy's rule allows or denies something for a token.
+
+    TOKEN is an accessor ID, or "self" for the token of this command. CAPABILITY is one of a policy (csi-write-volume,
+    snapshot-save), or the level of an area (plugin:read). The exit code is 1 if it is denied.
+    """
+
+    def ask(accessor: str) -> Any:
+        return client.get("/v1/acl/why", accessor=accessor, capability=capability, volume=volume)
+
+    with failing("asking why"):
+        found = ask("") if accessor_id == "self" else with_whole_id(accessor_id, ask, partial(find_token, client))
+    if not form.prints(found):
+        place = f' in namespace "{found["Namespace"]}"' if found["Namespace"] else ""
+        echo(f"{'Allowed' if found['Allowed'] else 'Denied'}: {capability}{place}")
+        echo(f"  {printable(found['Reason'])}")
+        for need in found["Besides"]:
+            word = "allowed" if need["Allowed"] else "denied"
+            echo(f"Needed besides, {need['Purpose']}: {need['Capability']}, {word}")
+            echo(f"  {printable(need['Reason'])}")
+        if found["Rules"]:
+            echo("")
+            rows = [
+                [rule["Policy"], rule["Role"], rule["Rule"], rule["Says"], rule["Counts"]] for rule in found["Rules"]
+            ]
+            table(["Policy", "Role", "Rule", "Says", "Counts"], rows)
+    if not found["Allowed"]:
+        raise click.exceptions.Exit(1)
+
+
+# Policies.
+
+
+@acl.group(cls=Group)
+def policy() -> None:
+    """Manage policies."""
+
+
+@policy.command("list")
+@list_options
+@output_options
+@reading
+def list_policies(client: SyncClient, paging: Paging, form: Form) -> None:
+    """List all policies with a management token, otherwise those of the token."""
+    with failing("listing ACL policies"):
+        found = paging.fetch(client, "/v1/acl/policies")
+    if form.prints(found):
+        return
+    if found:
+        table(["Name", "Description"], [[item["Name"], item["Description"]] for item in found])
+    else:
+        complain("No policies found")
+
+
+@policy.command("info")
+@_NAME
+@output_options
+@reading
+def policy_info(client: SyncClient, name: str, form: Form) -> None:
+    """Show a policy and its rules."""
+    with failing("fetching info on ACL policy"):
+        found = client.get(f"/v1/acl/policy/{segment(name)}")
+    if form.prints(found):
+        return
+    fields([(key, found[key]) for key in ("Name", "Description", "CreateIndex", "ModifyIndex")])
+    echo("\nRules\n")
+    for line in found["Rules"].splitlines():
+        echo(printable(line, "\t"))
+
+
+@policy.command("apply")
+@click.option("--description", metavar="TEXT", default="", help="The policy's purpose.")
+@_NAME
+@click.argument("file", metavar="FILE")
+@connected
+def apply_policy(client: SyncClient, name: str, file: str, description: str) -> None:
+    """Create or replace policy NAME with the rules in FILE (HCL or JSON; - is stdin)."""
+    rules, _ = read_file(file)
+    with failing("writing ACL policy"):
+        client.put(f"/v1/acl/policy/{segment(name)}", {"Name": name, "Description": description, "Rules": rules})
+    echo(f'Successfully wrote "{name}" ACL policy!')
+
+
+@policy.command("delete")
+@_NAME
+@connected
+def delete_policy(client: SyncClient, name: str) -> None:
+    """Remove a policy. Tokens keep its name, which then grants nothing."""
+    with failing("deleting ACL policy"):
+        client.delete(f"/v1/acl/policy/{segment(name)}")
+    echo(f"Successfully deleted {name} policy!")
+
+
+for group in (token, role, auth_method, binding_rule):
+    acl.add_command(group)

@@ -1,0 +1,1 @@
+"""`volstore mount`, `volstore node run`, and the commands about volumes on nodes."""

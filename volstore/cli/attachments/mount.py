@@ -1,0 +1,120 @@
+"""`volstore mount`, `unmount` and `mounts`: volumes on this host, by its node agent."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import click
+
+from volstore.cli.attachments.node_socket import answer, ask, socket_option
+from volstore.cli.common.arguments import Duration, SingleDash, output_options, polled
+from volstore.cli.common.output import Form, complain, echo, table
+from volstore.cli.common.paging import Paging, choice_options
+
+_namespace = click.option(
+    "--namespace",
+    envvar=["VOLSTORE_NAMESPACE", "NOMAD_NAMESPACE"],
+    default="default",
+    show_default=True,
+    help="The volume's namespace.",
+)
+_wait = click.option(
+    "--wait", type=Duration(), default="5m", show_default=True, metavar="DURATION", help="Give up after so long."
+)
+
+
+@click.command("mount", cls=SingleDash, short_help="Mount a volume on this host.")
+@click.argument("volume")
+@click.argument("path")
+@click.option(
+    "--ro", "read_only", is_flag=True, help="To read only, in the mode multi-node-reader-only if it has that."
+)
+@click.option("--mode", default="", metavar="MODE", help="One of the volume's access modes, as single-node-writer.")
+@click.option("--attachment", type=click.Choice(["file-system", "block-device"]), help="If the volume can be both.")
+@click.option(
+    "--job", default="mount", show_default=True, help="The job that uses it: writers of one job share a volume."
+)
+@_wait
+@_namespace
+@socket_option
+def mount(
+    volume: str,
+    path: str,
+    read_only: bool,
+    mode: str,
+    attachment: str | None,
+    job: str,
+    wait: float,
+    namespace: str,
+    socket_path: Path,
+) -> None:
+    """Mount VOLUME at PATH on this host, or where the node agent has it, for PATH -.
+
+    It waits until the volume is mounted, or an error is final. If it fails, or at Ctrl-C, it undoes its own steps: an
+    earlier claim stays. PATH must be empty, and is made if it doesn't exist. The last line of standard output is the
+    path. An existing mount counts as success, and an unmount that waits there is taken back. The mount outlasts this
+    command and the node agent: see `volstore unmount`. Exit code 0 mounted, 1 refused.
+    """
+    request = {
+        "Do": "mount",
+        "Volume": volume,
+        "Path": "" if path == "-" else os.path.abspath(path),  # noqa: PTH100  # resolves no links: the agent refuses them
+        "ReadOnly": read_only,
+        "AccessMode": mode,
+        "AttachmentMode": attachment,
+        "Job": job,
+        "Wait": wait,
+        "Namespace": namespace,
+    }
+    _show(ask(socket_path, request))
+
+
+@click.command("unmount", cls=SingleDash, short_help="Unmount a volume, and release it.")
+@click.argument("what", metavar="VOLUME|PATH")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Even if the plugin is away, fails or hangs, or the mount is unlisted. Never under a writer.",
+)
+@_wait
+@_namespace
+@socket_option
+def unmount(what: str, force: bool, wait: float, namespace: str, socket_path: Path) -> None:
+    """Undo `volstore mount`. Others can have the volume once nothing of it is left here."""
+    if what.startswith((".", "/")):
+        what = os.path.abspath(what)  # noqa: PTH100  # as above
+    _show(ask(socket_path, {"Do": "unmount", "What": what, "Force": force, "Wait": wait, "Namespace": namespace}))
+
+
+@click.command("mounts", cls=SingleDash)
+@choice_options
+@output_options
+@polled
+@socket_option
+def mounts(paging: Paging, form: Form, socket_path: Path) -> None:
+    """List the volumes that are claimed or mounted on this host."""
+    found = paging.choose(answer(socket_path, {"Do": "mounts"}))
+    if form.prints(found):
+        return
+    if not found:
+        echo("No mount matches" if paging.filter else "Nothing is mounted")
+    else:
+        table(
+            ["Volume", "Namespace", "Path", "Mode", "State", "Error"],
+            [[one[key] for key in ("Volume", "Namespace", "Path", "Mode", "State", "Error")] for one in found],
+        )
+
+
+def _show(said: Iterator[dict[str, Any]]) -> None:
+    """Print steps to standard error if it is a terminal, and the path to standard output."""
+    for line in said:
+        if line.get("Kind") == "path":
+            echo(line["Text"])
+        elif line.get("Kind") == "waits":
+            complain(f"waits: {line['Text']}")
+        elif line.get("Kind") == "step" and sys.stderr.isatty():
+            complain(line["Text"])

@@ -1,0 +1,246 @@
+"""`volstore node run`, and the operators' commands for nodes with an agent: fence, volumes, report."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+
+from volstore.cli.attachments.node_socket import answer, socket_option
+from volstore.cli.common.arguments import Duration, SingleDash, connected, output_options, reading
+from volstore.cli.common.output import Failed, Form, complain, echo, table
+from volstore.cli.common.paging import Paging, choice_options
+from volstore.cli.nodes.drain import whole_node_id
+from volstore.cli.nodes.heartbeats import Heartbeats
+from volstore.client import ClientError, SyncClient, segment
+
+_CONFIG_VARIABLE = "VOLSTORE_NODE_CONFIG"
+_LONGEST_SLEEP = 60.0
+_OPTIONS: tuple[tuple[str, str, str, bool], ...] = (
+    ("server", "servers", "A member's URL; repeat it for each. [servers; default: http://127.0.0.1:4646]", True),
+    ("plugin", "plugins", "A plugin of this host, as ID=SOCKET; may be repeated. [plugins]", True),
+    ("plugin-dir", "plugin_dir", "Where further plugins are found, as ID/csi.sock, also later. [plugin_dir]", False),
+    ("device-dir", "device_dir", "Where block volumes get links. [device_dir; default: /dev/volstore]", False),
+    ("state-dir", "state_dir", "Its memory. [state_dir; default: /var/lib/volstore/node]", False),
+    ("base-dir", "base_dir", "Where plugins mount; containers must share it. [base_dir]", False),
+    ("socket", "socket", "Where `volstore mount` asks. [socket; default: /run/volstore/node.sock]", False),
+    ("name", "name", "This node's name. [name; default: the host's]", False),
+    ("datacenter", "datacenter", "[datacenter; default: dc1]", False),
+    ("node-class", "node_class", "A word by which nodes are chosen. [node_class]", False),
+    ("node-pool", "node_pool", "The node pool that it belongs to. [node_pool; default: default]", False),
+    ("meta", "meta", "KEY=VALUE, by which nodes are chosen; may be repeated. [meta]", True),
+    (
+        "host-volumes-dir",
+        "host_volumes_dir",
+        "Where host volumes are made. [host_volumes_dir; default: beside state_dir]",
+        False,
+    ),
+    (
+        "host-volume-plugin-dir",
+        "host_volume_plugin_dir",
+        "Programs that make host volumes. [host_volume_plugin_dir; default: beside state_dir]",
+        False,
+    ),
+    ("token-file", "token_file", "For the first registration: see `acl token create --node`. [token_file]", False),
+    ("ca-file", "ca_file", "The authority of the servers' certificates, PEM. [ca_file]", False),
+    ("cert-file", "cert_file", "This node's certificate, PEM. [cert_file]", False),
+    ("key-file", "key_file", "Its key, PEM. [key_file]", False),
+    ("trust-read-only", "trust_read_only", "A plugin's ID: its read-only block devices are. [trust_read_only]", True),
+    ("unverified", "unverified", "A plugin's ID: don't check its mounts in mountinfo. [unverified]", True),
+    ("node-only", "node_only", "A plugin's ID: don't use its controller on this host. [node_only]", True),
+    ("controller-only", "controller_only", "A plugin's ID: mount nothing with it here. [controller_only]", True),
+)
+
+
+def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
+    for option, name, text, many in reversed(_OPTIONS):
+        function = click.option(f"--{option}", name, multiple=many, help=text)(function)
+    return function
+
+
+@click.command("run", cls=SingleDash)
+@click.option("--config", "config_file", metavar="FILE", envvar=_CONFIG_VARIABLE, help="TOML file with settings.")
+@click.option("--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True)
+@_settings
+def run(config_file: str | None, log_format: str, **flags: Any) -> None:
+    """Run this host's node agent: it reports the plugins, and mounts the volumes that are claimed here.
+
+    Each setting is a flag, a variable VOLSTORE_NODE_NAME and a key of the file, as its brackets say; flags take
+    precedence over variables, and variables over the file. It needs root. Mounted volumes stay mounted when it stops.
+    """
+    given = handed_over(config_file, log_format, **flags)
+    # Replace the process: the agent runs for months, and the command line's modules would stay in its memory.
+    os.execv(sys.executable, [sys.executable, "-P", "-m", "volstore.node", given])
+
+
+def handed_over(config_file: str | None, log_format: str, **flags: Any) -> str:
+    """The argument of `python -m volstore.node`."""
+    return json.dumps([{name: value for name, value in flags.items() if value}, config_file, log_format])
+
+
+@click.command("fence", cls=SingleDash)
+@click.argument("node_id", metavar="NODE")
+@click.option("--reason", default="", help="Why; it is kept and shown.")
+@click.option("--force", is_flag=True, help="Also while its agent is heard.")
+@click.option("--off", is_flag=True, help="Let it have volumes again.")
+@connected
+def fence(client: SyncClient, node_id: str, reason: str, force: bool, off: bool) -> None:
+    """Declare that a node's host is OFF: others may have its volumes at once.
+
+    If it isn't off, two hosts write to one disk. Cut its power, or its way to the storage, first. When it comes back,
+    its agent gives up the fenced volumes. After that, --off lets it have volumes again.
+
+    NODE is a name, an ID, or the beginning of an ID.
+    """
+    try:
+        id = whole_node_id(client, node_id)
+        if off:
+            client.request("DELETE", f"/v1/node/{segment(id)}/fence", {})
+        else:
+            client.put(f"/v1/node/{segment(id)}/fence", {"Reason": reason, "Force": force})
+    except ClientError as error:
+        raise Failed(f"Error fencing node: {error}") from None
+    node = id if id.startswith(node_id) else f"{node_id} ({id})"
+    echo(f"Node {node} may have volumes again" if off else f"Node {node} is fenced: its volumes are free for others")
+
+
+@click.command("volumes", cls=SingleDash)
+@click.argument("node_id", metavar="NODE")
+@choice_options
+@output_options
+@reading
+def volumes(client: SyncClient, paging: Paging, node_id: str, form: Form) -> None:
+    """Show the volumes of a node with an agent, and the reasons why some aren't ready."""
+    try:
+        found = client.get(f"/v1/node/{segment(whole_node_id(client, node_id))}/volumes")
+    except ClientError as error:
+        raise Failed(f"Error querying node: {error}") from None
+    found = {**found, "Attachments": paging.choose(found["Attachments"])}
+    if form.prints(found):
+        return
+    marks = [word for word, on in (("fenced", found["Fenced"]), ("drained", found["Draining"])) if on]
+    echo(f"Node {found['NodeID']}" + (f" is {' and '.join(marks)}" if marks else ""))
+    table(
+        ["Volume", "Plugin ID", "External ID", "State", "Allocation", "Target", "Error"],
+        [
+            [
+                claim.get("VolumeID") or one.get("VolumeID"),
+                one["PluginID"],
+                one["ExternalID"],
+                one["State"],
+                claim.get("AllocationID"),
+                claim.get("State"),
+                claim.get("Error") or one["Error"],
+            ]
+            for one in found["Attachments"]
+            for claim in one["Claims"] or [{}]
+        ],
+    )
+    for one in found["Unexpected"]:
+        echo(f"unexpected: {one['Path'] or one['ExternalID']} {one['AllocationID']}")
+    for one in found["Revoked"]:
+        echo(f"taken from it while it was fenced, and not yet given up: {one['ExternalID']}")
+
+
+@click.command("report", cls=SingleDash)
+@click.argument("file", type=click.File("r"))
+@click.option("--heartbeat", is_flag=True, help="Stay, and say again and again that the nodes are alive.")
+@connected
+def report(client: SyncClient, file: Any, heartbeat: bool) -> None:
+    """Report nodes and allocations from a FILE, for use with your own scheduler.
+
+    It is JSON: {"Nodes": [...], "Allocations": [...]}, as `PUT /v1/node/ID` and `PUT /v1/allocations` take them. A node
+    without a "Status" is ready. With --heartbeat it keeps running and sends the nodes' heartbeats, and reports nodes
+    again that the registry has forgotten. A node with a plugin:
+
+    \b
+    {"Nodes": [{"ID": "host-1", "Name": "host-1", "CSINodePlugins":
+      {"plugin-id1": {"Provider": "ebs", "Healthy": true}}}]}
+    """
+    from volstore.cli.volumes.bulk import batches  # The node agent starts from this module, and must stay small.
+
+    try:
+        given = json.load(file)
+    except ValueError as error:
+        raise Failed(f"Error: {file.name} is no JSON: {error}") from None
+    if (
+        not isinstance(given, dict)
+        or given.keys() - {"Nodes", "Allocations"}
+        or not all(
+            isinstance(part, list) and all(isinstance(one, dict) and one.get("ID") for one in part)
+            for part in given.values()
+        )
+    ):
+        raise Failed(f'Error: {file.name}: expected {{"Nodes": [...], "Allocations": [...]}}, each item with its "ID"')
+    nodes = {str(node["ID"]): node for node in given.get("Nodes", [])}
+    try:
+        waits = {id: _report_node(client, node) for id, node in nodes.items()}
+        allocations = given.get("Allocations", [])
+        refused = []
+        for batch in batches(allocations):
+            refused += client.put("/v1/allocations", {"Allocations": batch})["Refused"]
+    except ClientError as error:
+        raise Failed(f"Error reporting: {error}") from None
+    echo(f"Reported {len(nodes)} nodes and {len(allocations) - len(refused)} allocations")
+    if refused:
+        raise Failed("Error reporting: " + "; ".join(f"allocation {one['ID']}: {one['Error']}" for one in refused))
+    if heartbeat and nodes:
+        _keep_alive(client, nodes, waits)
+
+
+def _report_node(client: SyncClient, node: dict[str, Any]) -> float:
+    """Report a node. Returns the seconds within which it must send a heartbeat."""
+    answered = client.put(f"/v1/node/{segment(str(node['ID']))}", {"Status": "ready", **node})
+    return float(answered.get("HeartbeatTTL", 0)) / 1e9
+
+
+def _keep_alive(client: SyncClient, nodes: dict[str, Any], ttls: dict[str, float]) -> None:
+    """Send heartbeats for ever. Failed ones are repeated."""
+    beats = Heartbeats(client, lambda id: _report_node(client, nodes[id]))
+    for id, ttl in ttls.items():
+        beats.expect(id, ttl)
+    while True:
+        time.sleep(beats.seconds_left(_LONGEST_SLEEP))
+        beats.beat()
+
+
+COMMANDS = (run, fence, volumes, report)
+
+
+# `volstore node wait`: lets services start after their volumes.
+
+
+_ASK_SECONDS = 0.25
+
+
+@click.command("wait", cls=SingleDash, short_help="Wait until this host's volumes are mounted.")
+@click.option("--wait", type=Duration(), metavar="DURATION", help="Give up after so long.  [default: never]")
+@socket_option
+def node_wait(wait: float | None, socket_path: Path) -> None:
+    """Wait until each volume that is claimed on this host is mounted, and its host volumes are back, as after a
+    reboot. It waits for the node agent, too, and says what is missing. The unit volstore-mounts.service runs this.
+    Exit code 0 all are there, 1 the time is over.
+    """
+    start, said = time.monotonic(), list[str]()
+    while missing := _missing(socket_path):
+        if wait is not None and time.monotonic() - start >= wait:
+            raise Failed(f"Error: {'; '.join(missing)}")
+        for line in missing:
+            if line not in said:
+                complain(f"waits: {line}")
+        said = missing
+        time.sleep(_ASK_SECONDS)
+
+
+def _missing(socket_path: Path) -> list[str]:
+    try:
+        status = answer(socket_path, {"Do": "status"})
+    except Failed as error:
+        return [error.message.removeprefix("Error: ")]
+    return list(status.get("Missing", ["the node agent is too old to say what is missing: restart it"]))

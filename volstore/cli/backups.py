@@ -1,0 +1,437 @@
+"""`volstore operator snapshot`, `backup` and `diff`: save, list, compare and restore backups."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
+from http import HTTPStatus
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import urlencode
+
+import click
+
+from volstore.backup.archive import LAYOUT, LAYOUT_HEADER, BackupMeta, BadBackup, digest_header, unpack
+from volstore.backup.destinations import Kept, PlaceError, located, new_name, place
+from volstore.backup.pruning import prune, survey
+from volstore.cli.common.arguments import Duration, Group, SingleDash, connected, output_options, polled, reading
+from volstore.cli.common.moment import MOMENT, read_moment
+from volstore.cli.common.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
+from volstore.cli.common.paging import Paging, choice_options
+from volstore.cli.common.terminal import progress
+from volstore.client import ClientError, Headers, HttpError, SyncClient, members_of
+from volstore.common.units import format_duration
+
+if TYPE_CHECKING:
+    from volstore.core.state import State
+
+
+# `volstore operator snapshot`: saves, inspects and restores backups.
+
+
+T = TypeVar("T")
+
+BUILDING = 660.0
+"""Seconds to wait for a server to build a state from its log."""
+INCOMPLETE = 3
+"""The exit code if the backup may lack writes that its server has."""
+_NEWEST = {LAYOUT_HEADER: str(LAYOUT)}
+"""Asked for in a header: a server that has only one layout would refuse a parameter."""
+
+
+@click.group(cls=Group)
+def snapshot() -> None:
+    """Back up and restore the whole state.
+
+    A backup contains everything, secrets included. Only its owner can read the file; store it as you store secrets.
+    Servers with a backup_key_file encrypt their backups; keep a copy of the keys away from the backups.
+    """
+
+
+@snapshot.command()
+@click.argument("file", required=False, type=click.Path())
+@click.option(
+    "--stale",
+    is_flag=True,
+    help="Save this server's state, however old; works without a leader. Exit code 3: its log holds more.",
+)
+@click.option(
+    "--from-log",
+    is_flag=True,
+    help="As -stale, but the server first replays all of its log that is committed for certain.",
+)
+@click.option("--as-of", "moment", metavar=MOMENT, help="Save the state at that time. See `list`.")
+@connected
+def save(client: SyncClient, file: str | None, stale: bool, from_log: bool, moment: str | None) -> None:
+    """Save a backup to FILE, or into a folder under a name with the time (default: here). Only its owner can read it.
+
+    FILE may be in S3-compatible storage: s3://BUCKET/FOLDER, see `volstore operator backup -h`.
+
+    A TIME is "2026-01-31T14:05:00Z", "2026-01-31 14:05:00" here, or "14:05" of the last 24 hours. It is the beginning
+    of its second: with the time that `volume history` shows of a mistake, the state is that before it. Exit code 3:
+    a write with a wrong date is in the way, so the state may be an earlier one.
+    """
+    with placing():
+        place, name = located(file or ".")
+    name = name or new_name(datetime.now(UTC))
+    with failing("saving the snapshot"), progress("Fetching the state"):
+        content, meta, lacks = fetch(client, moment, stale=stale, from_log=from_log)
+    with placing(), progress(f"Writing {bytes_text(len(content))}"):
+        place.write(name, content)
+    sealed = f", sealed under backup key {meta.key}" if meta.key else ""
+    then = f", of {meta.time}," if moment else ""
+    echo(f"State at index {meta.index}{then} saved to {place.address(name)}{sealed}")
+    if lacks:
+        complain(f"Warning: {lacks}")
+        raise click.exceptions.Exit(INCOMPLETE)
+
+
+def fetch(
+    client: SyncClient,
+    moment: str | None = None,
+    *,
+    stale: bool = False,
+    from_log: bool = False,
+    transient: bool = False,
+) -> tuple[bytes, BackupMeta, str]:
+    """Fetch a backup file from the server, of an earlier `moment` if given. Also returns why it may lack writes,
+    "" if it doesn't. `transient`: nobody keeps the file. Raises ClientError, Failed."""
+    query = {name: "true" for name, given in (("stale", stale or from_log), ("from_log", from_log)) if given}
+    if moment:
+        query["as_of"] = read_moment(moment)
+    path = f"/v1/operator/snapshot?{urlencode(query)}".rstrip("?")
+    if moment or from_log:
+        content, headers = _of_past(client, path)
+    elif transient:
+        content, headers = _uncounted(client, path)
+    else:
+        content, headers = client.transfer("GET", path, headers=_NEWEST)
+    if headers.get("Digest", "") != digest_header(content):
+        raise Failed("Error saving the snapshot: it was damaged in transit; try again")
+    return content, _checked(content, "what the server sent"), _lacks(headers)
+
+
+def _lacks(headers: Headers) -> str:
+    if unapplied := int(headers.get("X-Volstore-Unapplied", "0")):
+        return (
+            f"the server's log holds {unapplied} more entries, which are NOT in this backup: without a leader "
+            "nobody knows whether they are committed. Bring back a majority, and save again. If it is gone, run "
+            "`volstore operator recover` on this server's data directory first"
+        )
+    return headers.get("X-Volstore-Wrong-Date", "")
+
+
+def _uncounted(client: SyncClient, path: str) -> tuple[bytes, Headers]:
+    """Fetch it so that it doesn't silence the alert about old backups. Older servers refuse the parameter."""
+    try:
+        return client.transfer("GET", f"{path}?transient=true", headers=_NEWEST)
+    except HttpError as error:
+        if error.status != HTTPStatus.BAD_REQUEST:
+            raise
+        return client.transfer("GET", path, headers=_NEWEST)
+
+
+def _of_past(client: SyncClient, path: str) -> tuple[bytes, Headers]:
+    return ask_far_back(client, lambda patient: patient.transfer("GET", path, headers=_NEWEST))
+
+
+def ask_far_back(client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
+    """Ask the first server whose log reaches back far enough. Raises ClientError."""
+    try:
+        return ask(SyncClient(client.connection, timeout=BUILDING))
+    except HttpError as error:
+        if error.status != HTTPStatus.GONE:
+            raise
+        with suppress(ClientError):  # The caller may have no right to list the members.
+            for member in members_of(client).values():
+                with suppress(ClientError):
+                    return ask(SyncClient(member.connection, timeout=BUILDING))
+        raise
+
+
+@snapshot.command("list")
+@choice_options
+@output_options
+@reading
+def list_reach(client: SyncClient, paging: Paging, form: Form) -> None:
+    """Show the earliest moment of which each server can save a backup."""
+    with failing("querying the servers"):
+        members = members_of(client)
+    found: list[dict[str, Any]] = []
+    for name, member in members.items():
+        try:
+            found.append(member.get("/v1/operator/snapshot/reach"))
+        except ClientError as error:
+            found.append({"Node": name, "Error": str(error)})
+    found = paging.choose(found)
+    if form.prints(found):
+        return
+    table(
+        ["Server", "From", "From Index", "To Index", "Kept Bytes"],
+        [
+            [one["Node"], one["Error"], "", "", ""]
+            if "Error" in one
+            else [one["Node"], _since(one), one["FromIndex"], one["ToIndex"], one["KeptBytes"]]
+            for one in found
+        ],
+    )
+
+
+def _since(reach: dict[str, Any]) -> str:
+    return "the beginning" if reach["FromTime"].startswith("1970") else f"{reach['FromTime'][:19]}Z"
+
+
+@snapshot.command()
+@click.argument("file", type=click.Path())
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+def inspect(file: str, as_json: bool) -> None:
+    """Check the backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap, and show its metadata."""
+    meta = _checked(_read(file), file)
+    pairs: list[tuple[str, object]] = [
+        ("ID", meta.id),
+        ("Size", meta.size),
+        ("Index", meta.index),
+        ("Term", meta.term),
+        ("Version", meta.version),
+        ("Cluster", meta.cluster_id),
+        ("Time", meta.time),
+        ("Build", meta.build),
+        ("Sealed", bool(meta.key)),
+        ("KeyID", meta.key),
+    ]
+    if as_json:
+        print_json(dict(pairs))
+    else:
+        fields(pairs)
+
+
+@snapshot.command()
+@click.argument("file", type=click.Path())
+@click.option("--keep-tokens", is_flag=True, help="Keep the present tokens, policies, roles and ways to log in.")
+@click.option("--replace-tokens", is_flag=True, help="Take the backup's, though it has no management token.")
+@click.option("--allow-unsealed", is_flag=True, help="Take a backup that isn't encrypted where backups are.")
+@click.option("--hosts-checked", is_flag=True, help="In a new cluster: each host that the backup lacks is off or here.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask on a terminal.")
+@connected
+def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
+    """Replace the whole state of the cluster with the backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap.
+
+    It first lists what it will remove, and asks if it runs on a terminal. To undo one deregistration, use `volstore
+    volume restore` instead.
+
+    The restore is atomic: clients see the old state until it completes. Blocking queries return. For an encrypted
+    backup the server needs its key (backup_key_file); `inspect` shows which one.
+    """
+    content = _read(file)
+    meta = _checked(content, file)
+    query = "&".join(f"{name}=true" for name, given in said.items() if given)
+    asks = not yes and sys.stdin.isatty() and sys.stderr.isatty()
+    with failing("restoring the snapshot"), progress("Comparing the backup with the present state"):
+        preview = _preview(client, query, content)
+    _list_removed(preview)
+    if asks:
+        _ask(meta, preview)
+    with failing("restoring the snapshot"), progress(f"Restoring {bytes_text(len(content))}"):
+        _, headers = client.transfer("PUT", f"/v1/operator/snapshot?{query}".rstrip("?"), content)
+    echo(f"State of index {meta.index} restored, at index {headers.get('X-Nomad-Index', '')}")
+    if not said["keep_tokens"]:
+        echo("Tokens and policies are the backup's now, too: tokens that were made later are gone.")
+
+
+def _preview(client: SyncClient, query: str, content: bytes) -> dict[str, Any] | None:
+    """What the restore would do; None if the server is too old to tell. Raises ClientError."""
+    try:
+        patient = SyncClient(client.connection, timeout=BUILDING)
+        answer, _ = patient.transfer("PUT", f"/v1/operator/snapshot/preview?{query}".rstrip("?"), content)
+    except HttpError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        return None
+    preview: dict[str, Any] = json.loads(answer)
+    return preview
+
+
+def _list_removed(preview: dict[str, Any] | None) -> None:
+    if preview is None or not preview["Removed"]:
+        return
+    complain("The restore removes:")
+    for kind in preview["Removed"]:
+        for name in kind["Names"]:
+            complain(f"* {kind['Kind']} {name}")
+        if more := kind["Count"] - len(kind["Names"]):
+            complain(f"* and {more} more of the kind {kind['Kind']}")
+
+
+def _ask(meta: BackupMeta, preview: dict[str, Any] | None) -> None:
+    if preview is None:
+        complain("This server is too old to list what a restore removes: all that came after the backup.")
+    else:
+        removed = sum(kind["Count"] for kind in preview["Removed"])
+        complain(f"{removed} to remove, {preview['Changed']} to change, {preview['Added']} to add.")
+    with suppress(click.Abort):  # the input has ended
+        if click.confirm(f"Replace the whole state with that of index {meta.index}?", err=True):
+            return
+    raise Failed("Nothing was changed")
+
+
+def _read(file: str) -> bytes:
+    with placing():
+        place, name = located(file)
+        if not name:
+            now = datetime.now(UTC).timestamp()
+            newest = next(
+                (f"; its newest one is {one.address}" for one in place.kept() if not one.is_ahead(now)),
+                ", and has none",
+            )
+            raise Failed(f"{file} is a folder of backups{newest}")
+        return place.read(name)
+
+
+@contextmanager
+def placing() -> Iterator[None]:
+    """Turns an error of a backup's place into the command's failure."""
+    try:
+        yield
+    except PlaceError as error:
+        raise Failed(str(error)) from None
+
+
+def _checked(content: bytes, what: str) -> BackupMeta:
+    try:
+        return unpack(content)[0]
+    except BadBackup as error:
+        raise Failed(f"{what}: {error}") from None
+
+
+# `volstore operator backup`: the backups in a place, and those that the leader makes by itself.
+
+
+@click.group(cls=Group)
+def backup() -> None:
+    """Look after saved backups. `volstore operator snapshot` saves, inspects and restores them.
+
+    A PLACE is a folder, or s3://BUCKET/FOLDER in S3-compatible storage. The keys for it are looked for as Amazon's
+    tools do, in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or in ~/.aws. For other storage than Amazon's,
+    AWS_ENDPOINT_URL is its address, and AWS_CA_BUNDLE the file of its authority.
+    """
+
+
+@backup.command("list")
+@click.argument("place_address", metavar="PLACE", type=click.Path())
+@choice_options
+@output_options
+@polled
+def list_backups(place_address: str, paging: Paging, form: Form) -> None:
+    """List the backups in PLACE, the newest first."""
+    with placing():
+        found = paging.choose([_shown(one) for one in place(place_address).kept()])
+    if form.prints(found):
+        return
+    table(["Saved", "Size", "Backup"], [[one["Saved"], bytes_text(one["Size"]), one["Address"]] for one in found])
+
+
+@backup.command("prune")
+@click.argument("place_address", metavar="PLACE", type=click.Path())
+@click.option("--keep", required=True, type=Duration(), help="How much older than the newest one a backup may be.")
+def prune_backups(place_address: str, keep: float) -> None:
+    """Remove the backups in PLACE that are much older than the newest one.
+
+    Only backups of the newest one's cluster go, and its newest three always stay. So do backups that are dated in the
+    future, and those that you named yourself: only names as `operator snapshot save` gives them count.
+    """
+    with placing():
+        where = place(place_address)
+        found = survey(where, time.time())
+        for problem in found.problems():
+            complain(f"Warning: {problem}")
+        for one in prune(where, found, keep):
+            echo(f"Removed {one.address}")
+
+
+@backup.command()
+@output_options
+@reading
+def schedule(client: SyncClient, form: Form) -> None:
+    """Show the backups that the leader makes by itself.
+
+    The servers' settings backup_to, backup_every and backup_keep say where to, how often, and for how long they stay.
+    """
+    with failing("querying the servers"):
+        nodes = [one["Node"] for one in client.get("/v1/operator/health")["Nodes"] if one["Node"]]
+    found = [{"node": node["name"], "role": node["role"], **(node.get("schedule") or {})} for node in nodes]
+    if form.prints(found):
+        return
+    table(["Node", "Role", "To", "Every", "Keep", "Last", "Problem"], [_row(one) for one in found])
+    if not any("to" in one for one in found):
+        complain('No backups are scheduled: set backup_to = "s3://BUCKET/FOLDER" on all servers, and restart them')
+
+
+def _row(one: dict[str, Any]) -> list[object]:
+    if "to" not in one:
+        return [one["node"], one["role"], *[None] * 5]
+    keep = format_duration(one["keep"]) if one["keep"] else "for ever"
+    last = _date(one["last"]) if one["last"] else None
+    problems = "; ".join(filter(None, (one["fault"], *one.get("problems", ()))))
+    return [one["node"], one["role"], one["to"], format_duration(one["every"]), keep, last, problems]
+
+
+def _shown(one: Kept) -> dict[str, object]:
+    return {"Address": one.address, "Name": one.name, "Saved": _date(one.date), "Size": one.size}
+
+
+def _date(seconds: float) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+# `volstore operator diff`: what changed between two backups, or two moments.
+
+
+NOW = "now"
+
+
+@click.command(cls=SingleDash, short_help="Show what changed between two backups, or two moments.")
+@click.argument("before", metavar="A")
+@click.argument("after", metavar="B", default=NOW)
+@click.option("--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted backups.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@connected
+def diff(client: SyncClient, before: str, after: str, backup_key_file: Path | None, as_json: bool) -> None:
+    """Show what was added, removed, changed, claimed and released from A to B.
+
+    Each is the file of a backup, an age (2h), a time (14:05), an index, or "now" (without B). Secrets are never shown.
+    """
+    from volstore.backup.differences import differences
+
+    found = list(differences(*(read_state(client, which, backup_key_file) for which in (before, after))))
+    if as_json:
+        print_json([{name.capitalize(): value for name, value in one._asdict().items()} for one in found])
+    elif found:
+        table(["Kind", "Name", "Change", "Detail"], found)
+    else:
+        echo("Nothing differs")
+
+
+def read_state(client: SyncClient, which: str, key_file: Path | None) -> State:
+    """The state from a backup file, or at a moment. Raises Failed."""
+    from volstore.backup.archive import BadBackup, unpack
+    from volstore.backup.sealed import BackupKeys
+    from volstore.core.state import State
+    from volstore.server.config.keys import KeysError, backup_keyring
+
+    file = Path(which)
+    try:
+        if file.is_file():
+            content = file.read_bytes()
+        else:
+            with failing(f"reading the state as of {which}"):
+                content, _, lacks = fetch(client, None if which == NOW else which, transient=True)
+            if lacks:
+                complain(f"Warning: {lacks}")
+        meta, state = unpack(content)
+        return State.restored([BackupKeys(backup_keyring(key_file)).opened(meta, state)])
+    except (BadBackup, KeysError, OSError, ValueError) as error:
+        raise Failed(f"Error reading {which}: {error}") from None

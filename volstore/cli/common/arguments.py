@@ -1,0 +1,337 @@
+"""Reads arguments: Nomad's single-dash options, lazily loaded commands, and the options that commands share."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+import os
+import sys
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+import click
+from click.shell_completion import CompletionItem
+
+from volstore.cli.common import contexts
+from volstore.cli.common.output import FORMS, Failed, read_form, show_warnings
+from volstore.client import ClientError, Connection, SyncClient, from_environment
+
+_LONGEST_SENTENCE = 10_000
+HELP_OPTIONS = {"help_option_names": ["-h", "--help"]}
+MAX_FILE_BYTES = 4 << 20
+"""The default limit of a server for one body."""
+
+
+class Duration(click.ParamType[float]):
+    """Seconds, written like 90s or 1h30m."""
+
+    name = "duration"
+
+    def convert(self, value: Any, parameter: click.Parameter | None, ctx: click.Context | None) -> float:
+        if isinstance(value, float):
+            return value
+        from volstore.common.units import parse_duration  # imported here, as most commands need no `decimal`
+
+        try:
+            return parse_duration(str(value))
+        except ValueError as error:
+            self.fail(str(error), parameter, ctx)
+
+
+class SingleDash(click.Command):
+    """A command that accepts `-json` and `-address=x` for `--json` and `--address=x`, as Nomad's do."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        options = [parameter for parameter in self.get_params(ctx) if isinstance(parameter, click.Option)]
+        short = {name for option in options for name in option.opts if len(name) == 2}
+        switches = {name for option in options if option.is_flag for name in option.opts}
+        try:
+            return super().parse_args(ctx, _double_dashes(args, short, switches))
+        except click.NoSuchOption as error:
+            from volstore.cli.common.unsupported import INSTEAD_OF_FLAGS
+
+            name, command = error.option_name, ctx.command_path.partition(" ")[2]
+            if instead := INSTEAD_OF_FLAGS.get(name) or INSTEAD_OF_FLAGS.get(f"{command} {name}"):
+                raise click.UsageError(f"There is no {name}: {instead}") from None
+            raise
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        if incomplete[:1] != "-" or not incomplete[1:2].isalpha():
+            return super().shell_complete(ctx, incomplete)
+        return [CompletionItem(one.value[1:], help=one.help) for one in super().shell_complete(ctx, f"-{incomplete}")]
+
+    def get_short_help_str(self, limit: int = 0) -> str:
+        """The whole first sentence, however long: lists of commands wrap it."""
+        return super().get_short_help_str(_LONGEST_SENTENCE)
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Show the command's own options first, then the common ones."""
+        options = [option for option in self.get_params(ctx) if isinstance(option, click.Option)]
+        found = [(option, option.get_help_record(ctx)) for option in options]
+        for title, general in (("Options", False), ("General Options", True)):
+            records = [record for option, record in found if record and (option.name in _GENERAL) is general]
+            if records:
+                with formatter.section(title):
+                    formatter.write_dl(records)
+        if isinstance(self, click.Group):
+            self.format_commands(ctx, formatter)
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        from volstore.cli.common.examples import EXAMPLES
+
+        examples = EXAMPLES.get(ctx.command_path.partition(" ")[2])
+        if examples:
+            with formatter.section("Examples"):
+                for line in examples:
+                    formatter.write(f"{'':{formatter.current_indent}}{line}\n")
+        super().format_epilog(ctx, formatter)
+
+
+def _double_dashes(args: list[str], short: set[str], switches: set[str]) -> list[str]:
+    """Turn `-word` into `--word`, unless it is a one-letter option with its value. Arguments after `--` stay.
+
+    As in Go, a switch may have a value: `-force=true` is `--force`, and `-force=false` leaves it out.
+    """
+    rewritten: list[str] = []
+    for position, arg in enumerate(args):
+        if arg == "--":
+            return rewritten + args[position:]
+        is_word = len(arg) > 2 and arg[0] == "-" and arg[1].isalpha() and (arg[2].isalnum() or arg[2] in "-_=")
+        attached = arg[:2] in short and not arg[2:].partition("=")[0].replace("-", "_").isidentifier()
+        word = "-" + arg if is_word and not attached else arg
+        name, _, value = word.partition("=")
+        if word == "--tls-skip-verify":  # it keeps its value: `=false` overrides a variable or a context
+            rewritten.append(f"{word}=true")
+        elif name in switches and value in ("true", "false"):
+            rewritten += [name] if value == "true" else []
+        else:
+            rewritten.append(word)
+    return rewritten
+
+
+class Commands(SingleDash, click.Group):
+    """A group that answers an unknown command with its list of commands, or with an alternative."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        try:
+            return super().resolve_command(ctx, args)
+        except click.UsageError as error:
+            from volstore.cli.common.unsupported import INSTEAD
+
+            above = ctx.command_path.split()[1:]
+            instead = INSTEAD.get(" ".join((*above, args[0]))) or INSTEAD.get(" ".join((*above, *args[:2])))
+            if instead:
+                raise click.UsageError(f"{error.message.removesuffix('.')}: {instead}") from None
+            raise click.UsageError(f"{error.message} There are: {', '.join(self.list_commands(ctx))}.", ctx) from None
+
+
+class LazyGroup(Commands):
+    """A group that imports the module of a command when the command is used."""
+
+    def __init__(self, *args: Any, modules: dict[str, str], **kwargs: Any) -> None:
+        """`modules`: command name → "module:attribute"."""
+        super().__init__(*args, **kwargs)
+        self._modules = modules
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(self._modules)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name not in self._modules:
+            return None
+        module, _, attribute = self._modules[cmd_name].partition(":")
+        command = getattr(importlib.import_module(module), attribute)
+        assert isinstance(command, click.Command)
+        return command
+
+
+class Group(Commands):
+    """A group whose commands are in the same module."""
+
+    command_class = SingleDash
+
+
+_CONNECTION_OPTIONS = (
+    ("address", "URL", "The server [VOLSTORE_ADDR, NOMAD_ADDR; default http://127.0.0.1:4646]."),
+    ("token", "SECRET", "The secret of a token [VOLSTORE_TOKEN, NOMAD_TOKEN]."),
+    ("namespace", "NAME", "The namespace [VOLSTORE_NAMESPACE, NOMAD_NAMESPACE; default: default]."),
+    ("region", "NAME", "The region [VOLSTORE_REGION, NOMAD_REGION; default: the server's]."),
+    ("ca-cert", "FILE", "PEM file of the trusted authority, for https [VOLSTORE_CACERT, NOMAD_CACERT]."),
+    ("ca-path", "DIR", "A folder of such files; -ca-cert wins [VOLSTORE_CAPATH, NOMAD_CAPATH]."),
+    ("client-cert", "FILE", "PEM file of the client certificate [VOLSTORE_CLIENT_CERT, NOMAD_CLIENT_CERT]."),
+    ("client-key", "FILE", "PEM file of its key [VOLSTORE_CLIENT_KEY, NOMAD_CLIENT_KEY]."),
+    ("tls-server-name", "NAME", "The name in the server's certificate [VOLSTORE_TLS_SERVER_NAME, …]."),
+    ("tls-skip-verify", "", "Unsafe: accept any server's certificate [VOLSTORE_SKIP_VERIFY, NOMAD_SKIP_VERIFY]."),
+)
+
+
+def connection_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Decorator: adds the options of a connection, and passes each by its name in Connection."""
+    for option in reversed(_CONNECTION_OPTIONS):
+        function = connection_option(*option)(function)
+    return function
+
+
+def connection_option(name: str, metavar: str, words: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Decorator: adds one of them."""
+    return click.option(f"--{name}", _field(name), metavar=metavar, help=words)
+
+
+def _field(option: str) -> str:
+    return option.replace("ca-", "ca").replace("tls-skip", "skip").replace("-", "_")
+
+
+def connected(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Decorator: adds the options of a connection, and passes a `client` made from them."""
+
+    @functools.wraps(function)
+    def command(*args: Any, **kwargs: Any) -> Any:
+        client = SyncClient(_connection(kwargs), warn=show_warnings)
+        for name in (*_FIELDS, "context", "no_color"):
+            del kwargs[name]
+        return function(*args, client=client, **kwargs)
+
+    with_color = click.option("--no-color", is_flag=True, callback=_no_color, help="No colours, on a terminal too.")
+    with_context = click.option("--context", metavar="NAME", help="A cluster of `volstore context` [VOLSTORE_CONTEXT].")
+    forced = click.option(
+        "--force-color", is_flag=True, expose_value=False, callback=_force_color, help="Colours, in a pipe too."
+    )
+    return connection_options(with_context(with_color(forced(command))))
+
+
+def _connection(given: Mapping[str, Any]) -> Connection:
+    """The connection from the options of `connected`, variables, and the context in use. Raises BadAddress, Failed."""
+    if name := given.get("context"):
+        given = contexts.load().find(name) | {option: value for option, value in given.items() if value}
+    return from_environment(os.environ, given, contexts.in_use(os.environ, given))
+
+
+def reading(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Decorator: as `connected`, for a command that only shows something. It adds --watch, and a pager for long output
+    on a terminal.
+    """
+
+    @functools.wraps(function)
+    def command(*args: Any, client: SyncClient, watch: bool, **kwargs: Any) -> Any:
+        if watch:
+            from volstore.cli.common import watching
+
+            return watching.watch(lambda client: function(*args, client=client, **kwargs), client.connection)
+        if sys.stdout.isatty():
+            from volstore.cli.common.output import paged
+
+            with paged():
+                return function(*args, client=client, **kwargs)
+        return function(*args, client=client, **kwargs)
+
+    return connected(_watch(command))
+
+
+def polled(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Decorator: adds --watch to a command that asks no server."""
+
+    @functools.wraps(function)
+    def command(*args: Any, watch: bool, **kwargs: Any) -> Any:
+        if watch:
+            from volstore.cli.common import watching
+
+            watching.poll(lambda: function(*args, **kwargs))
+        return function(*args, **kwargs)
+
+    return _watch(command)
+
+
+_watch = click.option("--watch", is_flag=True, help="Show it again whenever it changes.")
+
+
+_FIELDS = tuple(_field(name) for name, _, _ in _CONNECTION_OPTIONS)
+assert set(_FIELDS) == set(Connection.__dataclass_fields__)
+_GENERAL = frozenset((*_FIELDS, "context", "no_color", "force_color", "help"))
+
+
+def _no_color(ctx: click.Context, parameter: click.Parameter, value: bool) -> bool:
+    """Set the variable that rich and output.py follow (https://no-color.org)."""
+    if value:
+        os.environ["NO_COLOR"] = "1"
+    return value
+
+
+def _force_color(ctx: click.Context, parameter: click.Parameter, value: bool) -> None:
+    if value:
+        ctx.color = True
+
+
+def complete_ids(path: str, *, prefixes: bool = True, **parameters: str) -> Callable[..., list[CompletionItem]]:
+    """A click callback that completes the IDs in the list at `path`. It gives up after a second.
+
+    `prefixes`: whether every server's list takes the parameter `prefix`.
+    """
+
+    def complete(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
+        try:
+            client = SyncClient(_connection(ctx.params), timeout=1.0)
+            listed = client.get(path, prefix=incomplete if prefixes else "", **parameters)
+        except (ClientError, Failed):  # an error message would end up in the middle of the user's command line
+            return []
+        return [CompletionItem(item["ID"]) for item in listed if item["ID"].startswith(incomplete)]
+
+    return complete
+
+
+complete_volume = complete_ids("/v1/volumes", type="csi")
+
+
+def output_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Decorator: adds --output, --json and -t, and passes the `form` (output.Form) that they ask for."""
+
+    @functools.wraps(function)
+    def command(*args: Any, output: str | None, as_json: bool, template: str | None, **kwargs: Any) -> Any:
+        return function(*args, form=read_form(output, as_json, template), **kwargs)
+
+    for option in (
+        click.option(
+            "-t",
+            "template",
+            metavar="TEMPLATE",
+            help="Print by a Go template, e.g. '{{.ID}}' (see `volstore volume -h`).",
+        ),
+        click.option("--json", "as_json", is_flag=True, help="Print the API's answer as JSON, as --output json."),
+        click.option(
+            "--output",
+            type=click.Choice(FORMS),
+            help="Print a table, one with more columns (wide), or the API's answer; jsonl is an item a line.",
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+def read_file(file: str, most: int = MAX_FILE_BYTES) -> tuple[str, str]:
+    """The text of a file of at most so many bytes, and its name for errors; "-" is stdin. Raises Failed."""
+    name = "stdin" if file == "-" else file
+    try:
+        if file == "-":
+            data = sys.stdin.buffer.read(most + 1)
+        else:
+            with Path(file).open("rb") as opened:
+                data = opened.read(most + 1)
+        if len(data) > most:
+            raise Failed(f"Failed to read {name}: it is larger than {most} bytes")
+        return data.decode("utf-8"), name
+    except OSError as error:
+        raise Failed(f"Failed to read {name}: {error.strerror}") from None
+    except UnicodeDecodeError as error:
+        raise Failed(f"Failed to read {name}: byte {error.start} is not UTF-8") from None
+
+
+key_file_option = click.option(
+    "--encryption-key-file",
+    "key_file",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="The keys that encrypt its data. [none, or VOLSTORE_ENCRYPTION_KEYS]",
+)
+"""For commands on a node's data directory."""

@@ -1,0 +1,108 @@
+"""Named clusters in a file of the user: their addresses and credentials."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from volstore.cli.common.output import Failed, write_private
+from volstore.client import Connection
+
+FIELDS = tuple(Connection.__dataclass_fields__)
+VERSION = 1
+"""Of the file's layout. A file that names none is of version 1."""
+
+
+@dataclass(slots=True)
+class Contexts:
+    """The file's content: for each context, the set fields of a Connection."""
+
+    current: str = ""
+    named: dict[str, dict[str, str]] = field(default_factory=dict)
+    names_version: bool = True
+    """A file without a version stays so: the command line that wrote it may still be in use, and refuses the key."""
+
+    def find(self, name: str) -> dict[str, str]:
+        """Raises Failed."""
+        if name not in self.named:
+            known = f"there are {', '.join(sorted(self.named))}" if self.named else "none is set"
+            raise Failed(f'There is no context "{name}"; {known} (see volstore context --help)')
+        return self.named[name]
+
+
+def in_use(environ: Mapping[str, str], given: Mapping[str, str | None]) -> dict[str, str]:
+    """The context of VOLSTORE_CONTEXT, otherwise the current one. Raises Failed.
+
+    It applies only if no flag or variable names a server: its token is for its own cluster.
+    """
+    if given.get("address") or environ.get("VOLSTORE_ADDR") or environ.get("NOMAD_ADDR"):
+        return {}
+    contexts = load()
+    name = environ.get("VOLSTORE_CONTEXT") or contexts.current
+    return contexts.find(name) if name else {}
+
+
+def path() -> Path:
+    """The file's path, by the XDG Base Directory Specification."""
+    folder = os.environ.get("XDG_CONFIG_HOME", "")
+    return Path(folder if folder.startswith("/") else os.path.expanduser("~/.config"), "volstore", "contexts.json")  # noqa: PTH111  # a user may have no home
+
+
+def load() -> Contexts:
+    """Raises Failed for an unreadable or invalid file."""
+    file = path()
+    try:
+        found = json.loads(file.read_bytes())
+    except (FileNotFoundError, NotADirectoryError):
+        return Contexts()
+    except OSError as error:
+        raise Failed(f"Can't read the contexts in {file}: {error.strerror}") from None
+    except ValueError as error:
+        raise Failed(f"{file} is not JSON: {error}; mend it, or remove it and set the contexts again") from None
+    version = found.get("version") if isinstance(found, dict) else None
+    if type(version) is int and version > VERSION:
+        raise Failed(
+            f"{file} is of version {version}, and this volstore reads up to version {VERSION}: a newer one wrote it; "
+            "upgrade this one"
+        )
+    if problem := _problem(found):
+        raise Failed(f"{file}: {problem}; mend it, or remove it and set the contexts again")
+    return Contexts(found["current"], found["contexts"], names_version="version" in found)
+
+
+def _problem(found: Any) -> str:
+    if not isinstance(found, dict) or found.keys() - {"version"} != {"current", "contexts"}:
+        return 'it has to be an object of "current" and "contexts"'
+    if type(version := found.get("version", 1)) is not int or version < 1:
+        return '"version" has to be a whole number, from 1'
+    if not isinstance(found["current"], str) or not isinstance(found["contexts"], dict):
+        return '"current" has to be a name, and "contexts" an object'
+    for name, context in found["contexts"].items():
+        if not isinstance(context, dict):
+            return f'context "{name}" has to be an object'
+        for key, value in context.items():
+            if key not in FIELDS:
+                return f'context "{name}" has no "{key}"; there are {", ".join(FIELDS)}'
+            if not isinstance(value, str):
+                return f'"{key}" of context "{name}" has to be a string'
+        if not context.get("address"):
+            return f'context "{name}" has no "address"'
+    return ""
+
+
+def save(contexts: Contexts) -> None:
+    """Raises Failed."""
+    file = path()
+    try:
+        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        raise Failed(f"Error making {file.parent}: {error.strerror}") from None
+    version = {"version": VERSION} if contexts.names_version else {}
+    text = json.dumps(
+        {**version, "current": contexts.current, "contexts": contexts.named}, indent=4, ensure_ascii=False
+    )
+    write_private(file, f"{text}\n".encode())

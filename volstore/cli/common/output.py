@@ -1,0 +1,295 @@
+"""Prints answers and errors: aligned text as Nomad prints it, with colours on a terminal, or a form for programs."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, redirect_stdout
+from dataclasses import dataclass
+from io import StringIO
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from volstore.client import ClientError
+from volstore.common.private_files import replace_private
+from volstore.common.text import json_text, printable
+
+if TYPE_CHECKING:
+    from volstore.cli.common.template import Template
+
+
+NONE = "<none>"
+_BAD = ("false", "failed", "down", "lost", "left")
+
+
+class Failed(click.ClickException):
+    """The command failed: one line on stderr, exit code 1."""
+
+    def show(self, file: Any = None) -> None:
+        complain(self.message)
+
+
+class NotFound(Failed):
+    """There is no such object."""
+
+
+def complain(text: str) -> None:
+    """Print one line on stderr. `text` may quote users or servers, so line breaks and control characters go."""
+    click.echo(" ".join(_cell(line.strip()) for line in text.splitlines() if line.strip()), err=True)
+
+
+def show_warnings(listed: str) -> None:
+    """Print the `Warnings` of an answer, each on a line. Servers write them as a heading and points."""
+    for one in listed.split("\n* ")[1:] or filter(None, [listed]):
+        complain(f"Warning: {one}")
+
+
+@contextmanager
+def failing(doing: str) -> Iterator[None]:
+    """Turn a failed request into Failed: "Error DOING: REASON"."""
+    try:
+        yield
+    except ClientError as error:
+        raise Failed(f"Error {doing}: {error}") from None
+
+
+def write_private(target: Path, content: bytes) -> None:
+    """Write a file that only its owner may read, atomically. Raises Failed."""
+    try:
+        replace_private(target, content)
+    except OSError as error:
+        raise Failed(f"Error writing {target}: {error.strerror}") from None
+
+
+def write_example(path: Path, text: str, what: str) -> None:
+    """Write the example of a `what` to a new file; `-` is standard output. Raises Failed."""
+    if str(path) == "-":
+        echo(text.removesuffix("\n"))
+        return
+    try:
+        with path.open("x", encoding="utf-8") as opened:
+            opened.write(text)
+    except FileExistsError:
+        raise Failed(f'{what.capitalize()} "{path}" already exists') from None
+    except OSError as error:
+        raise Failed(f"Failed to write {path}: {error.strerror}") from None
+    echo(f"Example {what} written to {path}")
+
+
+def _cell(value: object) -> str:
+    """`value` as printable text. Booleans and empty values look as in Nomad's output."""
+    if value is None or value == "":
+        return NONE
+    return printable(str(value).lower() if isinstance(value, bool) else str(value))
+
+
+class CanNotPrint(Exception):
+    """Our output can't be written, for example because a disk is full. (A closed pipe raises BrokenPipeError.)"""
+
+
+def echo(text: str = "") -> None:
+    """Print lines, with control characters escaped: `text` may quote users. Raises CanNotPrint, BrokenPipeError."""
+    _write(printable(text, also="\n\t"))
+
+
+def _write(text: str) -> None:
+    try:
+        click.echo(text)
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        raise CanNotPrint(f"can't write the output: {error.strerror}") from None
+
+
+def _colour_is_forced() -> bool:
+    ctx = click.get_current_context(silent=True)
+    return ctx is not None and bool(ctx.color)
+
+
+def _in_colour() -> bool:
+    return (sys.stdout.isatty() or _colour_is_forced()) and not os.environ.get("NO_COLOR")
+
+
+def fields(pairs: Sequence[tuple[str, object]]) -> None:
+    """Print `Name = value` lines, with the equals signs aligned."""
+    pairs = [(printable(name), value) for name, value in pairs]
+    width = max(len(name) for name, _ in pairs)
+    for name, value in pairs:
+        text = _cell(value)
+        label = f"{name:<{width}}"
+        if _in_colour():
+            label = click.style(label, bold=True)
+            text = click.style(text, fg="red") if text in _BAD else text
+        _write(f"{label} = {text}")
+
+
+def describe(item: Mapping[str, Any]) -> None:
+    """Print an object's name, description and metadata."""
+    fields([("Name", item["Name"]), ("Description", item["Description"] or "<none>")])
+    if item["Meta"]:
+        echo("\nMetadata")
+        fields(sorted(item["Meta"].items()))
+
+
+def table(headers: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
+    """Print columns, two spaces apart."""
+    texts = [[_cell(cell) for cell in row] for row in rows]
+    if _in_colour():
+        _rich_table(headers, texts)
+        return
+    lines = [list(headers), *texts]
+    widths = [max(len(line[column]) for line in lines) for column in range(len(headers))]
+    for line in lines:
+        echo("  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip())
+
+
+def _rich_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+    from rich.console import Console
+    from rich.table import Table
+    from rich.text import Text
+
+    shown = Table(box=None, pad_edge=False, padding=(0, 1), header_style="bold")
+    for header in headers:
+        shown.add_column(header, overflow="fold")
+    for row in rows:
+        shown.add_row(*(Text(cell, style="red" if cell in _BAD else "") for cell in row))
+    (Console(force_terminal=True, color_system="standard") if _colour_is_forced() else Console()).print(shown)
+
+
+def print_json(value: Any) -> None:
+    """Print JSON as Nomad's -json does: keys sorted, indented by four."""
+    echo(json_text(value, indent=4, sort_keys=True))
+
+
+FORMS = ("table", "wide", "json", "jsonl", "yaml", "template")
+
+
+@dataclass(frozen=True, slots=True)
+class Form:
+    """The form of a command's output, one of FORMS: "table" and "wide" are for people."""
+
+    name: str = "table"
+    template: Template | None = None
+
+    @property
+    def for_people(self) -> bool:
+        return self.name in ("table", "wide")
+
+    @property
+    def wide(self) -> bool:
+        return self.name == "wide"
+
+    def prints(self, value: Any) -> bool:
+        """Print `value` for programs. False: the caller prints it for people. Raises Failed."""
+        match self.name:
+            case "json":
+                print_json(value)
+            case "jsonl":
+                for item in value if isinstance(value, list) else [value]:
+                    echo(json_text(item, separators=(",", ":"), sort_keys=True))
+            case "yaml":
+                from volstore.cli.common.yaml import to_yaml
+
+                echo(to_yaml(value))
+            case "template":
+                assert self.template is not None
+                from volstore.cli.common.template import TemplateError
+
+                try:
+                    _write(self.template.render(value))  # scripts need the exact values
+                except TemplateError as error:
+                    raise Failed(f"-t: {error}") from None
+        return not self.for_people
+
+
+def read_form(name: str | None, as_json: bool, template: str | None) -> Form:
+    """The form that the options --output, --json and -t ask for. Raises click.UsageError."""
+    asked = {name, "json" if as_json else None, None if template is None else "template"} - {None}
+    if len(asked) > 1:
+        raise click.UsageError("give one of --output, --json and -t" if name else "give --json or -t, not both")
+    if asked == {"template"}:
+        if template is None:
+            raise click.UsageError("--output template needs a template: -t TEMPLATE")
+        from volstore.cli.common.template import Template, TemplateError
+
+        try:
+            return Form("template", Template(template))
+        except TemplateError as error:
+            raise click.UsageError(f"-t: {error}") from None
+    return Form(name or ("json" if as_json else "table"))
+
+
+def only_match(
+    found: Sequence[Any], wanted: str, what: str, show: Callable[[Sequence[Any]], None] | None = None
+) -> Any:
+    """The only item in `found`, which are the `what`s whose ID begins with `wanted`.
+
+    Raises Failed if there is none or more than one; `show` prints more than one first.
+    """
+    if not found:
+        raise NotFound(f'No {what}(s) with prefix or ID "{wanted}" found')
+    if len(found) > 1:
+        if show is not None:
+            show(found)
+        raise Failed(f'Prefix "{wanted}" matched multiple {what}s ({len(found)}); give the whole ID')
+    return found[0]
+
+
+def bytes_text(number: int) -> str:
+    """Bytes in powers of 1024, as Nomad prints capacities: `10 GiB`, `1.5 TiB`."""
+    size, units = float(number), ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"]
+    while size >= 1024 and len(units) > 1:
+        size, units = size / 1024, units[1:]
+    return f"{size:.1f} {units[0]}" if units[0] != "B" and size < 9.95 else f"{size:.0f} {units[0]}"
+
+
+def ago(nanoseconds: object, now: float) -> str:
+    """The age of a time in nanoseconds at `now` (seconds since 1970), in its two largest units."""
+    if not isinstance(nanoseconds, int) or nanoseconds <= 0:
+        return NONE
+    seconds = max(0, int(now - nanoseconds / 1e9))
+    parts = []
+    for unit, size in (("d", 86400), ("h", 3600), ("m", 60), ("s", 1)):
+        if seconds >= size:
+            parts.append(f"{seconds // size}{unit}")
+            seconds %= size
+    return "".join(parts[:2] or ["0s"]) + " ago"
+
+
+# Shows output taller than the terminal in a pager, as git does: $PAGER, otherwise less.
+
+
+class Captured(StringIO):
+    """Buffers output, in the form that it would have on `target`."""
+
+    def __init__(self, target: Any) -> None:
+        super().__init__()
+        self._is_terminal = bool(target.isatty())
+
+    def isatty(self) -> bool:
+        return self._is_terminal
+
+
+@contextmanager
+def paged() -> Iterator[None]:
+    """Buffer the terminal's output, and show it at the end, also after an error."""
+    text = Captured(sys.stdout)
+    try:
+        with redirect_stdout(text):
+            yield
+    finally:
+        if _height(text.getvalue()) < shutil.get_terminal_size().lines:
+            click.echo(text.getvalue(), nl=False)
+        else:
+            os.environ.setdefault("LESS", "FRX")  # as in git: colours, and the text stays on the terminal
+            click.echo_via_pager(text.getvalue().removesuffix("\n"), color=True)
+
+
+def _height(text: str) -> int:
+    """The number of lines on the terminal, with long ones wrapped."""
+    columns = shutil.get_terminal_size().columns
+    return sum(1 + max(0, len(click.unstyle(line)) - 1) // columns for line in text.splitlines())

@@ -1,0 +1,87 @@
+"""Short IDs, as lists print them: the beginning of an ID can replace the whole one if it is unique."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
+
+from volstore.cli.common.output import Failed
+from volstore.client import HttpError, SyncClient
+
+T = TypeVar("T")
+
+
+def only_one(what: str, given: str, ids: Iterable[str]) -> str | None:
+    """The only one of `ids` that begins with `given`; None if there is none. Raises Failed if there are several."""
+    found = sorted({id for id in ids if id.startswith(given)})
+    if len(found) > 1:
+        raise Failed(f'Prefix "{given}" matched multiple {what} ({len(found)}); give the whole ID')
+    return found[0] if found else None
+
+
+def with_whole_id(given: str, do: Callable[[str], T], find: Callable[[str], str | None]) -> T:
+    """The result of `do` for the given ID. If it doesn't exist, for the whole ID that `find` returns. So a whole ID
+    needs only one request, and no right to list.
+    """
+    try:
+        return do(given)
+    except HttpError as error:
+        if error.status not in (400, 404):  # Nomad answers 400 for some
+            raise
+        whole = _found(find, given, error)
+        if whole == given:
+            raise
+    return do(whole)
+
+
+def _found(find: Callable[[str], str | None], given: str, refused: HttpError) -> str:
+    """The whole ID; `given` if there is none, or if the caller may not list: the refusal of `given` says more."""
+    try:
+        return find(given) or given
+    except HttpError:
+        raise refused from None
+
+
+def find_allocation(client: SyncClient, given: str) -> str | None:
+    """The allocation with this prefix, in the connection's namespace."""
+    return only_one("allocations", given, (row["ID"] for row in client.get("/v1/allocations", prefix=given)))
+
+
+def _node_named(client: SyncClient, name: str, others: Iterable[dict[str, Any]]) -> dict[str, Any] | None:
+    """The node with this name; None if there is none. `others`: nodes whose IDs begin with it.
+
+    Raises Failed if `name` could mean several nodes, and HttpError.
+    """
+    named: list[dict[str, Any]] = [item for item in client.get("/v1/nodes") if item["Name"] == name]
+    meant = {item["ID"]: item for item in (*named, *others)}
+    if named and len(meant) > 1:
+        each = ", ".join(f"{id} ({item['Name']}, {item['Status']})" for id, item in sorted(meant.items()))
+        raise Failed(f'"{name}" matches multiple nodes: {each}; give the whole ID')
+    return named[0] if named else None
+
+
+def matching_nodes(client: SyncClient, given: str) -> list[dict[str, Any]]:
+    """The node with this ID, otherwise the one with this name, otherwise all nodes whose ID begins with it.
+
+    Raises Failed for an ambiguous name, and ClientError.
+    """
+    matches: list[dict[str, Any]] = client.get("/v1/nodes", prefix=given)
+    if exact := [item for item in matches if item["ID"] == given]:
+        return exact
+    named = _node_named(client, given, matches) if given and client.of_volstore else None
+    return matches if named is None else [named]
+
+
+def id_if_named(client: SyncClient, given: str) -> str:
+    """The ID of the node that `given` names. Otherwise `given` itself, also if the caller may not list nodes."""
+    try:
+        return next((str(item["ID"]) for item in matching_nodes(client, given) if item["Name"] == given), given)
+    except HttpError as error:
+        if error.status != 403:
+            raise
+        return given
+
+
+def find_token(client: SyncClient, given: str) -> str | None:
+    found = client.get("/v1/acl/tokens", prefix=given)
+    return only_one("tokens", given, (row["AccessorID"] for row in found))

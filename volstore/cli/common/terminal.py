@@ -1,0 +1,60 @@
+"""What only a terminal shows: a part that is redrawn in place, and progress."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from types import TracebackType
+
+from rich.console import Console
+from rich.live import Live
+from rich.text import Text
+
+from volstore.cli.common.watching import State
+
+# A part of the terminal that is redrawn in place.
+
+
+class Screen:
+    """Shows each state in place of the last one. Other messages scroll away above it."""
+
+    def __init__(self) -> None:
+        self._live = Live(console=Console(), auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
+
+    def __enter__(self) -> Screen:
+        self._live.start()
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self._live.stop()
+
+    def draw(self, state: State) -> None:
+        self._live.update(Text.from_ansi((state.text + state.complaints).removesuffix("\n")), refresh=True)
+
+    def say(self, text: str) -> None:
+        self._live.console.print(Text(f"# {text}", style="dim"))
+
+
+# Shows on a terminal how far a long command is; on stderr, as its output may go elsewhere.
+
+
+@contextmanager
+def progress(what: str, total: int | None = None) -> Iterator[Callable[[Callable[[], int]], None]]:
+    """A bar while the block runs; without a total it shows the time only.
+
+    The block gets a callback. It passes that a function which returns how many of `total` are done. It is asked only
+    where somebody watches.
+    """
+    if not sys.stderr.isatty():
+        yield lambda done: None
+        return
+    from rich.console import Console
+    from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
+
+    columns = (TextColumn("{task.description}", markup=False), BarColumn(), TaskProgressColumn(), TimeElapsedColumn())
+    with Progress(*columns, console=Console(stderr=True), transient=True) as shown:
+        task = shown.add_task(what, total=total)
+        yield lambda done: shown.update(task, completed=done())

@@ -1,0 +1,207 @@
+"""`volstore volume create|delete` for host volumes, and `volume claim list|delete` for task groups' claims on them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+from click.shell_completion import CompletionItem
+
+from volstore.cli.common.arguments import Group, SingleDash, connected, output_options, read_file, reading
+from volstore.cli.common.output import Failed, Form, complain, echo, failing, show_warnings, table
+from volstore.cli.common.paging import Paging, list_options
+from volstore.cli.common.short_ids import only_one, with_whole_id
+from volstore.cli.volumes.views import show_host_volume
+from volstore.client import SyncClient, segment
+from volstore.common.text import command_line
+
+_HOST = "/v1/volume/host"
+_UUID = 36
+"""The length of a whole ID."""
+_WAIT = "20s"
+"""The time of one blocking query; another one follows."""
+
+
+class VolumeGroup(Group):
+    """Distinguishes `volume claim list` from `volume claim VOLUME ALLOCATION`."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        command = self.get_command(ctx, " ".join(args[:2]))
+        if len(args) > 1 and command is not None:
+            return command.name, command, args[2:]
+        return super().resolve_command(ctx, args)
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """A shell completes one word at a time."""
+        return [item for item in super().shell_complete(ctx, incomplete) if " " not in str(item.value)]
+
+
+host_volume_id = click.option(
+    "--id", "volume_id", metavar="ID", default="", help="Change the host volume whose ID begins so."
+)
+policy_override = click.option(
+    "--policy-override", is_flag=True, expose_value=False, help="Accepted for scripts written for Nomad Enterprise."
+)
+
+
+@click.command(cls=SingleDash, short_help="Have a node make the host volume of a file.")
+@click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
+@click.option("--detach", is_flag=True, help="Don't wait until it is ready.")
+@click.option("--verbose", is_flag=True, help="Show the whole volume once it is ready.")
+@host_volume_id
+@policy_override
+@connected
+def create(client: SyncClient, file: str, detach: bool, verbose: bool, volume_id: str) -> None:
+    """Make the host volume in FILE, in Nomad's HCL or JSON (`type = "host"`); `-` is stdin.
+
+    With an `id` in the file, that volume is changed. The first node that meets the constraints gets a new one.
+    """
+    volume = _read_host_volume(client, *read_file(file), volume_id)
+    if volume is None:
+        raise Failed('Error creating volume: only volumes of type = "host" can be created; register others')
+    made = _put_host_volume(client, "create", volume)
+    if not detach:
+        made = _until_ready(client, made)
+    if verbose:
+        show_host_volume(made, short=False, verbose=True)
+
+
+def _read_host_volume(client: SyncClient, text: str, name: str, volume_id: str) -> dict[str, Any] | None:
+    from volstore.formats.hcl import host_volume_file, volume_file
+
+    try:
+        volume = host_volume_file.parse(text, name)
+    except volume_file.VolumeFileError as error:
+        raise Failed(f"Error decoding the volume definition: {error}") from None
+    if volume and volume_id:
+        where = {"namespace": volume["Namespace"]} if volume.get("Namespace") else {}
+        with failing("querying volumes"):
+            rows = client.get("/v1/volumes", type="host", prefix=volume_id, **where) if len(volume_id) < _UUID else []
+        volume["ID"] = only_one("volumes", volume_id, (row["ID"] for row in rows)) or volume_id
+    return volume
+
+
+def register_host_volume(client: SyncClient, text: str, name: str, volume_id: str, *, create_only: bool) -> bool:
+    """Register the host volume of a file, as `volume_id` if given. Returns False if the file is of another type."""
+    volume = _read_host_volume(client, text, name, volume_id)
+    if volume is None:
+        if volume_id:
+            raise click.UsageError("--id is for host volumes; a CSI volume has the ID that its file gives it")
+        return False
+    if create_only:
+        raise click.UsageError("--create-only is for CSI volumes; a host volume without an ID is always a new one")
+    _put_host_volume(client, "register", volume)
+    return True
+
+
+def _put_host_volume(client: SyncClient, how: str, volume: dict[str, Any]) -> dict[str, Any]:
+    with failing("creating volume" if how == "create" else "registering volume"):
+        answer = client.put(f"{_HOST}/{how}", {"Volume": volume})
+    made: dict[str, Any] = answer["Volume"]
+    done = "Created" if how == "create" else "Registered"
+    echo(f"{done} host volume {made['Name']} with ID {made['ID']} on node {made['NodeID']}")
+    show_warnings(answer.get("Warnings") or "")
+    return made
+
+
+def _until_ready(client: SyncClient, volume: dict[str, Any]) -> dict[str, Any]:
+    path = f"{_HOST}/{segment(volume['ID'])}"
+    while volume["State"] != "ready":
+        if volume.get("Error"):
+            raise Failed(f"Error creating volume: {volume['Error']}")
+        index = str(volume["ModifyIndex"])
+        with failing("waiting for the volume"):
+            volume = client.get(path, namespace=volume["Namespace"], index=index, wait=_WAIT)
+    echo(f'Volume "{volume["Name"]}" ready, at {volume["HostPath"]}')
+    return volume
+
+
+@click.command(cls=SingleDash, short_help="Delete a host volume with its content.")
+@click.argument("volume_id", metavar="ID")
+@click.option("--type", "kind", type=click.Choice(["host", "csi"]), default="host", help="csi is refused. [host]")
+@click.option("--force", is_flag=True, help="Forget it, too, if its node is down or can't remove it.")
+@connected
+def delete(client: SyncClient, volume_id: str, kind: str, force: bool) -> None:
+    """Remove a host volume with its content. The content of a registered one stays.
+
+    ID is the volume's whole ID or the beginning of it, if only one begins so.
+    """
+    if kind == "csi":
+        raise _is_csi(volume_id)
+
+    def remove(whole: str) -> str:
+        client.delete(f"{_HOST}/{segment(whole)}", force="true" if force else "")
+        return whole
+
+    def find(given: str) -> str | None:
+        found = only_one("volumes", given, (row["ID"] for row in client.get("/v1/volumes", type=kind, prefix=given)))
+        # The volume with exactly this ID comes first among those with this prefix.
+        if found is None and any(
+            row["ID"] == given for row in client.get("/v1/volumes", type="csi", prefix=given, per_page="1")
+        ):
+            raise _is_csi(given)
+        return found
+
+    with failing("deleting volume"):
+        whole = with_whole_id(volume_id, remove, find)
+    echo(f'Successfully deleted volume "{whole}"!')
+
+
+def _is_csi(id: str) -> Failed:
+    return Failed(
+        f"Error deleting volume: {id} is a CSI volume, and volstore deletes none at its provider; "
+        f"to forget it: {command_line('volume deregister', id)}"
+    )
+
+
+@click.command("claim list", cls=SingleDash, short_help="List task groups' claims on host volumes.")
+@click.option("--job", "job_id", metavar="ID", default="", help="Only of this job.")
+@click.option("--group", default="", metavar="NAME", help="Only of groups of this name.")
+@click.option("--volume-name", default="", metavar="NAME", help="Only of volumes of this name.")
+@click.option("--verbose", is_flag=True, help="Show whole IDs.")
+@list_options
+@output_options
+@reading
+def list_claims(
+    client: SyncClient, paging: Paging, job_id: str, group: str, volume_name: str, verbose: bool, form: Form
+) -> None:
+    """List the claims of task groups with sticky host volumes."""
+    with failing("querying claims"):
+        claims = paging.fetch(client, "/v1/volumes/claims", job_id=job_id, task_group=group, volume_name=volume_name)
+    if form.prints(claims):
+        return
+    if not claims:
+        complain("No task group host volume claims found")
+        return
+    width = None if verbose else 8
+    table(
+        ["ID", "Namespace", "Job ID", "Volume ID", "Volume Name"],
+        [
+            [one["ID"][:width], one["Namespace"], one["JobID"], one["VolumeID"][:width], one["VolumeName"]]
+            for one in claims
+        ],
+    )
+
+
+@click.command("claim delete", cls=SingleDash, short_help="Delete a task group's claim on a host volume.")
+@click.argument("claim_id", metavar="ID")
+@click.option("-y", "--yes", is_flag=True, help="Accepted for scripts written for Nomad; volstore never asks.")
+@connected
+def delete_claim(client: SyncClient, claim_id: str, yes: bool) -> None:
+    """Delete the claim of a task group; its next allocation may have another volume."""
+
+    def remove(whole: str) -> str:
+        client.delete(f"/v1/volumes/claim/{segment(whole)}")
+        return whole
+
+    def find(given: str) -> str | None:
+        return only_one("claims", given, (row["ID"] for row in client.get("/v1/volumes/claims", prefix=given)))
+
+    with failing("deleting claim"):
+        whole = with_whole_id(claim_id, remove, find)
+    echo(f"Task group host volume claim {whole} successfully deleted")
+
+
+COMMANDS = (create, delete, list_claims, delete_claim)

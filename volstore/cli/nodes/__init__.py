@@ -1,0 +1,1 @@
+"""`volstore node` and `volstore plugin`."""

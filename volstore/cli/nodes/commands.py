@@ -1,0 +1,184 @@
+"""`volstore node`: client nodes, their plugins, and the volumes claimed on them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from typing import Any
+
+import click
+
+from volstore.cli.attachments.node_agent import COMMANDS, node_wait
+from volstore.cli.attachments.node_socket import own_node, own_node_id
+from volstore.cli.attachments.repairs import COMMANDS as REPAIRS
+from volstore.cli.common.arguments import Group, complete_ids, output_options, reading
+from volstore.cli.common.output import Form, echo, failing, fields, only_match, table
+from volstore.cli.common.paging import Paging, list_options
+from volstore.cli.common.short_ids import matching_nodes
+from volstore.cli.nodes.drain import COMMANDS as DRAINS
+from volstore.cli.nodes.local_plugins import node_plugins
+from volstore.cli.nodes.pools import pool
+from volstore.cli.volumes.views import show_allocations
+from volstore.client import SyncClient, segment
+
+
+@click.group(cls=Group)
+def node() -> None:
+    """Inspect client nodes, and the plugins on this host."""
+
+
+node.add_command(node_plugins)
+node.add_command(pool)
+node.add_command(node_wait)
+for _command in (*COMMANDS, *DRAINS, *REPAIRS):
+    node.add_command(_command)
+
+
+@node.command()
+@click.argument("node_id", metavar="[ID]", required=False, shell_complete=complete_ids("/v1/nodes"))
+@own_node
+@click.option("--short", is_flag=True, help="Omit plugins, volumes and allocations.")
+@click.option("--verbose", is_flag=True, help="Show whole IDs; of one node its attributes and meta, too.")
+@click.option("--quiet", is_flag=True, help="List whole IDs alone.")
+@click.option("--os", "with_os", is_flag=True, help="List the nodes' operating systems, too.")
+@click.option("--allocs", "with_allocations", is_flag=True, help="List how many allocations run on each node, too.")
+@list_options
+@output_options
+@reading
+def status(
+    client: SyncClient,
+    paging: Paging,
+    node_id: str | None,
+    own: bool,
+    short: bool,
+    verbose: bool,
+    quiet: bool,
+    with_os: bool,
+    with_allocations: bool,
+    form: Form,
+) -> None:
+    """Show a node, or list all nodes.
+
+    ID may be a node's name or the beginning of an ID, if only one node matches.
+    """
+    if node_id is not None and own:
+        raise click.UsageError("--self is the node of this host; leave the ID out")
+    if (node_id is not None or own) and (paging.given or with_allocations):
+        raise click.UsageError("--filter, --allocs and the options of pages are for lists; name no node with them")
+    node_id = own_node_id() if own else node_id
+    with failing("querying node"):
+        if node_id is None:
+            with_os = with_os or form.wide
+            nodes = paging.fetch(client, "/v1/nodes", os="true" if with_os else "")
+            if form.prints(nodes):
+                return
+            if quiet and nodes:
+                echo("\n".join(item["ID"] for item in nodes))
+            else:
+                running = _running_allocations(client) if with_allocations else None
+                _show_list(nodes, running, verbose=verbose or form.wide, with_os=with_os, wide=form.wide)
+            return
+        found = only_match(matching_nodes(client, node_id), node_id, "node")
+        shown = client.get(f"/v1/node/{segment(found['ID'])}")
+        if not form.prints(shown):
+            show_node(client, shown, short=short, verbose=verbose)
+
+
+def _running_allocations(client: SyncClient) -> Counter[str]:
+    """The number of running allocations by node, in the namespaces that the caller may list."""
+    running = client.get("/v1/allocations", namespace="*", task_states="false", filter='ClientStatus == "running"')
+    return Counter(one["NodeID"] for one in running)
+
+
+def _show_list(
+    nodes: list[dict[str, Any]], running: Counter[str] | None, *, verbose: bool, with_os: bool, wide: bool
+) -> None:
+    if not nodes:
+        echo("No nodes registered")
+        return
+    width = None if verbose else 8
+    columns: dict[str, Callable[[dict[str, Any]], object]] = {
+        "ID": lambda item: item["ID"][:width],
+        "Node Pool": lambda item: item.get("NodePool"),
+        "DC": lambda item: item.get("Datacenter"),
+        "Name": lambda item: item.get("Name"),
+        "Class": lambda item: item.get("NodeClass"),
+    }
+    if with_os:
+        columns["OS"] = lambda item: (item.get("Attributes") or {}).get("os.name")
+    if wide:
+        columns |= {"Address": lambda item: item.get("Address"), "Version": lambda item: item.get("Version")}
+    columns |= {
+        "Drain": lambda item: item.get("Drain", False),
+        "Eligibility": lambda item: item.get("SchedulingEligibility"),
+        "Status": lambda item: item.get("Status"),
+    }
+    if running is not None:
+        columns["Running Allocs"] = lambda item: running[item["ID"]]
+    table(list(columns), [[value(item) for value in columns.values()] for item in nodes])
+
+
+def show_node(client: SyncClient, item: dict[str, Any], *, short: bool, verbose: bool = False) -> None:
+    fields(
+        [
+            ("ID", item["ID"]),
+            ("Name", item.get("Name")),
+            ("Node Pool", item.get("NodePool")),
+            ("Class", item.get("NodeClass")),
+            ("DC", item.get("Datacenter")),
+            ("Drain", item.get("Drain", False)),
+            ("Eligibility", item.get("SchedulingEligibility")),
+            ("Status", item.get("Status")),
+            ("CSI Controllers", ", ".join(sorted(item.get("CSIControllerPlugins") or {}))),
+            ("CSI Drivers", ", ".join(sorted(item.get("CSINodePlugins") or {}))),
+            ("Host Volumes", ", ".join(sorted(item.get("HostVolumes") or {}))),
+        ]
+    )
+    if short:
+        return
+    for title, plugins in (("CSI Controllers", "CSIControllerPlugins"), ("CSI Drivers", "CSINodePlugins")):
+        instances = sorted((item.get(plugins) or {}).items())
+        if instances:
+            echo()
+            echo(title)
+            table(
+                ["Plugin ID", "Provider", "Version", "Healthy", "Description"],
+                [
+                    [
+                        plugin_id,
+                        seen.get("Provider"),
+                        seen.get("ProviderVersion"),
+                        seen.get("Healthy", False),
+                        seen.get("HealthDescription"),
+                    ]
+                    for plugin_id, seen in instances
+                ],
+            )
+    _show_volumes(client.get("/v1/volumes", type="csi", namespace="*", node_id=item["ID"]))
+    show_allocations(client.get(f"/v1/node/{segment(item['ID'])}/allocations"), verbose=verbose)
+    for title, pairs in (("Attributes", item.get("Attributes")), ("Meta", item.get("Meta"))):
+        if verbose and pairs:
+            echo()
+            echo(title)
+            fields(sorted(pairs.items()))
+
+
+def _show_volumes(volumes: list[dict[str, Any]]) -> None:
+    if not volumes:
+        return
+    echo()
+    echo("Claimed Volumes")
+    table(
+        ["ID", "Namespace", "Plugin ID", "Readers", "Writers", "Access Mode"],
+        [
+            [
+                item["ID"],
+                item.get("Namespace"),
+                item.get("PluginID"),
+                item.get("CurrentReaders", 0),
+                item.get("CurrentWriters", 0),
+                item.get("AccessMode"),
+            ]
+            for item in volumes
+        ],
+    )

@@ -1,0 +1,227 @@
+"""`volstore plugin`: storage plugins and their health, and a small plugin of our own."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from volstore.cli.common.arguments import Group, SingleDash, complete_ids, output_options, reading
+from volstore.cli.common.output import NONE, Failed, Form, complain, echo, failing, fields, only_match, table
+from volstore.cli.common.paging import NOT_PAGED, Paging, list_options
+from volstore.cli.volumes.views import show_allocations
+from volstore.client import HttpError, SyncClient, segment
+
+# `volstore plugin dir`: runs the small CSI plugin that comes with volstore.
+
+
+@click.command("dir", cls=SingleDash)
+@click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
+@click.option(
+    "--socket",
+    "socket_path",
+    type=click.Path(path_type=Path),
+    default=Path("/run/volstore/plugins/dir/csi.sock"),
+    show_default=True,
+    help="The socket that it listens on.",
+)
+@click.option("--node-id", default=socket.gethostname, show_default="the host's name", help="Its name for this host.")
+@click.option("--shared", is_flag=True, help="All hosts see the same DIRECTORY (a network file system).")
+def plugin_dir(directory: Path, socket_path: Path, node_id: str, shared: bool) -> None:
+    """Run a CSI plugin whose volumes are in DIRECTORY.
+
+    Each directory in it is a volume with a file system, which the plugin bind mounts. Each NAME.img is a block device,
+    which it attaches as a loop device. The name is the volume's external ID. Mounting needs root.
+
+    Mount flags are those of a bind mount, such as ro, noexec, nosuid, nodev and noatime; others are refused.
+    """
+    from volstore.csi.dir_plugin.plugin import DirPlugin
+    from volstore.csi.dir_plugin.serving import serve
+
+    if os.geteuid() != 0:
+        complain("Warning: without root it answers questions about itself, but mounts nothing")
+    try:
+        directory.mkdir(mode=0o711, parents=True, exist_ok=True)
+        socket_path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+        plugin = DirPlugin(directory, node_id, shared=shared)
+        asyncio.run(serve(plugin.answers(), socket_path, ready=lambda: echo(f"Serving {directory} at {socket_path}")))
+    except OSError as error:
+        raise Failed(f"Error: {error.filename or socket_path}: {error.strerror or error}") from None
+
+
+# `volstore plugin`: storage plugins and their health, and a small plugin of our own.
+
+
+_OF_CONTROLLERS = {
+    "SupportsCreateDelete": "CREATE_DELETE_VOLUME",
+    "SupportsAttachDetach": "CONTROLLER_ATTACH_DETACH",
+    "SupportsListVolumes": "LIST_VOLUMES",
+    "SupportsGetCapacity": "GET_CAPACITY",
+    "SupportsCreateDeleteSnapshot": "CREATE_DELETE_SNAPSHOT",
+    "SupportsListSnapshots": "LIST_SNAPSHOTS",
+    "SupportsClone": "CLONE_VOLUME",
+    "SupportsReadOnlyAttach": "ATTACH_READONLY",
+    "SupportsExpand": "EXPAND_VOLUME",
+    "SupportsListVolumesAttachedNodes": "LIST_VOLUMES_PUBLISHED_NODES",
+    "SupportsCondition": "VOLUME_CONDITION",
+    "SupportsGet": "GET_VOLUME",
+}
+_OF_NODES = {
+    "RequiresNodeStageVolume": "STAGE_UNSTAGE_VOLUME",
+    "SupportsStats": "GET_VOLUME_STATS",
+    "SupportsExpand": "EXPAND_VOLUME",
+    "SupportsCondition": "VOLUME_CONDITION",
+}
+"""The names of capabilities, as in `nomad plugin status`."""
+
+
+@click.group(cls=Group)
+def plugin() -> None:
+    """Inspect storage plugins, and run a small one."""
+
+
+plugin.add_command(plugin_dir)
+
+
+@plugin.command()
+@click.argument(
+    "plugin_id", metavar="[ID]", required=False, shell_complete=complete_ids("/v1/plugins", prefixes=False, type="csi")
+)
+@click.option("--type", "kind", type=click.Choice(["csi"]), default="csi", help="volstore knows csi plugins only.")
+@click.option("--short", is_flag=True, help="Omit allocations and instances.")
+@click.option("--verbose", is_flag=True, help="Show capabilities, topologies, and whole IDs.")
+@list_options
+@output_options
+@reading
+def status(
+    client: SyncClient, paging: Paging, plugin_id: str | None, kind: str, short: bool, verbose: bool, form: Form
+) -> None:
+    """Show a plugin, or list all plugins.
+
+    ID may be the beginning of an ID, if only one plugin matches.
+    """
+    if plugin_id is not None:
+        if paging.given:
+            raise click.UsageError("--filter and the options of pages are for lists; leave the ID out")
+        shown = find_plugin(client, plugin_id, list_matches=form.for_people)
+        if not form.prints(shown):
+            show_plugin(shown, short=short, verbose=verbose)
+        return
+    plugins = _list(client, paging)
+    if form.prints(plugins):
+        return
+    echo("Container Storage Interface")
+    if plugins:
+        _plugin_table(plugins)
+    else:
+        complain("No CSI plugins")
+
+
+def _list(client: SyncClient, paging: Paging = NOT_PAGED, prefix: str = "") -> Any:
+    with failing("querying plugins"):
+        return paging.fetch(client, "/v1/plugins", type="csi", prefix=prefix)
+
+
+def _plugin_table(plugins: Sequence[dict[str, Any]]) -> None:
+    table(
+        ["ID", "Provider", "Controllers Healthy/Expected", "Nodes Healthy/Expected"],
+        [
+            [
+                item["ID"],
+                item.get("Provider"),
+                f"{item.get('ControllersHealthy', 0)}/{item.get('ControllersExpected', 0)}",
+                f"{item.get('NodesHealthy', 0)}/{item.get('NodesExpected', 0)}",
+            ]
+            for item in plugins
+        ],
+    )
+
+
+def find_plugin(client: SyncClient, plugin_id: str, *, list_matches: bool) -> Any:
+    """The plugin with this ID, otherwise the only one whose ID begins with it.
+
+    Raises Failed; with `list_matches` several matches are printed first.
+    """
+    with failing("querying plugin"):
+        try:
+            return client.get(f"/v1/plugin/csi/{segment(plugin_id)}")
+        except HttpError as error:
+            if error.status != 404:
+                raise
+    matches = [item for item in _list(client, prefix=plugin_id) if item["ID"].startswith(plugin_id)]
+    found = only_match(matches, plugin_id, "plugin", _plugin_table if list_matches else None)
+    with failing("querying plugin"):
+        return client.get(f"/v1/plugin/csi/{segment(found['ID'])}")
+
+
+def show_plugin(item: dict[str, Any], *, short: bool = False, verbose: bool = False) -> None:
+    """Print a plugin, in Nomad's order. Servers that don't count expected instances list all of them."""
+    controllers, nodes = item.get("Controllers") or {}, item.get("Nodes") or {}
+    fields(
+        [
+            ("ID", item["ID"]),
+            ("Provider", item.get("Provider")),
+            ("Version", item.get("Version")),
+            ("Controllers Healthy", item.get("ControllersHealthy", 0)),
+            ("Controllers Expected", item.get("ControllersExpected", len(controllers))),
+            ("Nodes Healthy", item.get("NodesHealthy", 0)),
+            ("Nodes Expected", item.get("NodesExpected", len(nodes))),
+        ]
+    )
+    if verbose:
+        _show_capabilities("Controller Capabilities", controllers, "ControllerInfo", _OF_CONTROLLERS)
+        _show_capabilities("Node Capabilities", nodes, "NodeInfo", _OF_NODES)
+        _show_topologies(nodes)
+    if not short:
+        show_allocations(item.get("Allocations"), verbose=verbose)
+        _show_instances("Controllers", controllers, verbose=verbose)
+        _show_instances("Nodes", nodes, verbose=verbose)
+
+
+def _show_capabilities(title: str, instances: dict[str, dict[str, Any]], key: str, words: dict[str, str]) -> None:
+    """Show all capabilities of the instances, with the names of the CSI specification."""
+    said = [seen.get(key) or {} for seen in instances.values()]
+    found = [word for name, word in words.items() if any(one.get(name) for one in said)]
+    if said:
+        echo()
+        echo(title)
+        echo("\n".join(f"  {word}" for word in found) or NONE)
+
+
+def _show_topologies(nodes: dict[str, dict[str, Any]]) -> None:
+    rows = []
+    for node_id, seen in sorted(nodes.items()):
+        topology = (seen.get("NodeInfo") or {}).get("AccessibleTopology") or {}
+        segments = topology.get("Segments") or {}
+        if segments:
+            rows.append([node_id[:8], ",".join(f"{name}={value}" for name, value in sorted(segments.items()))])
+    if rows:
+        echo()
+        echo("Accessible Topologies")
+        table(["Node ID", "Accessible Topology"], rows)
+
+
+def _show_instances(title: str, instances: dict[str, dict[str, Any]], *, verbose: bool) -> None:
+    if not instances:
+        return
+    width = None if verbose else 8
+    echo()
+    echo(title)
+    table(
+        ["Node ID", "Healthy", "Version", "Alloc ID", "Description"],
+        [
+            [
+                node_id[:width],
+                seen.get("Healthy", False),
+                seen.get("ProviderVersion"),
+                seen.get("AllocID", "")[:width],
+                seen.get("HealthDescription"),
+            ]
+            for node_id, seen in sorted(instances.items())
+        ],
+    )

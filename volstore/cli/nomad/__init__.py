@@ -1,0 +1,1 @@
+"""`volstore import nomad`."""

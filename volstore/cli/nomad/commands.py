@@ -1,0 +1,151 @@
+"""`volstore import nomad`: copies volumes from a running Nomad, and follows its changes with -follow."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from volstore.cli.common.arguments import Group, connection_option
+from volstore.cli.common.contexts import in_use
+from volstore.cli.common.output import Failed, complain, echo
+from volstore.cli.common.terminal import progress
+from volstore.client import ClientError, SyncClient, from_environment
+from volstore.client.connection import servers_of
+
+if TYPE_CHECKING:
+    from volstore.cli.nomad.copy import Copy
+    from volstore.cli.volumes.definitions import Key
+
+_OPTIONS = (
+    ("address", "URL", "Nomad. [NOMAD_ADDR; default: http://127.0.0.1:4646]"),
+    ("token", "SECRET", "The secret of a token that may read nodes, volumes and jobs. [NOMAD_TOKEN]"),
+    ("region", "NAME", "Nomad's region. [NOMAD_REGION]"),
+    ("ca-cert", "FILE", "PEM file of the trusted authority, for https. [NOMAD_CACERT]"),
+    ("ca-path", "DIR", "A folder of such files. [NOMAD_CAPATH]"),
+    ("client-cert", "FILE", "PEM file of the client certificate. [NOMAD_CLIENT_CERT]"),
+    ("client-key", "FILE", "PEM file of its key. [NOMAD_CLIENT_KEY]"),
+    ("tls-server-name", "NAME", "The name in Nomad's certificate. [NOMAD_TLS_SERVER_NAME]"),
+    ("tls-skip-verify", "", "Unsafe: accept any certificate from Nomad. [NOMAD_SKIP_VERIFY]"),
+)
+_PATIENCE = 5.0
+"""Seconds for which a request to volstore is repeated, at all its members."""
+_SHOWN = 10
+"""The most volumes named in a warning."""
+
+
+@click.group("import", cls=Group)
+def imports() -> None:
+    """Copy volumes from another registry."""
+
+
+def _of_nomad(function: Callable[..., Any]) -> Callable[..., Any]:
+    for option in reversed(_OPTIONS):
+        function = connection_option(*option)(function)
+    return function
+
+
+@imports.command(short_help="Copy volumes, nodes and claims from a running Nomad.")
+@_of_nomad
+@click.option("--namespace", metavar="NAME", default="*", help="Only volumes of this namespace. [all]")
+@click.option("--into", metavar="URL", help="The volstore. [VOLSTORE_ADDR, …, or the context]")
+@click.option("--secrets", "files", metavar="FILE|DIR", help="Volume files with the fields that Nomad hides.")
+@click.option(
+    "--access-mode",
+    metavar="MODE",
+    default="single-node-writer",
+    show_default=True,
+    help="Of new volumes of which Nomad tells none.",
+)
+@click.option("--attachment-mode", metavar="MODE", default="file-system", show_default=True, help="The same.")
+@click.option("--follow", is_flag=True, help="Stay, and keep volstore in step with Nomad.")
+def nomad(
+    namespace: str,
+    into: str | None,
+    files: str | None,
+    access_mode: str,
+    attachment_mode: str,
+    follow: bool,
+    **connection: str | None,
+) -> None:
+    """Copy CSI volumes, their plugins' nodes, and the allocations that use them, from a Nomad into a volstore.
+
+    Nothing changes in Nomad. Existing copies are left alone, so this can be repeated, and continues after an
+    interruption. With --follow, changes in Nomad reach volstore within a moment. Dynamic host volumes aren't copied.
+
+    Nomad tells no secrets and mount flags; Nomad 1.1 no mount options either, and of a volume that isn't in use not how
+    it may be used. Volume files contain all of these: name them with --secrets.
+    """
+    from volstore.cli.nomad.copy import Copy, Follower
+    from volstore.cli.nomad.source import Nomad
+
+    source = from_environment(_named("NOMAD_"), connection)
+    ours, given = _named("VOLSTORE_"), {"address": into}
+    client = SyncClient(from_environment(ours, given, in_use(ours, given)), patience=_PATIENCE)
+    if set(servers_of(source.address)) & set(servers_of(client.connection.address)):
+        raise click.UsageError(f"{source.address} can't be both: -address names Nomad, -into or VOLSTORE_ADDR volstore")
+    assumed = {"AccessMode": access_mode, "AttachmentMode": attachment_mode}
+    definitions = _definitions(files) if files else {}
+    origin = Nomad(SyncClient(replace(source, namespace="")), namespace)
+    copy = Copy(origin, client, definitions, assumed)
+    follower = Follower(origin, copy)
+    try:
+        with progress(f"Copying from {source.address}"):
+            follower.copy_once()
+            surplus = [name for one in follower.namespaces for name in copy.surplus(one)]
+            of_hosts = origin.host_volumes()
+    except ClientError as error:
+        raise Failed(
+            f"Error copying from {source.address} to {client.connection.address}: {error}; run it again to go on"
+        ) from None
+    _say(copy, access_mode, alive=follow)
+    if surplus:
+        shown = _some(surplus)
+        complain(f"Warning: {len(surplus)} volume(s) of volstore aren't in Nomad, and stay with their claims: {shown}")
+    if of_hosts:
+        complain(
+            f"Warning: {len(of_hosts)} dynamic host volume(s) aren't copied: {_some(of_hosts)}. "
+            "Register them with `volume register` once their hosts run `node run`"
+        )
+    for key in sorted(definitions.keys() - copy.unfinished):
+        complain(f"Warning: {files} has a volume that isn't in Nomad: {'/'.join(key)}")
+    if follow:
+        follower.follow()
+    if copy.refused:
+        raise Failed(f"{copy.refused} thing(s) couldn't be copied")
+
+
+def _some(names: list[str]) -> str:
+    return ", ".join(names[:_SHOWN]) + ("…" if len(names) > _SHOWN else "")
+
+
+def _named(prefix: str) -> dict[str, str]:
+    """The connection's options for one of the two servers."""
+    return {name: value for name, value in os.environ.items() if name.startswith(prefix)}
+
+
+def _definitions(path: str) -> dict[Key, dict[str, Any]]:
+    from volstore.cli.volumes.apply import read_volumes
+    from volstore.formats.hcl.api_json import definition
+
+    return {key: definition(volume) for key, volume in read_volumes([path], "default").items()}
+
+
+def _say(copy: Copy, access_mode: str, *, alive: bool) -> None:
+    done = copy.done
+    echo(f"Copied {done['nodes']} node(s), {done['volumes']} volume(s) and {done['claims']} claim(s)")
+    if done["without secrets"]:
+        complain(
+            f"Nomad tells no secrets: {done['without secrets']} new volume(s) have none. "
+            "-secrets FILE brings them, and mount options"
+        )
+    if done["assumed"]:
+        complain(
+            f"Nomad doesn't say how {done['assumed']} new volume(s) may be used: registered for {access_mode}; "
+            "-secrets FILE and `volume apply` say better"
+        )
+    if not alive and done["nodes"]:
+        complain("Nobody tells volstore that the nodes are alive: they will soon be down, unless -follow does")

@@ -1,0 +1,1 @@
+"""`volstore operator`, and the commands that set up and repair a cluster."""

@@ -1,0 +1,307 @@
+"""`volstore operator`: the cluster's members, its health, and repairs."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Any
+
+import click
+
+from volstore.cli.backups import backup, diff, snapshot
+from volstore.cli.common.arguments import Group, connected, key_file_option, output_options, reading
+from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, table
+from volstore.cli.common.paging import Paging, choice_options
+from volstore.cli.common.terminal import progress
+from volstore.cli.operator.api import api
+from volstore.cli.operator.debug import debug
+from volstore.cli.operator.health import health
+from volstore.cli.operator.restart_plan import restart_plan
+from volstore.client import HttpError, SyncClient
+
+# `volstore operator history`: the bounds of volumes' histories.
+
+
+_PATH = "/v1/operator/history"
+
+
+@click.group(cls=Group)
+def history() -> None:
+    """Show and change how much of volumes' histories is kept."""
+
+
+@history.command()
+@output_options
+@reading
+def show(client: SyncClient, form: Form) -> None:
+    """Show how much is kept."""
+    with failing("querying the bounds of histories"):
+        found = client.get(_PATH)
+    if not form.prints(found):
+        fields(
+            [
+                ("Changes of a volume", found["Changes"]),
+                ("Days since the last one", found["Days"]),
+                ("Changes in all", found["Total"]),
+            ]
+        )
+
+
+@history.command("set")
+@click.option("--changes", type=int, metavar="N", help="Changes of each volume.")
+@click.option("--days", type=int, metavar="N", help="Days since a volume's last change.")
+@click.option("--total", type=int, metavar="N", help="Changes of all volumes together.")
+@connected
+def set_bounds(client: SyncClient, **given: int | None) -> None:
+    """Change how much is kept. The next changes remove what exceeds it."""
+    wanted = {name.capitalize(): value for name, value in given.items() if value is not None}
+    if not wanted:
+        raise click.UsageError("say what to change: --changes, --days or --total")
+    with failing("changing the bounds of histories"):
+        client.put(_PATH, wanted)
+    echo("Changed how much of volumes' histories is kept")
+
+
+# `volstore operator`: the cluster's members, its health, and repairs.
+
+
+_LOOK_EVERY = 1.0
+
+
+@click.group(cls=Group)
+def operator() -> None:
+    """Operate the cluster itself."""
+
+
+operator.add_command(snapshot)
+operator.add_command(backup)
+operator.add_command(debug)
+operator.add_command(diff)
+operator.add_command(history)
+operator.add_command(api)
+operator.add_command(health)
+operator.add_command(restart_plan)
+
+
+@operator.group(cls=Group)
+def raft() -> None:
+    """Show and change the members of the cluster and its leader."""
+
+
+@raft.command("list-peers")
+@choice_options
+@output_options
+@reading
+def list_peers(client: SyncClient, paging: Paging, form: Form) -> None:
+    """List the members."""
+    found = _configuration(client)
+    found = {**found, "Servers": paging.choose(found["Servers"])}
+    if form.prints(found):
+        return
+    rows = [
+        [
+            server["Node"],
+            server["ID"],
+            server["Address"],
+            "leader" if server["Leader"] else "follower",
+            server["Voter"],
+            server["RaftProtocol"],
+        ]
+        for server in found["Servers"]
+    ]
+    table(["Node", "ID", "Address", "State", "Voter", "RaftProtocol"], rows)
+
+
+@raft.command("remove-peer")
+@click.option("--peer-id", metavar="ID", help="The member's ID or name.")
+@click.option("--peer-address", metavar="HOST:PORT", help="The member's raft address.")
+@connected
+def remove_peer(client: SyncClient, peer_id: str | None, peer_address: str | None) -> None:
+    """Remove a member. Its node stops; a leader transfers its leadership first."""
+    if bool(peer_id) == bool(peer_address):
+        raise click.UsageError("give one of --peer-id and --peer-address")
+    with failing("removing peer"):
+        client.request("DELETE", "/v1/operator/raft/peer", {"id": peer_id or "", "address": peer_address or ""})
+    echo(f"Removed peer {peer_id or peer_address}")
+
+
+@operator.command("move-peer")
+@click.argument("name")
+@click.argument("raft_address", metavar="HOST:PORT")
+@connected
+def move_peer(client: SyncClient, name: str, raft_address: str) -> None:
+    """Tell the cluster the new raft address of the member NAME, which keeps its disk.
+
+    Start its node there with the new --raft-advertise, before or afterwards.
+    """
+    with failing("moving peer"):
+        servers = _configuration(client)["Servers"]
+        disk = next((server["ID"] for server in servers if name in (server["Name"], server["ID"])), None)
+        if disk is None:
+            known = ", ".join(server["Name"] for server in servers)
+            raise Failed(f"Error moving peer: no member is called {name}; the members are {known}")
+        name = next(server["Name"] for server in servers if server["ID"] == disk)
+        client.request(
+            "PUT", "/v1/operator/raft/peer", {}, {"Name": name, "Address": raft_address, "Incarnation": disk}
+        )
+    echo(f"{name} is at {raft_address} now")
+
+
+@raft.command("transfer-leadership")
+@click.option("--peer-id", metavar="ID", help="The new leader; without it, the member with the most of the log.")
+@click.option("--peer-address", metavar="HOST:PORT", help="The new leader, by its raft address.")
+@connected
+def transfer_leadership(client: SyncClient, peer_id: str | None, peer_address: str | None) -> None:
+    """Transfer leadership to another member. Writes wait for a moment."""
+    parameters = {"id": peer_id or "", "address": peer_address or ""}
+    with failing("transferring leadership"):
+        answer = client.request("PUT", "/v1/operator/raft/transfer-leadership", parameters)
+    echo(f"{answer['Leader']} leads now")
+
+
+@operator.command()
+@click.option("--forget-past", is_flag=True, help="Also remove the data for backups of earlier moments.")
+@connected
+def compact(client: SyncClient, forget_past: bool) -> None:
+    """Write a new snapshot and log on the node at -address, and remove older data. Nodes do that by themselves when
+    their log has grown. Doing it now frees disk space, and leaves no data that is encrypted with an earlier key. The
+    log's last entries, and kept logs and snapshots (log_retention), still have old secrets until --forget-past removes
+    them. It says what had to stay for a member that lags.
+    """
+    with failing("compacting"):
+        answer = client.request("PUT", "/v1/operator/compact", {"forget_past": "true" if forget_past else ""})
+    if "FirstLogIndex" not in answer:
+        echo(f"The server has a snapshot of log index {answer['Index']} now")
+        if forget_past:
+            complain("Warning: a server of this version keeps the last entries of its log, with their secrets")
+        return
+    echo(f"The server has a snapshot of log index {answer['Index']} now; its log begins at {answer['FirstLogIndex']}")
+    for stayed in answer["Stayed"]:
+        complain(f"Warning: this stayed, with its secrets: {stayed}. Repeat the command once all have caught up")
+    if forget_past:
+        echo("Volumes' histories stay: they have earlier mount flags, but no secrets")
+        echo("Other servers and backups have copies of their own: run this at each server")
+
+
+@operator.command()
+@click.argument("old")
+@click.argument("new")
+@click.option("--timeout", metavar="SECONDS", type=click.FloatRange(min=1), default=600.0, show_default=True)
+@connected
+def replace(client: SyncClient, old: str, new: str, timeout: float) -> None:
+    """Replace the member OLD with the node NEW, in a safe order.
+
+    Start NEW with --join and an empty data directory, before or meanwhile. NEW gets a vote first, then OLD is removed.
+    If both have the same name (after the loss of a disk), OLD is removed first.
+    """
+    until = time.monotonic() + timeout
+    before = {server["Name"]: server["ID"] for server in _configuration(client)["Servers"]}
+    if old not in before:
+        raise Failed(f"{old} is not a member; members are {', '.join(sorted(before))}")
+    if old == new:
+        _remove(client, before[old])
+    echo(f"Waiting for {new} to be a member with a vote; start it with --join if it isn't running")
+    with progress(f"{new} catches up", 100) as show:
+        while not any(
+            server["Name"] == new and server["Voter"] and (old != new or server["ID"] != before[old])
+            for server in _configuration(client)["Servers"]
+        ):
+            if time.monotonic() > until:
+                raise Failed(f"{new} has no vote after {timeout:g} s: look at its log, then run this again")
+            show(lambda: _caught_up(client, new))
+            time.sleep(_LOOK_EVERY)
+    echo(f"{new} is a member with a vote")
+    if old != new:
+        _remove(client, before[old])
+
+
+def _caught_up(client: SyncClient, name: str) -> int:
+    """How much of the log a new member has, in per cent, as the leader sees it."""
+    with failing("querying the members"):
+        nodes = [one["Node"] for one in client.get("/v1/operator/health")["Nodes"] if one["Node"]]
+    for node in nodes:
+        for peer in node["peers"]:
+            if node["role"] == "leader" and peer["server"]["name"] == name:
+                return int(100 * (peer["match_index"] or 0) / max(node["last_index"], 1))
+    return 0
+
+
+def _remove(client: SyncClient, id: str) -> None:
+    with failing("removing peer"):
+        try:
+            client.request("DELETE", "/v1/operator/raft/peer", {"id": id})
+        except HttpError as error:
+            if error.status != 404:
+                raise
+    echo(f"Removed peer {id}")
+
+
+def _configuration(client: SyncClient) -> dict[str, Any]:
+    with failing("querying the members"):
+        found: dict[str, Any] = client.get("/v1/operator/raft/configuration")
+    return found
+
+
+_DATA_DIR = click.argument("directory", metavar="DATA_DIR", type=click.Path(path_type=Path))
+
+
+@operator.command()
+@_DATA_DIR
+@key_file_option
+def encrypt(directory: Path, key_file: Path | None) -> None:
+    """Encrypt the data of the stopped node in DATA_DIR, which had no key yet.
+
+    A node with a key refuses clear data, as anybody could have written it. With this command you vouch for that data.
+    So run it once, by hand, and never before each start. It removes the files kept for `log_retention`.
+    """
+    from volstore.server import offline
+
+    try:
+        echo(offline.encrypt(directory, key_file))
+    except offline.OfflineError as error:
+        raise Failed(str(error)) from None
+
+
+@operator.command("reset-bootstrap")
+@_DATA_DIR
+@click.argument("index", metavar="INDEX", type=click.IntRange(1, 10**18 - 1))
+@key_file_option
+def reset_bootstrap(directory: Path, index: int, key_file: Path | None) -> None:
+    """Allow one more `acl bootstrap` at the node in DATA_DIR, which may run.
+
+    INDEX is the reset index in the refusal of `acl bootstrap`. This writes the file acl-bootstrap-reset. A node with a
+    key believes that file only if its key signed it.
+    """
+    from volstore.server import offline
+
+    try:
+        echo(offline.reset_bootstrap(directory, key_file, index))
+    except offline.OfflineError as error:
+        raise Failed(str(error)) from None
+
+
+@operator.command()
+@_DATA_DIR
+@key_file_option
+@click.option("--raft-advertise", metavar="HOST:PORT", help="Where new members reach this node. [as before]")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask.")
+def recover(directory: Path, key_file: Path | None, raft_advertise: str | None, yes: bool) -> None:
+    """Make a cluster of one from the stopped node in DATA_DIR, after the permanent loss of a majority.
+
+    Writes that never reached this node are lost. Do this on one node only, the one with the longest log (`volstore
+    journal verify` shows it). The others must never run again with their old data.
+    """
+    from volstore.server import offline
+    from volstore.server.config import settings
+
+    try:
+        address = "" if raft_advertise is None else settings.reachable(raft_advertise)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--raft-advertise") from None
+    try:
+        echo(offline.plan_recovery(directory, key_file))
+        if not yes and not click.confirm("Make a cluster of one out of it?", err=True):
+            raise Failed("nothing was changed")
+        echo(offline.recover(directory, key_file, address))
+    except offline.OfflineError as error:
+        raise Failed(str(error)) from None

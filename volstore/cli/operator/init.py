@@ -1,0 +1,314 @@
+"""`volstore init`: writes the configuration files and certificates of a new cluster, and of one more node."""
+
+from __future__ import annotations
+
+import datetime
+import ipaddress
+import json
+import os
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+
+from volstore.cli.common.arguments import Group
+from volstore.cli.common.output import Failed, complain, echo
+from volstore.common.private_files import create_private
+from volstore.common.text import host_and_port, join_address
+
+HTTP_PORT, RAFT_PORT = 4646, 4647
+_STEP = 10
+_CONFIGURATION = "/etc/volstore"
+_DATA = "/var/lib/volstore/data"
+_JOIN_FILE = "join.env"
+"""Variables of a node's first start; the unit reads it."""
+
+_directory = click.option(
+    "--dir", "directory", type=click.Path(path_type=Path), default=Path(), show_default=True, help="Where to write."
+)
+_region = click.option("--region", metavar="REGION", default="global", show_default=True, help="The cluster's region.")
+
+
+@dataclass(frozen=True, slots=True)
+class _Node:
+    """A node to configure; `step` is added to both ports."""
+
+    name: str
+    host: str
+    step: int = 0
+
+
+@click.group(cls=Group)
+def init() -> None:
+    """Write the files of a new cluster, or of one more node."""
+
+
+@init.command()
+@click.option("--servers", type=click.IntRange(1, 7), help="How many nodes, all on this machine. [3]")
+@click.option("--host", "hosts", metavar="HOST", multiple=True, help="A node's host or IP address; one for each node.")
+@click.option("--port", type=click.IntRange(1, 65000), help=f"With --servers: the first node's port. [{HTTP_PORT}]")
+@_directory
+@click.option("--data-dir", metavar="DIR", help=f"The nodes' data directory. [with --host: {_DATA}]")
+@_region
+@click.option("--insecure", is_flag=True, help="With --host: without TLS and access control.")
+def cluster(
+    servers: int | None,
+    port: int | None,
+    hosts: tuple[str, ...],
+    directory: Path,
+    data_dir: str | None,
+    region: str,
+    insecure: bool,
+) -> None:
+    """Write the files of each node, in --dir.
+
+    With a --host for each node, the nodes have their own machines: the folder DIR/s1 becomes /etc/volstore on the first
+    one, and so on. DIR/tls keeps the authority of their certificates. The commands that install and start the nodes are
+    printed. The same files are also linked as DIR/s1.toml, DIR/tls/server-s1.pem and DIR/tls/server-s1-key.pem.
+
+    With --servers the nodes run on this machine, on ports 4646, 4656, 4666 and so on, with Raft on the next port of
+    each; their files are DIR/s1.toml and so on.
+    """
+    if hosts and servers is not None:
+        raise click.UsageError("give --host for each node, or --servers for nodes on this machine")
+    if hosts and port is not None:
+        raise click.UsageError("--port is for nodes on this machine, not for --host")
+    if len(set(hosts)) < len(hosts):
+        raise click.UsageError("--host: the same host twice; nodes of one machine are for --servers")
+    nodes = [_Node(f"s{n + 1}", host) for n, host in enumerate(hosts)] or [
+        _Node(f"s{n + 1}", "127.0.0.1", (port or HTTP_PORT) - HTTP_PORT + _STEP * n) for n in range(servers or 3)
+    ]
+    listed = {"servers": [f"{node.name}={_raft_address(node)}" for node in nodes]}
+    if not hosts:
+        own = Path(data_dir) if data_dir else directory.absolute() / "data"
+        _write({directory / f"{node.name}.toml": _toml(_beside(node, own) | listed, region) for node in nodes})
+        return
+    common = {"data_dir": data_dir or _DATA} | listed
+    _write({_file_of(directory, node): _toml(_apart(node, insecure) | common, region) for node in nodes})
+    if not insecure:
+        _write_authority(directory / "tls")
+        _write_certificates(directory, nodes, region)
+    _name_flat(directory, nodes)
+    echo("\nWhere volstore is installed on the machines, this installs the files and starts the nodes:")
+    for node in nodes:
+        echo(f"  {_install(directory, node)}")
+    _show_first_steps(directory, nodes[0], insecure)
+
+
+@init.command("node")
+@click.option("--name", required=True, metavar="NAME", help="The new node's name, which no member has or had.")
+@click.option("--host", required=True, metavar="HOST", help="Its host or IP address.")
+@click.option("--join", "members", required=True, multiple=True, metavar="HOST", help="A member; repeat for others.")
+@_directory
+@click.option("--data-dir", metavar="DIR", default=_DATA, show_default=True, help="Its data directory.")
+@_region
+@click.option("--insecure", is_flag=True, help="For a cluster without TLS and access control.")
+def one_more(
+    name: str, host: str, members: tuple[str, ...], directory: Path, data_dir: str, region: str, insecure: bool
+) -> None:
+    """Write the files of one more node, which joins a cluster that runs.
+
+    DIR is where `volstore init cluster` wrote: the certificate is signed by the authority in DIR/tls. The folder
+    DIR/NAME becomes /etc/volstore on the machine. The members accept only a node with a management token: its secret is
+    taken from VOLSTORE_TOKEN, and needed for the first start only.
+    """
+    token = os.environ.get("VOLSTORE_TOKEN", "")
+    if not token and not insecure:
+        raise Failed("VOLSTORE_TOKEN is not set: a node needs a management token to join")
+    from volstore.tls.certificates import NAME
+
+    if not NAME.fullmatch(name):
+        raise click.UsageError(f"--name: {name!r} is not up to 64 letters, digits, dots, dashes and underscores")
+    node = _Node(name, host)
+    joined = {
+        "data_dir": data_dir,
+        "raft_advertise": _raft_address(node),
+        "join": [_member(member) for member in members],
+    }
+    for needed in () if insecure else (directory / "tls" / "ca.pem", directory / "tls" / "ca-key.pem"):
+        if not needed.is_file():
+            raise Failed(f"there is no {needed}: --dir must be the folder that `volstore init cluster` wrote")
+    _write({_file_of(directory, node): _toml(_apart(node, insecure) | joined, region)})
+    if not insecure:
+        _write_certificates(directory, [node], region)
+        _write_private(directory / name / _JOIN_FILE, f"VOLSTORE_TOKEN={token}\n")
+    echo("\nWhere volstore is installed on its machine, this installs the files and starts the node:")
+    echo(f"  {_install(directory, node, joins=not insecure)}")
+    echo("It is a member once it has a vote here:\n  volstore operator raft list-peers")
+
+
+def _file_of(directory: Path, node: _Node) -> Path:
+    return directory / node.name / "volstore.toml"
+
+
+def _raft_address(node: _Node) -> str:
+    return _address(node.host, RAFT_PORT + node.step, "--host")
+
+
+def _member(given: str) -> str:
+    """The HTTP address of a member, which was given with or without its port."""
+    try:
+        return join_address(*host_and_port(given))
+    except ValueError:
+        return _address(given, HTTP_PORT, "--join")
+
+
+def _address(host: str, port: int, option: str) -> str:
+    address = join_address(host, port)
+    try:
+        if ":" in host:
+            ipaddress.IPv6Address(host)
+        host_and_port(address)
+    except ValueError:
+        raise click.UsageError(f"{option}: {host!r} is neither a host name nor an IP address") from None
+    return address
+
+
+def _beside(node: _Node, data: Path) -> dict[str, object]:
+    """The settings of a node that shares its machine with the others."""
+    return {
+        "name": node.name,
+        "data_dir": str(data / node.name),
+        "http_addr": f"127.0.0.1:{HTTP_PORT + node.step}",
+        "raft_addr": f"127.0.0.1:{RAFT_PORT + node.step}",
+    }
+
+
+def _apart(node: _Node, insecure: bool) -> dict[str, object]:
+    """The settings of a node with a machine of its own."""
+    every = "[::]" if ":" in node.host else "0.0.0.0"
+    listening = {"name": node.name, "http_addr": f"{every}:{HTTP_PORT}", "raft_addr": f"{every}:{RAFT_PORT}"}
+    if insecure:
+        return listening | {"insecure_bind": True}
+    return listening | {
+        "tls_ca_file": f"{_CONFIGURATION}/tls/ca.pem",
+        "tls_cert_file": f"{_CONFIGURATION}/tls/server-{node.name}.pem",
+        "tls_key_file": f"{_CONFIGURATION}/tls/server-{node.name}-key.pem",
+        "tls_http": True,
+        "acl_enabled": True,
+    }
+
+
+def _toml(settings: Mapping[str, object], region: str) -> str:
+    """Settings as TOML, whose strings, lists and booleans look as in JSON."""
+    lines = ["# A node of volstore: `volstore agent --config FILE`; `volstore agent --help` lists all settings."]
+    comments = {
+        "servers": "# The first members, read at the first start only.",
+        "join": "# Members that an empty data directory makes this node ask to be added.",
+    }
+    for key, value in (dict(settings) | ({"region": region} if region != "global" else {})).items():
+        if key in comments:
+            lines.append(comments[key])
+        lines.append(f"{key} = {json.dumps(value)}")
+    return "\n".join(lines) + "\n"
+
+
+def _write(files: Mapping[Path, str]) -> None:
+    """Write all files, or none if one exists. Raises Failed."""
+    there = [str(path) for path in files if path.exists()]
+    if there:
+        raise Failed(f"{', '.join(there)} exists already; give another --dir, or remove it")
+    try:
+        for path, text in files.items():
+            path.parent.mkdir(parents=True, exist_ok=True)
+            with path.open("x", encoding="utf-8") as file:  # never through a link that somebody laid there
+                file.write(text)
+            echo(f"Wrote {path}")
+    except OSError as error:
+        raise Failed(f"can't write {error.filename}: {error.strerror}") from None
+
+
+def _write_private(path: Path, text: str) -> None:
+    try:
+        create_private(path, text.encode())
+    except OSError as error:
+        raise Failed(f"can't write {path}: {error.strerror}") from None
+    echo(f"Wrote {path}")
+
+
+def _write_authority(folder: Path) -> None:
+    from volstore.tls import certificates  # here: cryptography is slow to import
+
+    try:
+        folder.mkdir(mode=0o700, exist_ok=True)
+        made = certificates.create_authority(folder, now=datetime.datetime.now(datetime.UTC))
+    except certificates.CertificateError as error:
+        raise Failed(str(error)) from None
+    except OSError as error:
+        raise Failed(f"can't write {error.filename}: {error.strerror}") from None
+    echo(f"Wrote {made.certificate}, and {made.key}, which signs certificates: keep it off the servers")
+
+
+def _write_certificates(directory: Path, nodes: Sequence[_Node], region: str) -> None:
+    """Write the certificate and the key of each node into its folder, with the authority's certificate."""
+    from volstore.tls import certificates
+
+    ca = directory / "tls" / "ca.pem"
+    now = datetime.datetime.now(datetime.UTC)
+    for node in nodes:
+        folder = directory / node.name / "tls"
+        try:
+            folder.mkdir(mode=0o700, exist_ok=True)
+            made = certificates.create_certificate(
+                folder,
+                certificates.Role.SERVER,
+                node.name,
+                ca=ca,
+                ca_key=ca.with_name("ca-key.pem"),
+                region=region,
+                hosts=[node.host],
+                now=now,
+            )
+            create_private(folder / ca.name, ca.read_bytes())
+        except certificates.CertificateError as error:
+            raise Failed(str(error)) from None
+        except OSError as error:
+            raise Failed(f"can't write {error.filename}: {error.strerror}") from None
+        echo(f"Wrote {made.certificate} and its key, valid until {made.until:%Y-%m-%d}")
+
+
+def _name_flat(directory: Path, nodes: Sequence[_Node]) -> None:
+    """Give the nodes' files second names, for scripts that copy them one by one. A name that is taken stays so."""
+    for node in nodes:
+        names = {_file_of(directory, node): directory / f"{node.name}.toml"}
+        names |= {file: directory / "tls" / file.name for file in (directory / node.name).glob("tls/server-*.pem")}
+        for file, name in names.items():
+            try:
+                _link(file, name)
+            except OSError as error:
+                complain(f"Warning: {name} is not the new {file}: {error.strerror}")
+
+
+def _link(file: Path, name: Path) -> None:
+    """A hard link survives `mv` and `cp -r`. On a file system without them, a copy does."""
+    try:
+        name.hardlink_to(file)
+    except FileExistsError:
+        raise
+    except OSError:
+        create_private(name, file.read_bytes())
+
+
+def _install(directory: Path, node: _Node, *, joins: bool = False) -> str:
+    """The command that makes the node's folder its /etc/volstore, and starts it. The unit runs as the user volstore."""
+    there = f"cd {_CONFIGURATION} && tar -x && chown -R volstore: . && systemctl enable --now volstore"
+    if joins:
+        there += f"; rm {_JOIN_FILE}"
+    return f"tar -C {shlex.quote(str(directory / node.name))} -c . | ssh root@{node.host} '{there}'"
+
+
+def _show_first_steps(directory: Path, first: _Node, insecure: bool) -> None:
+    """How to reach the cluster from here, once it runs."""
+    address = join_address(first.host, HTTP_PORT)
+    if insecure:
+        echo(f"Then, from here:\n  export VOLSTORE_ADDR=http://{address}\n  volstore operator health")
+        return
+    authority = shlex.quote(str((directory / "tls" / "ca.pem").absolute()))
+    secret = shlex.quote(str((directory / "token").absolute()))
+    echo("Then, from here, make the first token, which may do everything, and use it:")
+    echo(f"  export VOLSTORE_ADDR=https://{address} VOLSTORE_CACERT={authority}")
+    echo(f"  volstore acl bootstrap --secret-file {secret}")
+    echo(f"  export VOLSTORE_TOKEN=$(cat {secret})")
+    echo("  volstore operator health")

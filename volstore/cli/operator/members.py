@@ -1,0 +1,199 @@
+"""`volstore server members` and `volstore status`: the members of the cluster, and its leader."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import click
+
+from volstore.cli.common.arguments import Group, SingleDash, output_options, reading
+from volstore.cli.common.output import Failed, Form, ago, echo, failing, fields, table
+from volstore.cli.common.paging import Paging, choice_options
+from volstore.cli.history import show_latest
+from volstore.cli.nodes.commands import show_node
+from volstore.cli.nodes.plugins import find_plugin, show_plugin
+from volstore.cli.volumes.views import find_volume, show_host_volume, show_volume
+from volstore.client import ClientError, SyncClient, segment
+from volstore.common.text import join_address, printable
+
+
+@click.group(cls=Group)
+def server() -> None:
+    """Inspect the servers of the cluster."""
+
+
+@server.command()
+@click.option("--verbose", "--detailed", is_flag=True, help="Show the tags of each server, too.")
+@choice_options
+@output_options
+@reading
+def members(client: SyncClient, paging: Paging, form: Form, verbose: bool) -> None:
+    """List the servers and show the leader (exit code 1 if there is none)."""
+    found = _members(client)
+    by_name = sorted(found["Members"], key=lambda member: str(member["Name"]))
+    found = {**found, "Members": paging.choose(by_name if form.for_people else found["Members"])}
+    if form.prints(found):
+        return
+    leader, problem = _leader(client, _region(found))
+    rows = [
+        [
+            member["Name"],
+            member["Addr"],
+            member["Port"],
+            member["Status"],
+            bool(leader) and _raft_address(member) == leader,
+            member.get("ProtocolCur"),
+            member["Tags"].get("build"),
+            member["Tags"].get("dc"),
+            member["Tags"].get("region"),
+        ]
+        for member in found["Members"]
+    ]
+    table(["Name", "Address", "Port", "Status", "Leader", "Protocol", "Build", "Datacenter", "Region"], rows)
+    for member in found["Members"] if verbose else ():
+        echo()
+        echo(member["Name"])
+        fields(sorted(member["Tags"].items()))
+    if problem:
+        raise Failed(f"Error determining leader: {problem}")
+
+
+@click.command("agent-info", cls=SingleDash)
+@output_options
+@reading
+def agent_info(client: SyncClient, form: Form) -> None:
+    """Show the role of the server that answers, and how far its log is."""
+    with failing("querying agent info"):
+        found = client.get("/v1/agent/self")
+    if form.prints(found):
+        return
+    for name, figures in sorted(found["stats"].items()):
+        echo(name)
+        for key, value in sorted(figures.items()):
+            echo(f"  {printable(key)} = {printable(value)}")
+
+
+def _members(client: SyncClient) -> dict[str, Any]:
+    with failing("querying servers"):
+        found: dict[str, Any] = client.get("/v1/agent/members")
+    return found
+
+
+def _region(found: dict[str, Any]) -> str:
+    return str(found.get("ServerRegion", ""))
+
+
+def _leader(client: SyncClient, region: str) -> tuple[str | None, str | None]:
+    """The leader's raft address; otherwise the reason why it is unknown."""
+    try:
+        return client.get("/v1/status/leader", region=region) or None, None
+    except ClientError as error:
+        return None, str(error)
+
+
+def _raft_address(member: dict[str, Any]) -> str:
+    """A server's raft address from its tags, as in the answer of /v1/status/leader."""
+    return join_address(str(member["Tags"].get("rpc_addr", member["Addr"])), member["Tags"].get("port"))
+
+
+@click.command(cls=SingleDash, short_help="Show the status of the cluster, or of anything by its ID.")
+@click.argument("identifier", metavar="[ID]", required=False)
+@output_options
+@reading
+def status(client: SyncClient, identifier: str | None, form: Form) -> None:
+    """Show the status of the cluster, or of the only object with this ID or beginning of an ID.
+
+    ID may be of a volume, a plugin, a node or an allocation.
+
+    The exit code is 1 if there is no leader, or if ID matches nothing or more than one thing.
+    """
+    if identifier is not None:
+        _find(client, identifier, form)
+        return
+    found = _members(client)
+    leader, problem = _leader(client, _region(found))
+    named = {_raft_address(member): member["Name"] for member in found["Members"]}
+    alive = sum(member["Status"] == "alive" for member in found["Members"])
+    if not form.prints({"Asked": found.get("ServerName"), "Leader": leader, "Members": found["Members"]}):
+        fields(
+            [
+                ("Asked", found.get("ServerName")),
+                ("Region", found.get("ServerRegion")),
+                ("Datacenter", found.get("ServerDC")),
+                ("Leader", f"{named.get(leader, 'unknown')} ({leader})" if leader else None),
+                ("Servers", f"{alive} of {len(found['Members'])} alive"),
+            ]
+        )
+    if problem:
+        raise Failed(f"Error determining leader: {problem}")
+
+
+def _find(client: SyncClient, identifier: str, form: Form) -> None:
+    with failing("searching"):
+        answer = client.put("/v1/search", {"Prefix": identifier, "Context": "all"})
+    matches = {kind: answer["Matches"].get(kind) or [] for kind in _KINDS}
+    exact = [kind for kind, found in matches.items() if identifier in found]
+    kinds = exact or [kind for kind, found in matches.items() if found]
+    total = sum(len(found) for found in matches.values())
+    if not kinds:
+        raise Failed(f'No matches found for identifier "{identifier}"')
+    if len(kinds) > 1 or (not exact and total > 1):
+        if form.for_people:
+            for kind in kinds:
+                echo(f"{_KINDS[kind]}: {', '.join(matches[kind])}")
+        raise Failed(f'Identifier "{identifier}" matched multiple things ({total}); give the whole ID')
+    _show(client, kinds[0], identifier if exact else matches[kinds[0]][0], form)
+
+
+_KINDS = {
+    "volumes": "Volumes",
+    "plugins": "Plugins",
+    "nodes": "Nodes",
+    "allocs": "Allocations",
+    "host_volumes": "Host volumes",
+}
+"""The kinds of objects with a status, by their names in a search."""
+
+
+def _show(client: SyncClient, kind: str, id: str, form: Form) -> None:
+    if kind == "volumes":
+        shown = find_volume(client, id, list_matches=False)
+    elif kind == "plugins":
+        shown = find_plugin(client, id, list_matches=False)
+    else:
+        path = {"nodes": "node", "allocs": "allocation", "host_volumes": "volume/host"}[kind]
+        with failing("querying it"):
+            shown = client.get(f"/v1/{path}/{segment(id)}")
+    if form.prints(shown):
+        return
+    if kind == "volumes":
+        show_volume(shown)
+        show_latest(client, shown)
+    elif kind == "plugins":
+        show_plugin(shown)
+    elif kind == "nodes":
+        show_node(client, shown, short=False)
+    elif kind == "host_volumes":
+        show_host_volume(shown, short=False, verbose=False)
+    else:
+        _show_allocation(shown)
+
+
+def _show_allocation(item: dict[str, Any]) -> None:
+    now = time.time()
+    fields(
+        [
+            ("ID", item["ID"]),
+            ("Name", item.get("Name")),
+            ("Namespace", item.get("Namespace")),
+            ("Node ID", item.get("NodeID")),
+            ("Job ID", item.get("JobID")),
+            ("Task Group", item.get("TaskGroup")),
+            ("Client Status", item.get("ClientStatus")),
+            ("Client Description", item.get("ClientDescription")),
+            ("Desired Status", item.get("DesiredStatus")),
+            ("Created", ago(item.get("CreateTime"), now)),
+            ("Modified", ago(item.get("ModifyTime"), now)),
+        ]
+    )

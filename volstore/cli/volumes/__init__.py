@@ -1,0 +1,1 @@
+"""`volstore volume` and `volstore apply`."""

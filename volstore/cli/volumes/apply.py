@@ -1,0 +1,288 @@
+"""`volstore volume apply`: registers the volumes in files, after showing the changes.
+
+Files of other kinds have their own commands: `namespace apply` and `node pool apply`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from pathlib import Path
+from typing import Any, NoReturn
+
+import click
+
+from volstore.cli.common.arguments import SingleDash, connected, read_file
+from volstore.cli.common.output import Failed, complain, echo, failing
+from volstore.cli.common.terminal import progress
+from volstore.cli.volumes.definitions import Key, listed, of_row, read_definitions, rows_of_backup
+from volstore.client import ClientError, SyncClient
+from volstore.common.text import printable, shortened
+from volstore.core.model import READER_AS_INIT_WRITES, READER_ONLY
+from volstore.core.volumes.register import REDACTED
+from volstore.formats.hcl.api_json import definition
+from volstore.formats.hcl.volume_file import FILE_NAMES
+
+_LARGEST_FILE = 256 << 20
+_DIFFERS = 2
+"""The exit code of --dry-run if something would change."""
+_REFUSED = "refused"
+
+
+@click.command(cls=SingleDash, short_help="Make volumes match their files.")
+@click.argument("paths", metavar="FILE|DIR…", nargs=-1, required=True, type=click.Path(allow_dash=True))
+@click.option("--dry-run", is_flag=True, help="Change nothing; exit 2 if something would change.")
+@click.option("--prune", is_flag=True, help="Deregister volumes of the same namespaces that are in no file.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask before that.")
+@click.option("--secrets", "compare_secrets", is_flag=True, help="Compare secrets and mount flags, too, by a backup.")
+@click.option("--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted backups.")
+@connected
+def apply(
+    client: SyncClient,
+    paths: tuple[str, ...],
+    dry_run: bool,
+    prune: bool,
+    yes: bool,
+    compare_secrets: bool,
+    backup_key_file: Path | None,
+) -> None:
+    """Register the volumes in files, and in the .hcl and .json files of folders, unless they are unchanged.
+
+    First it shows what changes. Fields that a file leaves out stay the same, secrets too. No read shows secrets and
+    mount flags, so those in files are set each time, unless --secrets compares them; that takes the right to save a
+    backup.
+
+    A volume that is refused stops no other; the exit code is 1 then.
+    """
+    given = read_volumes(paths, client.connection.namespace)
+    with failing("reading volumes"):
+        if compare_secrets:
+            there = {key: of_row(row) for key, row in rows_of_backup(client, backup_key_file).items()}
+        else:
+            there = _as_read(client, given.keys())
+
+    changes = [change(one, there.get(key), hidden=not compare_secrets) for key, one in given.items()]
+    namespaces = {namespace for namespace, _ in given}
+    surplus = sorted(key for key in there.keys() - given.keys() if prune and key[0] in namespaces)
+    _show(changes, surplus)
+    if dry_run:
+        _end_dry_run(changes, surplus)
+    if surplus and not yes:
+        _ask(len(surplus))
+    _do(client, changes, surplus)
+
+
+def read_volumes(paths: Sequence[str], namespace: str) -> dict[Key, dict[str, Any]]:
+    """The volumes of files and folders, by namespace and ID. `namespace`: for volumes that name none. Raises Failed."""
+    from volstore.formats.hcl.volume_file import VolumeFileError, parse
+
+    found: dict[Key, dict[str, Any]] = {}
+    wrong: list[str] = []
+    for text, name in (read_file(file, _LARGEST_FILE) for file in _files(paths)):
+        try:
+            volumes = parse(text, name).volumes
+        except VolumeFileError as error:
+            wrong.append(str(error))
+            continue
+        for volume in volumes:
+            volume["Namespace"] = volume.get("Namespace") or namespace or "default"
+            key = volume["Namespace"], volume["ID"]
+            if key[0] == "*":
+                wrong.append(f"{name}: volume {key[1]} names no namespace, and -namespace='*' is none to put it in")
+            if key in found:
+                wrong.append(f"{name}: volume {'/'.join(key)} is in another file, too")
+            found[key] = volume
+    for one in wrong:
+        complain(f"Error: {one}")
+    if wrong:
+        raise Failed("Nothing was changed")
+    return found
+
+
+def _files(paths: Sequence[str]) -> Iterator[str]:
+    for path in paths:
+        if path == "-" or not Path(path).is_dir():
+            yield path
+            continue
+        files = [
+            file
+            for file in sorted(Path(path).rglob("*"))
+            if file.suffix in (".hcl", ".json")
+            and file.is_file()
+            and not any(part[0] == "." for part in file.relative_to(path).parts)
+        ]
+        if not files:
+            raise Failed(f"Error: there are no .hcl or .json files in {path}")
+        yield from map(str, files)
+
+
+def _as_read(client: SyncClient, given: Collection[Key]) -> dict[Key, dict[str, Any]]:
+    """The server's volumes in the namespaces of the given ones. Of the others there, only their existence."""
+    there: list[Key] = []
+    for namespace in sorted({namespace for namespace, _ in given}):
+        there += [(namespace, row["ID"]) for row in listed(client, "/v1/volumes", type="csi", namespace=namespace)]
+        if not client.of_volstore:
+            raise Failed(f"Error: {client.connection.address} is no volstore; register volumes there one by one")
+    others: dict[Key, dict[str, Any]] = {key: {} for key in there if key not in given}
+    return others | read_definitions(client, [key for key in there if key in given])
+
+
+def _show(changes: Sequence[Change], surplus: Sequence[Key]) -> None:
+    """Show the planned changes."""
+
+    for one in changes:
+        if one.kind != SAME:
+            echo(printable(f"{one.kind} {one.name}{': ' if one.differences else ''}{', '.join(one.differences)}"))
+    for key in surplus:
+        echo(printable(f"- {'/'.join(key)}"))
+
+
+def _end_dry_run(changes: Sequence[Change], surplus: Sequence[Key]) -> NoReturn:
+
+    kinds = Counter(one.kind for one in changes)
+    echo(f"{kinds[CREATED]} to create, {kinds[CHANGED]} to change, {len(surplus)} to deregister; nothing was changed")
+    raise click.exceptions.Exit(_DIFFERS if kinds[CREATED] or kinds[CHANGED] or surplus else 0)
+
+
+def _ask(count: int) -> None:
+    try:
+        sure = click.confirm(f"Deregister {count} volume(s)?", err=True)
+    except click.Abort:
+        raise Failed("Nothing was changed: nobody answered, and only -yes deregisters without asking") from None
+    if not sure:
+        raise Failed("Nothing was changed")
+
+
+def _do(client: SyncClient, changes: Sequence[Change], surplus: Sequence[Key]) -> None:
+    """Register and deregister, and print the results. Raises Failed if something failed."""
+    from volstore.cli.volumes.bulk import REMOVED, deregister, register
+
+    done: Counter[str] = Counter()
+    stopped = ""
+    wanted = [one for one in changes if one.kind != SAME]
+    try:
+        with progress("Applying volumes", len(wanted) + len(surplus)) as show:
+            for kind, name, refusal in chain(register(client, wanted), deregister(client, surplus)):
+                if refusal:
+                    complain(f"Error: {name}: {refusal}")
+                done[_REFUSED if refusal else kind] += 1
+                show(done.total)
+    except ClientError as error:
+        stopped = f"Error applying volumes: {error}; run it again to go on"
+    words = {CREATED: "created", CHANGED: "changed", UNKNOWN: "set again", REMOVED: "deregistered"}
+    summary = [f"{done[kind]} {word}" for kind, word in words.items() if done[kind]]
+    left = len(changes) + len(surplus) - done.total()
+    if left:
+        summary.append(f"{left} unchanged")
+    if summary:
+        echo(", ".join(summary))
+    if stopped or done[_REFUSED]:
+        raise Failed(stopped or f"{done[_REFUSED]} volume(s) couldn't be changed")
+
+
+# Compares definitions with existing volumes, field by field: what would registering them change?
+
+
+CREATED, CHANGED, UNKNOWN, SAME = "+", "~", "?", "="
+"""The kinds of changes. Unknown: only fields that reads hide may differ."""
+_LONGEST_VALUE = 60
+"""The most characters of a value in a line."""
+_GIVEN_AGAIN = ("PluginID", "RequestedCapabilities", "RequestedTopologies", "MountOptions")
+"""Fields that a register removes, or for which it is refused, if they aren't given."""
+_REFUSED_NOTE = " (refused: deregister it first)"
+_NEVER = frozenset(("Name", "ExternalID", "CloneID", "SnapshotID", "PluginID", "Parameters"))
+"""Fields that can't be changed once they are set."""
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """`body`: the volume to register. `differences`: in words, without secrets."""
+
+    key: Key
+    kind: str
+    body: dict[str, Any]
+    differences: list[str]
+
+    @property
+    def name(self) -> str:
+        return "/".join(self.key)
+
+
+def change(given: dict[str, Any], there: dict[str, Any] | None, *, hidden: bool) -> Change:
+    """The change that registering `given` would make to the existing volume `there`. `hidden`: `there` comes from a
+    read, so its secrets and mount flags are unknown.
+    """
+    top_level = not given.get("RequestedCapabilities")
+    given = _as_kept(given)
+    key = given["Namespace"], given["ID"]
+    if there is None:
+        return Change(key, CREATED, _with_top_level_modes(given) if top_level else given, [])
+    body = {**{name: there[name] for name in _GIVEN_AGAIN if name in there}, **given}
+    if "MountOptions" in there:
+        body["MountOptions"] = there["MountOptions"] | given.get("MountOptions", {})
+    unseen = ["secrets"] if hidden and "Secrets" in given else []
+    if hidden and _flags(there) == [REDACTED] != _flags(body):
+        unseen.append("mount flags")
+    differences = list(_differences(body, there, "mount flags" not in unseen, "secrets" not in unseen))
+    if top_level and "RequestedCapabilities" in given and not any(_REFUSED_NOTE in one for one in differences):
+        body = _with_top_level_modes(body)
+    if differences:
+        return Change(key, CHANGED, body, differences)
+    if unseen:
+        return Change(key, UNKNOWN, body, [f"{' and '.join(unseen)} can't be compared without -secrets"])
+    return Change(key, SAME, body, [])
+
+
+def _with_top_level_modes(volume: dict[str, Any]) -> dict[str, Any]:
+    """A definition with one capability as it was given, so that reads show its modes."""
+    modes = volume.get("RequestedCapabilities") or [{}]
+    return {name: value for name, value in volume.items() if name != "RequestedCapabilities"} | dict(modes[0])
+
+
+def _as_kept(given: dict[str, Any]) -> dict[str, Any]:
+    """The definition as the registry would store it, with the mode of Nomad 1.1 replaced."""
+    volume = definition(given)
+    if "RequestedCapabilities" in volume:
+        volume["RequestedCapabilities"] = [
+            {**one, "AccessMode": READER_ONLY} if one.get("AccessMode") == READER_AS_INIT_WRITES else one
+            for one in volume["RequestedCapabilities"]
+        ]
+    return volume
+
+
+def _flags(volume: dict[str, Any]) -> Any:
+    return volume.get("MountOptions", {}).get("MountFlags")
+
+
+def _differences(body: dict[str, Any], there: dict[str, Any], flags: bool, secrets: bool) -> Iterator[str]:
+    """The differences in words. `flags` and `secrets`: whether these can be compared. Their values are never shown."""
+    for field, value in body.items():
+        name, old = FILE_NAMES[field], there.get(field)
+        if field == "Secrets":
+            if secrets and value != old:
+                yield "secrets changed"
+        elif field == "MountOptions":
+            before = (old or {}).get("FSType")
+            if value.get("FSType") != before:
+                yield f"fs_type {_shown(before)} → {_shown(value.get('FSType'))}"
+            if flags and _flags(body) not in (_flags(there), [REDACTED]):
+                yield "mount_flags changed"
+        elif _wrapped(value) != _wrapped(old):
+            refused = _REFUSED_NOTE if old and field in _NEVER else ""
+            yield f"{name} {_shown(old)} → {_shown(value)}{refused}"
+
+
+def _wrapped(value: Any) -> Any:
+    """Topologies in one form: `{"zone": "a"}` becomes `{"Segments": {"zone": "a"}}`."""
+    if isinstance(value, dict) and ("Required" in value or "Preferred" in value):
+        return {kind: _wrapped(topologies) for kind, topologies in value.items()}
+    if isinstance(value, list):
+        return [one.get("Segments", one) if isinstance(one, dict) else one for one in value]
+    return value
+
+
+def _shown(value: Any) -> str:
+    return "nothing" if value is None else shortened(json.dumps(value, ensure_ascii=False), _LONGEST_VALUE)

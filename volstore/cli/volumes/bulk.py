@@ -1,0 +1,110 @@
+"""Registers and deregisters many volumes with few requests. A refused volume doesn't stop the others."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from http import HTTPStatus
+from itertools import groupby
+from typing import NamedTuple, TypeVar
+
+from volstore.cli.common.output import show_warnings
+from volstore.cli.volumes.apply import CHANGED, CREATED, Change, change
+from volstore.cli.volumes.definitions import Key
+from volstore.client import HttpError, SyncClient, segment
+from volstore.formats.hcl.api_json import definition
+from volstore.http.json.reader import weight_at_most
+
+T = TypeVar("T")
+
+_MOST_ROWS, _MOST_BYTES, _MOST_VALUES = 500, 300_000, 10_000
+"""The most of one request. A server stores 1,000 rows, 1 MiB and 20,000 values. An allocation's IDs count twice, and so
+does a row with text beyond ASCII."""
+_OF_ONE_VOLUME = (
+    HTTPStatus.BAD_REQUEST,
+    HTTPStatus.NOT_FOUND,
+    HTTPStatus.CONFLICT,
+    HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+)
+"""Statuses of refusals because of a single volume."""
+
+REMOVED = "-"
+
+
+class Outcome(NamedTuple):
+    """The result for a volume (a kind of Change, or REMOVED), and the reason if it was refused, otherwise ""."""
+
+    kind: str
+    name: str
+    refusal: str = ""
+
+
+def register(client: SyncClient, changes: Iterable[Change]) -> Iterator[Outcome]:
+    """Register volumes. Each keeps the secrets that its change doesn't include. Raises ClientError for errors that
+    concern all volumes."""
+
+    def apart(one: Change) -> tuple[str, bool]:
+        return one.key[0], one.kind != CREATED and "Secrets" not in one.body
+
+    for (namespace, keep), group in groupby(sorted(changes, key=apart), key=apart):
+        for batch in batches(group, lambda change: change.body):
+            yield from _put(client, namespace, batch, keep_secrets=keep)
+
+
+def deregister(client: SyncClient, keys: Iterable[Key]) -> Iterator[Outcome]:
+    """Deregister volumes. Raises ClientError for errors that concern all of them."""
+    for namespace, id in keys:
+        refusal = ""
+        try:
+            client.delete(f"/v1/volume/csi/{segment(id)}", namespace=namespace)
+        except HttpError as error:
+            if error.status not in (*_OF_ONE_VOLUME, HTTPStatus.FORBIDDEN):
+                raise
+            refusal = str(error)
+        yield Outcome(REMOVED, f"{namespace}/{id}", refusal)
+
+
+def batches(rows: Iterable[T], body_of: Callable[[T], object] = lambda row: row) -> Iterator[list[T]]:
+    """Group volumes or allocations so that a server takes each group in one request."""
+    batch: list[T] = []
+    size = values = 0
+    for one in rows:
+        text = json.dumps(body_of(one)).encode()
+        weight = weight_at_most(text)
+        if batch and (len(batch) == _MOST_ROWS or size + len(text) > _MOST_BYTES or values + weight > _MOST_VALUES):
+            yield batch
+            batch, size, values = [], 0, 0
+        batch.append(one)
+        size, values = size + len(text), values + weight
+    if batch:
+        yield batch
+
+
+def _put(client: SyncClient, namespace: str, batch: Sequence[Change], *, keep_secrets: bool) -> Iterator[Outcome]:
+    """Either all volumes of a request are registered, or none. So a batch that is refused because of one volume is sent
+    again in halves."""
+    keep = {"keep_secrets": "true"} if keep_secrets else {}
+    try:
+        answer = client.put("/v1/volumes", {"Volumes": [one.body for one in batch]}, namespace=namespace, **keep)
+    except HttpError as error:
+        if error.status == HTTPStatus.FORBIDDEN or (error.status in _OF_ONE_VOLUME and len(batch) == 1):
+            yield from (Outcome(one.kind, one.name, str(error)) for one in batch)
+        elif error.status in _OF_ONE_VOLUME:
+            middle = len(batch) // 2
+            for half in (batch[:middle], batch[middle:]):
+                yield from _put(client, namespace, half, keep_secrets=keep_secrets)
+        else:
+            raise
+        return
+    show_warnings(answer["Warnings"])
+    rows = {row["ID"]: definition(row) for row in answer["Volumes"]}
+    for one in batch:
+        yield Outcome(one.kind, one.name, _not_taken(one, rows.get(one.key[1])))
+
+
+def _not_taken(wanted: Change, row: dict[str, object] | None) -> str:
+    """Fields of an existing volume that stay the same without a refusal, for example its topologies."""
+    if wanted.kind != CHANGED or row is None:
+        return ""
+    left = change(wanted.body, row, hidden=True)
+    return f"it exists, and stays: {', '.join(left.differences)}; deregister it first" if left.kind == CHANGED else ""

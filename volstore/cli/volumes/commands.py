@@ -1,0 +1,271 @@
+"""`volstore volume`: register, inspect and deregister volumes (claims.py has the commands for claims)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import click
+
+from volstore.cli.claims import claim, detach, release
+from volstore.cli.common.arguments import complete_volume, connected, output_options, read_file, reading
+from volstore.cli.common.output import (
+    Failed,
+    Form,
+    NotFound,
+    complain,
+    echo,
+    failing,
+    only_match,
+    show_warnings,
+    write_example,
+)
+from volstore.cli.common.paging import Paging, list_options
+from volstore.cli.common.short_ids import id_if_named
+from volstore.cli.history import history, show_latest
+from volstore.cli.host_volumes import COMMANDS as HOST_VOLUME_COMMANDS
+from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_override, register_host_volume
+from volstore.cli.volumes.apply import apply
+from volstore.cli.volumes.export import export
+from volstore.cli.volumes.samples import HOST_HCL, HOST_JSON, SAMPLE_HCL, SAMPLE_JSON
+from volstore.cli.volumes.views import (
+    find_volume,
+    host_volume_table,
+    list_volumes,
+    show_external,
+    show_host_volume,
+    show_problems,
+    show_volume,
+    volume_table,
+)
+from volstore.client import ClientError, SyncClient, segment
+from volstore.client.exchange import CREATE_ONLY
+
+
+@click.group(cls=VolumeGroup)
+def volume() -> None:
+    """Register, inspect, claim and deregister volumes.
+
+    \b
+    Long flags may have one dash or two: -json, --json.
+    -t TEMPLATE accepts this part of Go's templates: {{.Field}}, paths like
+    {{.NodeInfo.ID}}, {{range .X}}…{{end}}, {{if .X}}…{{else}}…{{end}},
+    {{with .X}}…{{end}}, {{len .X}} and quoted text like {{"\\n"}}.
+    """
+
+
+for _command in (apply, claim, release, detach, export, history, *HOST_VOLUME_COMMANDS):
+    volume.add_command(_command)
+
+_ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
+
+
+@volume.command()
+@click.argument("volume_id", metavar="[ID]", required=False, shell_complete=complete_volume)
+@click.option("--type", "kind", type=click.Choice(["csi", "host"]), help="Only volumes of this type.")
+@click.option("--plugin-id", metavar="ID", help="List the volumes of plugins whose ID begins with this.")
+@click.option("--node", "node_id", metavar="NODE", help="List the volumes that this node (name or ID) uses or owns.")
+@click.option("--node-pool", metavar="NAME", help="List host volumes of this node pool.")
+@click.option("--short", is_flag=True, help="Omit topologies, capabilities, allocations and claims.")
+@click.option("--verbose", is_flag=True, help="Show whole IDs of allocations and nodes; in a list, the disks, too.")
+@list_options
+@output_options
+@reading
+def status(
+    client: SyncClient,
+    paging: Paging,
+    volume_id: str | None,
+    kind: str | None,
+    plugin_id: str | None,
+    node_id: str | None,
+    node_pool: str | None,
+    short: bool,
+    verbose: bool,
+    form: Form,
+) -> None:
+    """Show a volume, or list all volumes.
+
+    ID may be the beginning of an ID. If several volumes match, they are listed, with exit code 1.
+    """
+    if volume_id is not None:
+        if plugin_id or node_id or node_pool or paging.given:
+            raise click.UsageError(
+                "--plugin-id, --node, --filter and the options of pages are for lists; leave the ID out"
+            )
+        _show_one(client, volume_id, kind, short=short, verbose=verbose, form=form)
+        return
+    if node_pool and kind == "csi":
+        raise click.UsageError("--node-pool is for host volumes; CSI volumes are in no pool")
+    if node_pool or kind == "host":
+        kinds = ["host"]
+    else:
+        # A filter, a plugin or a page is of one kind of volumes.
+        kinds = ["csi"] if kind == "csi" or plugin_id or paging.given or not form.for_people else ["host", "csi"]
+    if node_id:
+        with failing("querying node"):
+            node_id = id_if_named(client, node_id)
+    for one in kinds:
+        options = {"node_id": node_id or "", "node_pool": node_pool or "", "plugin_id": plugin_id or ""}
+        volumes = list_volumes(client, paging, type=one, **options)
+        if not form.prints(volumes) and (volumes or one == kinds[-1]):
+            _print_list(one, volumes, verbose=verbose or form.wide, wide=form.wide)
+            if verbose and one == "csi" and client.of_volstore:
+                show_external(client, volumes)
+
+
+def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bool, verbose: bool, form: Form) -> None:
+    missing: NotFound | None = None
+    if kind != "host":
+        try:
+            shown = find_volume(client, volume_id, list_matches=form.for_people)
+            if not form.prints(shown):
+                show_volume(shown, short=short, verbose=verbose)
+                show_problems(client, shown)
+                if not short:
+                    show_latest(client, shown)
+            return
+        except NotFound as error:
+            if kind == "csi":
+                raise
+            missing = error
+    matches = list_volumes(client, type="host", prefix=volume_id)
+    if missing is not None and not matches:
+        raise missing
+    exact = [item for item in matches if volume_id in (item["ID"], item["Name"])]
+    found = only_match(exact or matches, volume_id, "volume", partial(host_volume_table, verbose=True))
+    with failing("querying volume"):
+        shown = client.get(f"/v1/volume/host/{segment(found['ID'])}", namespace=found.get("Namespace", ""))
+    if not form.prints(shown):
+        show_host_volume(shown, short=short, verbose=verbose)
+
+
+def _print_list(kind: str, volumes: Sequence[dict[str, Any]], *, verbose: bool, wide: bool) -> None:
+    if kind == "csi":
+        echo("Container Storage Interface")
+        if volumes:
+            volume_table(volumes, wide=wide)
+        else:
+            complain("No CSI volumes")
+        return
+    echo("Dynamic Host Volumes")
+    if volumes:
+        host_volume_table(volumes, verbose=verbose)
+        echo()
+    else:
+        complain("No dynamic host volumes")
+
+
+@volume.command(short_help="Register the volumes of a file.")
+@click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
+@click.option("--create-only", is_flag=True, help="Refuse CSI volumes that exist. Nomad's servers ignore this.")
+@host_volume_id
+@policy_override
+@connected
+def register(client: SyncClient, file: str, volume_id: str, create_only: bool) -> None:
+    """Register the volumes in FILE, in Nomad's HCL or JSON; `-` is stdin.
+
+    JSON may also be the API's body, the output of `volume status -json ID`, or a list of volumes; HCL may have many
+    volumes, each in a block `volume "ID" { … }`. Either all volumes of a namespace are registered, or none. As in
+    Nomad, a namespace in the file takes precedence over --namespace and the variables. For an existing volume, the file
+    replaces secrets and mount options, even if it has none. Other fields that it leaves out stay. While the volume is
+    in use, its mount options can't change. Name, parameters, source and topologies change only in an unused volume, by
+    a file with top-level access_mode and attachment_mode instead of capabilities.
+
+    A file with `keep_secrets = true` or `"Secrets": null` removes no secrets. `export` and `status -json` write these.
+    """
+    from volstore.formats.hcl import volume_file  # imported here, as `volume status` needs no HCL
+
+    text, name = read_file(file)
+    if register_host_volume(client, text, name, volume_id, create_only=create_only):
+        return
+    try:
+        parsed = volume_file.parse(text, name)
+    except volume_file.VolumeFileError as error:
+        raise Failed(f"Error decoding the volume definition: {error}") from None
+    for warning in parsed.warnings:
+        complain(f"Warning: {warning}")
+    by_namespace: dict[str, list[dict[str, Any]]] = {}
+    for one in parsed.volumes:
+        by_namespace.setdefault(one.get("Namespace", ""), []).append(one)
+    registered: list[str] = []
+    for namespace, volumes in by_namespace.items():
+        try:
+            _register(client, namespace, volumes, keep_secrets=parsed.keeps_secrets, create_only=create_only)
+        except ClientError as error:
+            before = f"; registered before it: {', '.join(registered)}" if registered else ""
+            raise Failed(f"Error registering volume: {error}{before}") from None
+        registered += [one["ID"] for one in volumes]
+        for one in volumes:
+            echo(f'Volume "{one["ID"]}" registered')
+
+
+def _register(
+    client: SyncClient, namespace: str, volumes: list[dict[str, Any]], *, keep_secrets: bool, create_only: bool
+) -> None:
+    """Register the volumes of one namespace in one request.
+
+    Its path names the first; the server accepts any of them.
+    """
+    parameters = {"namespace": namespace} if namespace else {}
+    if keep_secrets:
+        parameters["keep_secrets"] = "true"
+    path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"
+    from volstore.formats.hcl import volume_file
+
+    answer, _ = client.ask(
+        "PUT", path, parameters, volume_file.register_body(volumes), headers=CREATE_ONLY if create_only else None
+    )
+    if isinstance(answer, dict):
+        show_warnings(answer.get("Warnings") or "")
+
+
+@volume.command(short_help="Deregister a volume.")
+@_ID
+@click.option("--force", is_flag=True, help="Also if it has claims, when all claimants are terminal or gone.")
+@click.option("--yes", is_flag=True, help="Accepted for scripts written for Nomad; volstore never asks.")
+@connected
+def deregister(client: SyncClient, volume_id: str, force: bool, yes: bool) -> None:
+    """Deregister the volume with exactly this ID. Its storage stays.
+
+    --force does not ask, because the server never takes a volume from a running workload.
+    """
+    if not volume_id:
+        raise click.UsageError("ID is empty")
+    with failing("deregistering volume"):
+        client.delete(f"/v1/volume/csi/{segment(volume_id)}", force="true" if force else "")
+    echo(f'Successfully deregistered volume "{volume_id}"!')
+
+
+@volume.command(short_help="Bring back a volume that was deregistered.")
+@click.argument("volume_id", metavar="ID")
+@connected
+def restore(client: SyncClient, volume_id: str) -> None:
+    """Register the volume with exactly this ID again, as it was before it was removed: with its secrets and mount
+    flags, without claims. Nothing else changes. It is refused if the ID is registered again.
+
+    A server's log must reach back to the removal; `volstore operator snapshot list` shows how far each one does.
+    """
+    from volstore.cli.backups import ask_far_back  # imported here, as the other commands read no backups
+
+    if not volume_id:
+        raise click.UsageError("ID is empty")
+    with failing("restoring volume"):
+        answer = ask_far_back(client, lambda patient: patient.put(f"/v1/volume/csi/{segment(volume_id)}/restore", None))
+    echo(f'Restored volume "{volume_id}" as it was at index {answer["FromIndex"]}')
+
+
+@volume.command(short_help="Write an example volume file.")
+@click.argument("file", metavar="[FILE]", required=False, type=click.Path(allow_dash=True))
+@click.option("--json", "as_json", is_flag=True, help="Write JSON.")
+@click.option("--type", "kind", type=click.Choice(["csi", "host"]), default="csi", show_default=True, help="Of which.")
+def init(file: str | None, as_json: bool, kind: str) -> None:
+    """Write an example volume specification to FILE; `-` is standard output.
+
+    The default is volume.hcl or volume.json, and volume.host.hcl or volume.host.json for a host volume.
+    """
+    samples = (HOST_HCL, HOST_JSON) if kind == "host" else (SAMPLE_HCL, SAMPLE_JSON)
+    sample = samples[as_json]
+    path = Path(file or f"volume{'.host' if kind == 'host' else ''}.{'json' if as_json else 'hcl'}")
+    write_example(path, sample, "volume specification")

@@ -1,0 +1,213 @@
+"""Finds volumes, and prints them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from typing import Any
+
+from volstore.cli.claims import show_claims
+from volstore.cli.common.output import NONE, NotFound, ago, bytes_text, echo, failing, fields, only_match, table
+from volstore.cli.common.paging import NOT_PAGED, Paging
+from volstore.client import HttpError, SyncClient, segment
+from volstore.common.text import printable
+
+
+def list_volumes(client: SyncClient, paging: Paging = NOT_PAGED, **parameters: str) -> Any:
+    with failing("querying volumes"):
+        return paging.fetch(client, "/v1/volumes", **parameters)
+
+
+def volume_table(volumes: Sequence[dict[str, Any]], *, wide: bool = False) -> None:
+    columns = {
+        "ID": "ID",
+        "Name": "Name",
+        "Namespace": "Namespace",
+        "Plugin ID": "PluginID",
+        "Schedulable": "Schedulable",
+        "Access Mode": "AccessMode",
+    }
+    if wide:
+        columns |= {"External ID": "ExternalID", "Readers": "CurrentReaders", "Writers": "CurrentWriters"}
+    table(list(columns), [[item.get(key) for key in columns.values()] for item in volumes])
+
+
+def find_volume(client: SyncClient, volume_id: str, *, list_matches: bool) -> Any:
+    """The volume with this ID, otherwise the only one whose ID begins with it.
+
+    Raises Failed; with `list_matches` several matches are printed first. With all namespaces (`*`), a list first finds
+    the volume's namespace.
+    """
+    everywhere, gone = client.connection.namespace == "*", ""
+    if not everywhere:
+        with failing("querying volume"):
+            try:
+                return _read(client, volume_id)
+            except HttpError as error:
+                if error.status != 404:
+                    raise
+                gone = error.text
+    matches = list_volumes(client, type="csi", prefix=volume_id)
+    if not matches and "deregistered" in gone:
+        raise NotFound(f'"{volume_id}": {gone}')
+    exact = [item for item in matches if item["ID"] == volume_id]
+    found = only_match(exact or matches, volume_id, "volume", volume_table if list_matches else None)
+    with failing("querying volume"):
+        return _read(client, found["ID"], found.get("Namespace", "") if everywhere else None)
+
+
+def _read(client: SyncClient, volume_id: str, namespace: str | None = None) -> Any:
+    parameters = {} if namespace is None else {"namespace": namespace}
+    return client.get(f"/v1/volume/csi/{segment(volume_id)}", **parameters)
+
+
+def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = False) -> None:
+    """Print a volume, in Nomad's order."""
+    fields(
+        [
+            ("ID", item["ID"]),
+            ("Name", item.get("Name")),
+            ("Namespace", item.get("Namespace")),
+            ("External ID", item.get("ExternalID")),
+            ("Plugin ID", item.get("PluginID")),
+            ("Provider", item.get("Provider")),
+            ("Version", item.get("ProviderVersion")),
+            ("Capacity", bytes_text(item.get("Capacity", 0))),
+            ("Schedulable", item.get("Schedulable")),
+            ("Controllers Healthy", item.get("ControllersHealthy", 0)),
+            ("Controllers Expected", item.get("ControllersExpected", 0)),
+            ("Nodes Healthy", item.get("NodesHealthy", 0)),
+            ("Nodes Expected", item.get("NodesExpected", 0)),
+            ("Access Mode", item.get("AccessMode")),
+            ("Attachment Mode", item.get("AttachmentMode")),
+            ("Mount Options", _mount_options(item.get("MountOptions"))),
+        ]
+    )
+    if short:
+        return
+    _show_topologies(item.get("Topologies"))
+    show_capabilities(item.get("RequestedCapabilities"))
+    show_allocations(item.get("Allocations"), verbose=verbose)
+    show_claims(item, verbose=verbose)
+
+
+def show_problems(client: SyncClient, item: dict[str, Any]) -> None:
+    """Print what is wrong with a volume, if anything is. Nomad doesn't say."""
+    if not client.of_volstore:
+        return
+    with failing("querying problems"):
+        try:
+            problems = client.get(f"/v1/volume/csi/{segment(item['ID'])}/problems", namespace=item["Namespace"])
+        except HttpError as error:
+            if error.status in (404, 405):
+                return  # an older server, in the middle of an upgrade
+            raise
+    if problems:
+        echo("\nProblems")
+        for problem in problems:
+            echo(f"* {printable(problem['Text'])}")
+
+
+def _mount_options(options: dict[str, Any] | None) -> str:
+    """The server shows `[REDACTED]` in place of the flags."""
+    if not options:
+        return NONE
+    words = [f"fs_type: {options['FSType']}"] if options.get("FSType") else []
+    flags = options.get("MountFlags")
+    return " ".join(words + ([f"flags: {', '.join(flags)}"] if flags else [])) or NONE
+
+
+def _show_topologies(topologies: list[dict[str, Any]] | None) -> None:
+    if topologies:
+        echo()
+        echo("Topologies")
+        rows = []
+        for number, one in enumerate(topologies):
+            segments = one["Segments"] if isinstance(one.get("Segments"), dict) else one  # flat, as it was registered
+            rows.append([f"{number:02}", ", ".join(f"{name}={value}" for name, value in segments.items())])
+        table(["Topology", "Segments"], rows)
+
+
+def show_capabilities(capabilities: list[dict[str, Any]] | None) -> None:
+    """Print the modes in which a volume may be used."""
+    if capabilities:
+        echo()
+        echo("Capabilities")
+        table(["Access Mode", "Attachment Mode"], [[one["AccessMode"], one["AttachmentMode"]] for one in capabilities])
+
+
+def show_allocations(allocations: list[dict[str, Any]] | None, *, verbose: bool) -> None:
+    """Print allocation stubs under a title, as Nomad does for volumes and plugins."""
+    echo()
+    echo("Allocations")
+    if not allocations:
+        echo("No allocations placed")
+        return
+    width, now = (None if verbose else 8), time.time()
+    rows = [
+        [
+            stub.get("ID", "")[:width],
+            stub.get("NodeID", "")[:width],
+            stub.get("TaskGroup"),
+            stub.get("JobVersion", 0),
+            stub.get("DesiredStatus"),
+            stub.get("ClientStatus"),
+            ago(stub.get("CreateTime"), now),
+            ago(stub.get("ModifyTime"), now),
+        ]
+        for stub in allocations
+    ]
+    table(["ID", "Node ID", "Task Group", "Version", "Desired", "Status", "Created", "Modified"], rows)
+
+
+def host_volume_table(volumes: Sequence[dict[str, Any]], *, verbose: bool) -> None:
+    width = None if verbose else 8
+    rows = [
+        [
+            item["ID"][:width],
+            item.get("Name"),
+            item.get("Namespace"),
+            item.get("PluginID"),
+            item.get("NodeID", "")[:width],
+            item.get("NodePool"),
+            item.get("State"),
+        ]
+        for item in volumes
+    ]
+    table(["ID", "Name", "Namespace", "Plugin ID", "Node ID", "Node Pool", "State"], rows)
+
+
+def show_host_volume(item: dict[str, Any], *, short: bool, verbose: bool) -> None:
+    """Print a host volume, in Nomad's order."""
+    fields(
+        [
+            ("ID", item["ID"]),
+            ("Name", item.get("Name")),
+            ("Namespace", item.get("Namespace")),
+            ("Plugin ID", item.get("PluginID")),
+            ("Node ID", item.get("NodeID")),
+            ("Node Pool", item.get("NodePool")),
+            ("Capacity", bytes_text(item.get("CapacityBytes", 0))),
+            ("State", item.get("State")),
+            ("Host Path", item.get("HostPath")),
+        ]
+    )
+    if not short:
+        show_capabilities(item.get("RequestedCapabilities"))
+        show_allocations(item.get("Allocations"), verbose=verbose)
+
+
+def show_external(client: SyncClient, volumes: Sequence[dict[str, Any]]) -> None:
+    """Print the disks of those volumes whose plugins have a healthy controller, a table for each plugin."""
+    shown = {(one["PluginID"], one["ExternalID"]) for one in volumes if one.get("ControllersHealthy")}
+    for plugin in sorted({plugin for plugin, _ in shown}):
+        with failing("querying external volumes"):
+            disks = client.get("/v1/volumes/external", plugin_id=plugin)["Volumes"] or []
+        if rows := [_external_row(disk) for disk in disks if (plugin, disk["ExternalID"]) in shown]:
+            echo()
+            table(["External ID", "Condition", "Nodes"], rows)
+
+
+def _external_row(disk: dict[str, Any]) -> list[str]:
+    condition = ("Abnormal" if disk["IsAbnormal"] else "OK") + (f" ({disk['Status']})" if disk["Status"] else "")
+    return [disk["ExternalID"], condition, ",".join(disk["PublishedExternalNodeIDs"] or ())]

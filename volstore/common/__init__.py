@@ -1,0 +1,1 @@
+"""Small parts that servers, node agents and the command line share."""

@@ -1,0 +1,230 @@
+"""Claims on nodes with an agent: when they may be taken, and that they end only when the node reports it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from volstore.core.attachments.operations import attaches, settle
+from volstore.core.attachments.rows import ATTACHED, ATTACHING, DETACHING, Attachment, AttachmentKey, Host, HostClaim
+from volstore.core.attachments.unanswered_attach import comes_back
+from volstore.core.model import SINGLE_NODE_MODES, WRITE, Allocation, MountOptions, Topology, Volume
+from volstore.core.rules import Refusal, quoted
+from volstore.core.state import State
+
+_ONE_WRITER = "multi-node-single-writer"
+_WRONG_PART = "the path {} must have no .., nothing unprintable, and at most 1024 bytes"
+_NOT_IN_PATHS = re.compile(
+    "[\x00-\x1f\x7f-\xa0\xad\u061c\u1680\u180e\u2000-\u200f\u2028-\u202f\u205f-\u206f\u3000\ud800-\udfff\ufeff\ufff9-\ufffb]"
+)
+"""Control characters, format characters, and white space other than the plain space. Listed, as members may run
+different Pythons."""
+
+
+def check_take(
+    state: State, volume: Volume, allocation: Allocation, mode: int, path: str = "", *, resume: bool = False
+) -> Refusal | None:
+    """The refusal of a claim because of other nodes that have the volume, or because of its own node. `resume`: it may
+    be one that is being unmounted."""
+    attachments = state.attachments
+    if not attachments.used:
+        return None
+    host = attachments.host(allocation.node_id)
+    if host is not None and (why := _shut(host)):
+        return Refusal(409, why)
+    for other in attachments.of_volume(volume.plugin_id, volume.external_id):
+        if other.node_id != allocation.node_id and (why := _in_the_way(other, volume, mode)):
+            return Refusal(409, f"volume max claim reached: {why}")
+    return None if host is None else _check_host(state, volume, allocation, mode, path, resume)
+
+
+def _in_the_way(other: Attachment, volume: Volume, mode: int) -> str:
+    if volume.access_mode in SINGLE_NODE_MODES or other.access_mode in SINGLE_NODE_MODES:
+        return f"{volume.access_mode} is for one node at a time, and {words(other)}"
+    if mode == WRITE and _ONE_WRITER in (volume.access_mode, other.access_mode):
+        writes = [claim.allocation_id for claim in other.claims if claim.mode == WRITE]
+        if writes or other.fenced:
+            return f"{_ONE_WRITER} takes writers on one node at a time, and {words(other)}"
+    return ""
+
+
+def words(row: Attachment) -> str:
+    """Describes a node's state of a volume, and its reason for waiting."""
+    doing = {
+        ATTACHING: "gets it attached",
+        ATTACHED: "has it",
+        DETACHING: "gets it detached",
+    }.get(row.state, "is unmounting it")
+    why = "; ".join(dict.fromkeys(text for text in (row.error, *(claim.error for claim in row.claims)) if text))
+    holders = ", ".join(claim.allocation_id for claim in row.claims[:3])
+    of = f" for allocation {holders}" if holders else ""
+    return (
+        f"node {row.node_id} {doing}{of}{f' ({why})' if why else ''}; if that host is off for good: "
+        f"volstore node fence {row.node_id}"
+    )
+
+
+def _check_host(
+    state: State, volume: Volume, allocation: Allocation, mode: int, path: str, resume: bool
+) -> Refusal | None:
+    host, node = state.attachments.host(allocation.node_id), state.node(allocation.node_id)
+    if host is None or node is None:
+        return Refusal(409, f"node {allocation.node_id} is unknown")
+    fingerprint = node.node_plugins.get(volume.plugin_id)
+    if fingerprint is None:
+        return Refusal(409, f"unschedulable: node {node.id} doesn't run plugin {volume.plugin_id}")
+    row = state.attachments.get((volume.plugin_id, volume.external_id, node.id))
+    if row is not None:
+        return _check_row(state, row, allocation, mode, volume, resume)
+    info = fingerprint.node_info
+    if (
+        info is not None
+        and info.max_volumes
+        and (state.attachments.count_on(node.id, volume.plugin_id) >= info.max_volumes)
+    ):
+        return Refusal(409, f"node {node.id} has the {info.max_volumes} volumes that {volume.plugin_id} takes there")
+    if info is not None and volume.topologies and not _reaches(info.accessible_topology, volume.topologies):
+        return Refusal(409, f"unschedulable: volume {volume.id} can't be reached from node {node.id}: its topology")
+    if path and (error := path_error(path) or _unprintable(path)):
+        return Refusal(400, f"validation: {error}")
+    return None
+
+
+def _shut(host: Host) -> str:
+    """The refusal if the node takes no volumes at all."""
+    if host.fenced:
+        return f"node {host.id} is fenced ({host.reason}): volstore node fence -off {host.id} ends that"
+    if host.revoked:
+        return f"node {host.id} hasn't yet given up what was taken from it while it was fenced"
+    if host.draining:
+        return f"node {host.id} is drained: volstore node drain -off {host.id} ends that"
+    return ""
+
+
+def path_error(path: str) -> str:
+    """Why a volume can't be mounted at `path`; "" if it can."""
+    if not path.startswith("/") or path != "/" + "/".join(part for part in path.split("/") if part not in ("", ".")):
+        return f"the path {quoted(path)} must be absolute, with single slashes and none at its end"
+    if ".." in path.split("/") or _NOT_IN_PATHS.search(path) or len(path.encode()) > 1024:
+        return _WRONG_PART.format(quoted(path))
+    return ""
+
+
+def _unprintable(path: str) -> str:
+    """A further check of level 2. It depends on Python's Unicode tables, so later levels don't have it."""
+    return "" if path.isprintable() else _WRONG_PART.format(quoted(path))
+
+
+def _check_row(
+    state: State, row: Attachment, allocation: Allocation, mode: int, volume: Volume, resume: bool
+) -> Refusal | None:
+    if row.state == DETACHING and not comes_back(state, row):
+        return Refusal(409, f"volume {volume.id} is being detached from node {row.node_id}: claim it once that is done")
+    mine = next((claim for claim in row.claims if claim.allocation_id == allocation.id), None)
+    if mine is None:
+        return None
+    if (mine.namespace, mine.volume_id) != (volume.namespace, volume.id):
+        return Refusal(409, f"allocation {allocation.id} has this disk as volume {mine.volume_id} already")
+    if mine.released and not (resume and mine.mode == mode):
+        return Refusal(409, f"allocation {allocation.id} is still unmounting volume {volume.id}")
+    if mine.mode != mode:
+        return Refusal(409, f"allocation {allocation.id} holds volume {volume.id} in another mode: release it first")
+    return None
+
+
+def _reaches(here: Topology | None, wanted: tuple[Topology, ...]) -> bool:
+    segments = {key.lower(): value for key, value in ((here.segments if here else None) or {}).items()}
+    return any(all(segments.get(key.lower()) == value for key, value in (one.segments or {}).items()) for one in wanted)
+
+
+def take(state: State, volume: Volume, allocation: Allocation, mode: int, path: str = "") -> None:
+    """Record a valid claim in the attachments, if the node has an agent."""
+    host, node = state.attachments.host(allocation.node_id), state.node(allocation.node_id)
+    if host is None or node is None:
+        return
+    key = volume.plugin_id, volume.external_id, node.id
+    row = state.attachments.get(key) or new_attachment(state, volume, node.id)
+    mine = next((claim for claim in row.claims if claim.allocation_id == allocation.id), None)
+    if mine is None:
+        mine = HostClaim(
+            allocation_id=allocation.id,
+            namespace=volume.namespace,
+            volume_id=volume.id,
+            job_id=allocation.job_id,
+            mode=mode,
+            path=path,
+        )
+    elif mine.path == path and not mine.released:
+        return
+    others = tuple(claim for claim in row.claims if claim.allocation_id != allocation.id)
+    settle(state, replace(row, claims=(*others, replace(mine, path=path, released=0, force=False))))
+
+
+def new_attachment(state: State, volume: Volume, node_id: str) -> Attachment:
+    """The row of a volume that comes to a node, without claims."""
+    node = state.node(node_id)
+    fingerprint = node.node_plugins.get(volume.plugin_id) if node is not None else None
+    info = fingerprint.node_info if fingerprint is not None else None
+    options = volume.mount_options or MountOptions()
+    needs_attach = attaches(state, volume.plugin_id)
+    return Attachment(
+        plugin_id=volume.plugin_id,
+        external_id=volume.external_id,
+        node_id=node_id,
+        namespace=volume.namespace,
+        volume_id=volume.id,
+        state=ATTACHING if needs_attach else ATTACHED,
+        epoch=state.index,
+        external_node_id=info.id if info is not None else "",
+        needs_attach=needs_attach,
+        access_mode=volume.access_mode,
+        attachment_mode=volume.attachment_mode,
+        fs_type=options.fs_type,
+        mount_flags=options.mount_flags,
+        volume_context=volume.context,
+        since=state.index,
+    )
+
+
+def held(state: State, key: AttachmentKey) -> frozenset[tuple[str, str, str]]:
+    """The claims (allocation, namespace, volume) that a node's agent holds. They end only when it reports so."""
+    row = state.attachments.get(key)
+    claims = row.claims if row is not None else ()
+    return frozenset((claim.allocation_id, claim.namespace, claim.volume_id) for claim in claims)
+
+
+def holds(state: State, volume: Volume, node_id: str, allocation_id: str) -> bool:
+    """Whether the node's agent holds one of these claims."""
+    key = volume.plugin_id, volume.external_id, node_id
+    return (allocation_id, volume.namespace, volume.id) in held(state, key)
+
+
+def listed_refusal(state: State, volume: Volume | None) -> Refusal | None:
+    """The refusal to deregister a volume, even by force, while a node holds a claim on it: that claim would never end.
+    Checked when the request arrives. The state machine checks only the name under which the disk was attached.
+    """
+    if volume is None:
+        return None
+    for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):
+        if any((claim.namespace, claim.volume_id) == (volume.namespace, volume.id) for claim in row.claims):
+            return Refusal(409, f"volume in use: {volume.id}: {words(row)}")
+    return None
+
+
+def release(state: State, key: AttachmentKey, allocations: Mapping[str, bool]) -> None:
+    """Tell the agent to give up claims. `allocations`: whose claims, and whether by force."""
+    row = state.attachments.get(key)
+    if row is None:
+        return
+    claims = tuple(
+        replace(claim, released=claim.released or state.index, force=claim.force or allocations[claim.allocation_id])
+        if claim.allocation_id in allocations
+        else claim
+        for claim in row.claims
+    )
+    if claims != row.claims:
+        settle(state, replace(row, claims=claims))
+    else:  # the node must learn of the release before its next report counts
+        state.attachments.touch(row.node_id, state.index)

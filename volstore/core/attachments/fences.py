@@ -1,0 +1,133 @@
+"""Fences and drains: an operator declares a host off, or takes its volumes away for a while."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.attachments import operations
+from volstore.core.attachments.commands import CancelOperation, DrainNode, FenceNode
+from volstore.core.attachments.rows import DETACH, DETACHING, QUEUED, Host, RevokedVolume
+from volstore.core.claims.apply import ClaimChanges
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
+
+LONGEST_REASON = 256
+
+
+def _host(state: State, node_id: str) -> Host | Refusal:
+    if state.node(node_id) is None:
+        return Refusal(404, "node not found")
+    host = state.attachments.host(node_id)
+    return host or Refusal(409, f"node {node_id} has no agent that manages its volumes: detach them with volume detach")
+
+
+def fence(state: State, command: FenceNode) -> Refusal | None:
+    """Detach a node's volumes without its report. Volumes that need no detaching are free at once."""
+    host = _host(state, command.node_id)
+    if isinstance(host, Refusal):
+        return host
+    if not command.on:
+        return _lift(state, host)
+    node = state.node(host.id)
+    if node is not None and node.status == "ready" and not command.force:
+        return Refusal(
+            409,
+            f"node {host.id} is ready, its agent is heard: a fence says that the host is off. Drain it, or repeat with "
+            "force if you know that nothing on it writes any more",
+        )
+    rows = state.attachments.on_node(host.id)
+    known = {(note.plugin_id, note.external_id) for note in host.revoked}
+    notes = tuple(
+        RevokedVolume(row.plugin_id, row.external_id, state.index)
+        for row in rows
+        if (row.plugin_id, row.external_id) not in known
+    )
+    changes = ClaimChanges(state)
+    for row in rows:
+        for claim in row.claims:
+            if (volume := state.volume(claim.namespace, claim.volume_id)) is not None:
+                changes.free(volume, claim.allocation_id, host.id)
+        since = row.since if row.state == DETACHING else state.index
+        operations.settle(state, replace(row, claims=(), staged=False, state=DETACHING, fenced=True, since=since))
+    changes.put()
+    state.attachments.put_host(
+        replace(
+            state.attachments.hosts.rows[host.id],
+            fenced=True,
+            reason=command.reason[:LONGEST_REASON],
+            revoked=(*host.revoked, *notes),
+            work_index=state.index,
+        )
+    )
+    return None
+
+
+def _lift(state: State, host: Host) -> Refusal | None:
+    if host.revoked:
+        return Refusal(
+            409,
+            f"node {host.id} hasn't reported yet that {short(host.revoked[0].external_id)} is gone there: let its "
+            "agent run, then repeat",
+        )
+    state.attachments.put_host(replace(host, fenced=False, reason="", work_index=state.index))
+    operations.follow_node(state, host.id)
+    return None
+
+
+def forget(state: State, host: Host) -> None:
+    """Drop a fence that may be outdated."""
+    for row in state.attachments.on_node(host.id):
+        if row.fenced:
+            state.attachments.put(replace(row, fenced=False), state.index)
+    state.attachments.put_host(replace(host, fenced=False, reason="", revoked=(), work_index=state.index))
+
+
+def keep(before: State, after: State) -> None:
+    """Keep the present fences (of `before`) when a backup replaces the state. The backup's are outdated: a host fenced
+    then may be back, and another may be off now.
+    """
+    attachments = after.attachments
+    for host in list(attachments.hosts):
+        now = before.attachments.host(host.id)
+        if host.fenced and not (now is not None and now.fenced):
+            forget(after, host)
+    for was in before.attachments.hosts:
+        if was.fenced and attachments.host(was.id) is not None:
+            fence(after, FenceNode(was.id, True, was.reason, force=True))
+            host = attachments.hosts.rows[was.id]
+            known = {(note.plugin_id, note.external_id) for note in host.revoked}
+            # The host must also give up volumes that the backup doesn't know, before the fence can end.
+            others = tuple(
+                replace(note, index=after.index)
+                for note in was.revoked
+                if (note.plugin_id, note.external_id) not in known
+            )
+            attachments.put_host(replace(host, revoked=(*host.revoked, *others)))
+
+
+def drain(state: State, command: DrainNode) -> Refusal | None:
+    host = _host(state, command.node_id)
+    if isinstance(host, Refusal):
+        return host
+    changes = ClaimChanges(state)
+    for row in state.attachments.on_node(host.id) if command.on else ():
+        for claim in row.claims:
+            if (volume := state.volume(claim.namespace, claim.volume_id)) is not None:
+                changes.release(volume, claim.allocation_id, host.id)
+    changes.put()
+    state.attachments.put_host(
+        replace(state.attachments.hosts.rows[host.id], draining=command.on, work_index=state.index)
+    )
+    return None
+
+
+def cancel(state: State, command: CancelOperation) -> Refusal | None:
+    call = state.attachments.call(command.id)
+    if call is None:
+        return Refusal(404, f"no operation {short(command.id)}: it is over, or never was")
+    if call.kind != DETACH:
+        return Refusal(409, f"operation {call.id} is an {call.kind}: release what claims the volume, and it ends")
+    if call.state != QUEUED:
+        return Refusal(409, f"operation {call.id} is being made by node {call.executor}: wait until it has ended")
+    operations.cancel(state, call)
+    return None

@@ -1,0 +1,206 @@
+"""The problems of volumes, nodes and plugins. Health, the console, the metrics and `volume status` all show these."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from volstore.common.text import command_line, shortened
+from volstore.core.attachments.rows import ATTACH, ATTACHING, DETACHING, LEAVING, Attachment, ControllerCall, HostClaim
+from volstore.core.backups.restored import silence, unchecked, waits
+from volstore.core.claims.holders import claims_of
+from volstore.core.model import DEFAULT_NAMESPACE, Key, Plugin, Volume
+from volstore.core.state import State
+from volstore.core.wording import fence_advice, for_people, node_name
+
+FAILURES = 3
+"""Failures in a row after which a controller's call is reported."""
+MOUNT_SECONDS = 30
+"""How long after a claim its volume may be on its way, if nothing has reported an error."""
+_SHOWN = 300
+"""The most characters shown of a message from a node or driver."""
+_NAMED = 3
+"""The most volumes named in the problem of a node."""
+
+SERVER, NODE_DOWN, NODE_UNCHECKED, NODE_MOUNTS = "server", "node-down", "node-unchecked", "node-mounts"
+PLUGIN_UNHEALTHY, PLUGIN_FLAPS, OPERATION_FAILS = "plugin-unhealthy", "plugin-flaps", "operation-fails"
+MOUNT_BROKEN, MOUNT_MISSING, UNMOUNT_STUCK = "mount-broken", "mount-missing", "unmount-stuck"
+
+
+class Problem(NamedTuple):
+    """`text` says what is wrong, with a remedy if there is one. The other fields name what it is about."""
+
+    kind: str
+    text: str
+    node_id: str = ""
+    plugin_id: str = ""
+    namespace: str = ""
+    volume_id: str = ""
+
+
+def of_registry(state: State, now: int) -> Iterator[Problem]:
+    """All problems, causes before their effects. `now` is a date, in nanoseconds since 1970."""
+    attachments = state.attachments
+    if attachments.used and (why := unchecked(state)):
+        yield Problem(NODE_UNCHECKED, why)
+    for id in attachments.unheard():
+        if _is_lost(state, id):
+            yield Problem(NODE_UNCHECKED, for_people(state, silence(state, id)), id)
+    for node in state.nodes():
+        if _is_lost(state, node.id) and (held := _held_by(state, node.id)):
+            yield _node_down(state, node.id, held)
+    for _, plugin in sorted(state.plugin_rows().items()):
+        yield from _of_plugin(state, plugin)
+    for row in attachments.rows:
+        yield from _of_attachment(state, row, now)
+    for call in attachments.calls:
+        yield from _of_call(state, call)
+    yield from _of_hosts(state)
+
+
+def descriptions(state: State) -> Iterator[str]:
+    """The texts of all problems, for a caller without a clock: no mount counts as just begun."""
+    return (one.text for one in of_registry(state, -MOUNT_SECONDS * 10**9))
+
+
+def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
+    """The problems that concern one volume. They name no other volume: the reader may not see those."""
+    key = volume.namespace, volume.id
+    rows = [row for row in state.attachments.of_volume(volume.plugin_id, volume.external_id) if key in row.volumes]
+    for id in sorted({*state.claimed_nodes(volume), *(row.node_id for row in rows)}):
+        if _is_lost(state, id):
+            yield _node_down(state, id, [key])
+    if (plugin := state.plugin_row(volume.plugin_id)) is not None:
+        yield from _of_plugin(state, plugin)
+    for row in rows:
+        yield from _of_attachment(state, row, now, only=key)
+        if (call := state.attachments.call(row.operation_id)) is not None:
+            yield from _of_call(state, call)
+
+
+# Nodes and plugins.
+
+
+def _is_lost(state: State, node_id: str) -> bool:
+    """Whether the node is down, and nobody has dealt with that by a fence."""
+    node, host = state.node(node_id), state.attachments.host(node_id)
+    return node is not None and node.status == "down" and not (host is not None and host.fenced)
+
+
+def _held_by(state: State, node_id: str) -> list[Key]:
+    claimed = {(volume.namespace, volume.id) for volume in state.volumes_claimed_on(node_id)}
+    attached = {key for row in state.attachments.on_node(node_id) for key in row.volumes}
+    own = {(volume.namespace, volume.name) for volume in state.host_volumes.on_node(node_id)}
+    return sorted(claimed | attached | own)
+
+
+def _node_down(state: State, id: str, held: Sequence[Key]) -> Problem:
+    names = ", ".join(map(_label, held[:_NAMED])) + (", …" if len(held) > _NAMED else "")
+    volumes = f"volume {names}" if len(held) == 1 else f"{len(held)} volumes ({names})"
+    if state.attachments.on_node(id):
+        remedy = fence_advice(state, id)
+    elif state.volumes_claimed_on(id):
+        remedy = ", or, if that host is off for good, free what it claims with volstore volume detach"
+    else:
+        remedy = ", or, if that host is gone for good, forget its host volumes with volstore volume delete -force"
+    return Problem(NODE_DOWN, f"node {node_name(state, id)} is down and keeps {volumes}: start it again{remedy}", id)
+
+
+def _of_plugin(state: State, plugin: Plugin) -> Iterator[Problem]:
+    if plugin.schedulable or not (plugin.present or state.uses_plugin(plugin.id)):
+        return
+    if not plugin.nodes_expected:
+        why = "no node runs it"
+    elif not plugin.nodes_healthy:
+        why = f"it is healthy on 0 of {_counted(plugin.nodes_expected, 'node')}"
+    elif plugin.controllers_expected:
+        why = f"it has 0 of {_counted(plugin.controllers_expected, 'controller')} healthy"
+    else:
+        why = "it has no controller"
+    details = f"; see {command_line('plugin status -verbose', plugin.id)}" if plugin.present else ""
+    yield Problem(PLUGIN_UNHEALTHY, f"plugin {plugin.id} can't mount anything: {why}{details}", plugin_id=plugin.id)
+
+
+def _of_hosts(state: State) -> Iterator[Problem]:
+    for host in state.attachments.hosts:
+        if host.unexpected:
+            first = host.unexpected[0]
+            text = for_people(state, f"node {host.id} has {len(host.unexpected)} mounts") + (
+                f" that the registry doesn't list, as {first.external_id or first.path}: run volstore node adopt there"
+            )
+            yield Problem(NODE_MOUNTS, text + fence_advice(state, host.id), host.id)
+        if host.revoked:
+            text = f"node {host.id} hasn't given up {len(host.revoked)} volumes that a fence took from it"
+            yield Problem(NODE_MOUNTS, for_people(state, text), host.id)
+
+
+# Volumes on nodes.
+
+
+def _of_attachment(state: State, row: Attachment, now: int, only: Key | None = None) -> Iterator[Problem]:
+    """A volume has at most one problem of its mounts on a node. The reports of a node that is down are outdated."""
+    first = only or (row.namespace, row.volume_id)
+    if _is_stuck(row):
+        why = row.error or next(claim.error for claim in row.claims if claim.error)
+        text = f"volume {_label(first)} ({row.external_id}) doesn't leave node {row.node_id}: {shortened(why, _SHOWN)}"
+        yield _about(state, UNMOUNT_STUCK, text, row, first)
+    told: set[Key] = set()
+    for claim in row.claims:
+        key = claim.namespace, claim.volume_id
+        if claim.released or key in told or only not in (None, key):
+            continue
+        if (problem := _of_claim(state, row, claim, now)) is not None:
+            told.add(key)
+            yield problem
+
+
+def _is_stuck(row: Attachment) -> bool:
+    """Whether the volume should leave its node, but its node or controller reported an error."""
+    return row.state in (LEAVING, DETACHING) and bool(row.error or any(claim.error for claim in row.claims))
+
+
+def _of_claim(state: State, row: Attachment, claim: HostClaim, now: int) -> Problem | None:
+    key = claim.namespace, claim.volume_id
+    error, published = claim.error or row.error, claim.target_state == "published"
+    if (published and not error) or _is_lost(state, row.node_id):
+        return None
+    place = f"on node {row.node_id}" + (f" at {claim.path}" if claim.path else "")
+    if published:
+        text = f"volume {_label(key)} is mounted {place}, but doesn't work: {shortened(error, _SHOWN)}"
+        return _about(state, MOUNT_BROKEN, text, row, key)
+    if not error and _is_fresh(state, claim, now):
+        return None
+    silent = "it is still being attached" if row.state == ATTACHING else "its node agent hasn't reported the mount"
+    why = waits(state, row) or shortened(error, _SHOWN) or silent
+    return _about(state, MOUNT_MISSING, f"volume {_label(key)} is claimed but not mounted {place}: {why}", row, key)
+
+
+def _is_fresh(state: State, claim: HostClaim, now: int) -> bool:
+    """A claim that is dated far ahead isn't fresh: a wrong clock must not hide a problem."""
+    volume = state.volume(claim.namespace, claim.volume_id)
+    claims = claims_of(volume, claim.allocation_id) if volume is not None else ()
+    return any(abs(now - one.taken_at) < MOUNT_SECONDS * 10**9 for one in claims)
+
+
+def _of_call(state: State, call: ControllerCall) -> Iterator[Problem]:
+    if call.failures < FAILURES:
+        return
+    help = "" if call.kind == ATTACH else f"; if that was done by other means: {command_line('node cancel', call.id)}"
+    text = (
+        f"operation {call.id} ({call.kind} {call.external_id}, node {call.node_id}) failed {call.failures} times in a "
+        f"row: {call.code}: {shortened(call.error, _SHOWN)}{help}"
+    )
+    yield Problem(OPERATION_FAILS, for_people(state, text), call.node_id, call.plugin_id)
+
+
+def _about(state: State, kind: str, text: str, row: Attachment, volume: Key) -> Problem:
+    return Problem(kind, for_people(state, text), row.node_id, row.plugin_id, *volume)
+
+
+def _label(volume: Key) -> str:
+    namespace, id = volume
+    return id if namespace == DEFAULT_NAMESPACE else f"{namespace}/{id}"
+
+
+def _counted(number: int, thing: str) -> str:
+    return f"{number} {thing}{'' if number == 1 else 's'}"

@@ -1,0 +1,132 @@
+"""Applies a node's report of its volumes: ends claims that are gone, and detaches unused volumes."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.attachments.commands import ReportAttachments, VolumeState
+from volstore.core.attachments.operations import settle
+from volstore.core.attachments.rows import ATTACHED, ATTACHING, Attachment, Host, HostClaim, UnexpectedMount
+from volstore.core.attachments.tables import LONGEST_UNEXPECTED
+from volstore.core.claims.apply import ClaimChanges
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
+
+WAITING = "waiting"
+TARGET_STATES = (WAITING, "publishing", "published", "unpublishing")
+LONGEST_ERROR = 4096
+
+
+def check_report(state: State, command: ReportAttachments) -> Refusal | None:
+    host = state.attachments.host(command.node_id)
+    if host is None:
+        return Refusal(404, f"node {short(command.node_id)} is none that manages its volumes: report it so first")
+    known = command.work_index <= state.index
+    if known and command.work_index < host.reported_index:
+        return Refusal(409, f"a later report of node {host.id} came before: send another, of the present work")
+    return None
+
+
+def says_nothing_new(state: State, command: ReportAttachments) -> bool:
+    """Whether the report would change nothing, so that it needs no log entry."""
+    host = state.attachments.host(command.node_id)
+    if host is None or check_report(state, command) is not None or host.reported_index < state.attachments.restored_at:
+        return False
+    rows, volumes = state.attachments.on_node(host.id), _by_disk(command)
+    return (
+        all(_reported(row, volumes, command, host, state.index) == row for row in rows)
+        and _host(state, host, command) == host
+    )
+
+
+def take_report(state: State, command: ReportAttachments) -> Refusal | None:
+    refusal, host = check_report(state, command), state.attachments.host(command.node_id)
+    if refusal is not None or host is None:
+        return refusal
+    changes, volumes = ClaimChanges(state), _by_disk(command)
+    for row in state.attachments.on_node(host.id):
+        moved = _reported(row, volumes, command, host, state.index)
+        if moved == row:
+            continue
+        left = {claim.allocation_id for claim in moved.claims}
+        for claim in row.claims:
+            volume = state.volume(claim.namespace, claim.volume_id)
+            if claim.allocation_id not in left and volume is not None:
+                changes.free(volume, claim.allocation_id, host.id)
+        settle(state, moved)
+    changes.put()
+    moved_host = _host(state, state.attachments.hosts.rows[host.id], command)
+    if command.work_index <= state.index:
+        moved_host = replace(moved_host, reported_index=command.work_index)
+    if len(moved_host.revoked) != len(host.revoked):
+        moved_host = replace(moved_host, work_index=state.index)
+    state.attachments.put_host(moved_host)
+    return None
+
+
+def _reported(
+    row: Attachment, volumes: dict[tuple[str, str], VolumeState], command: ReportAttachments, host: Host, index: int
+) -> Attachment:
+    """The row as reported, without the claims that have ended."""
+    # An index beyond this registry's is from another one: then missing claims prove nothing.
+    knows = command.work_index if command.work_index <= index else 0
+    volume = volumes.get((row.plugin_id, row.external_id))
+    targets = {target.allocation_id: target for target in volume.targets} if volume is not None else {}
+    claims: list[HostClaim] = []
+    for claim in row.claims:
+        target = targets.get(claim.allocation_id)
+        there = target is not None and target.state != WAITING
+        if not there and claim.released and claim.released <= knows:
+            continue
+        claims.append(
+            replace(
+                claim,
+                reported=there,
+                target_state=target.state if target is not None else "",
+                error=target.error[:LONGEST_ERROR] if target is not None else "",
+            )
+        )
+    moved = replace(row, claims=tuple(claims), staged=volume is not None and volume.staged)
+    if not row.operation_id:
+        moved = replace(moved, error=volume.error[:LONGEST_ERROR] if volume is not None else "")
+    rebooted = host.boot_id and host.boot_id != command.boot_id
+    if rebooted and row.state == ATTACHED and row.needs_attach and row.live:
+        moved = replace(moved, state=ATTACHING, since=index)
+    return moved
+
+
+def _by_disk(command: ReportAttachments) -> dict[tuple[str, str], VolumeState]:
+    """The reported volumes by plugin and external ID. If one is there twice, the first counts."""
+    return {(one.plugin_id, one.external_id): one for one in reversed(command.volumes)}
+
+
+def _host(state: State, host: Host, command: ReportAttachments) -> Host:
+    knows = command.work_index if command.work_index <= state.index else 0
+    there = {(one.plugin_id, one.external_id) for one in command.volumes if one.staged or _targets(one)}
+    there |= {(one.plugin_id, one.external_id) for one in command.unexpected}
+    revoked = tuple(note for note in host.revoked if (note.plugin_id, note.external_id) in there or note.index > knows)
+    unexpected = (*command.unexpected, *_unlisted(state, host, command))[:LONGEST_UNEXPECTED]
+    return replace(host, boot_id=command.boot_id, revoked=revoked, unexpected=unexpected)
+
+
+def _targets(one: VolumeState) -> list[str]:
+    return [target.allocation_id for target in one.targets if target.state != WAITING]
+
+
+def _unlisted(state: State, host: Host, command: ReportAttachments) -> list[UnexpectedMount]:
+    """Volumes that the node has but the registry doesn't list, for example after a restore."""
+    found = []
+    revoked = {(note.plugin_id, note.external_id) for note in host.revoked}
+    known = {(one.plugin_id, one.external_id, one.allocation_id) for one in command.unexpected}
+    for one in command.volumes:
+        row = state.attachments.get((one.plugin_id, one.external_id, host.id))
+        if (one.plugin_id, one.external_id) in revoked:
+            continue
+        claims = {claim.allocation_id for claim in row.claims} if row is not None else set()
+        for item in [item for item in _targets(one) if item not in claims] or (
+            [""] if row is None and one.staged else []
+        ):
+            # Attachments that end with this report are removed a moment later.
+            if (one.plugin_id, one.external_id, item) not in known and row is None:
+                found.append(UnexpectedMount("", one.plugin_id, one.external_id, item))
+    return found

@@ -1,0 +1,109 @@
+"""Checks a claim against the whole disk: its other registered volumes, and what nodes still have of it.
+
+The other rules look at one registered volume. But two volumes may be one disk, for example an export that two
+namespaces share. And an unclaimed volume may still be staged or attached somewhere, in the mode of its last use.
+Without an agent on the node neither is known for sure, so only the volume itself counts.
+"""
+
+from __future__ import annotations
+
+from volstore.core.attachments.claiming import words
+from volstore.core.attachments.rows import DETACHING, LEAVING, Attachment
+from volstore.core.backups.restored import cause, silent_host, unchecked
+from volstore.core.claims.rules import other_node_refusal, writers_refusal
+from volstore.core.model import SINGLE_NODE_MODES, WRITE, Allocation, MountOptions, Volume
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+
+_ONE_WRITER = "multi-node-single-writer"
+_FENCED = 7
+"""The level since which a fence frees unlisted volumes. Earlier refusals keep their text: it may be stored."""
+
+
+def check_disk(state: State, volume: Volume, allocation: Allocation, mode: int) -> Refusal | None:
+    """The refusal of a claim because of its disk. `volume` has the mode in which it will be used."""
+    if not state.attachments.used:
+        return None
+    for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):
+        if why := _in_the_way(state, row, volume, allocation, mode):
+            return Refusal(409, f"volume max claim reached: {why}: {words(row)}")
+    if refusal := _unlisted_refusal(state, volume, allocation, mode):
+        return refusal
+    for other in state.sharing_disk_in_use(volume):
+        if refusal := _other_name_refusal(state, other, volume, allocation, mode):
+            return refusal
+    return None
+
+
+def _in_the_way(state: State, row: Attachment, volume: Volume, allocation: Allocation, mode: int) -> str:
+    used, wanted = _modes(row), _modes(volume)
+    if used != wanted:
+        return f"its disk is used as {used}, not as {wanted}"
+    if row.node_id != allocation.node_id:
+        if mode == WRITE and volume.access_mode == _ONE_WRITER and row.state in (LEAVING, DETACHING):
+            return "it takes writers on one node at a time, and what was written there may not be on the disk yet"
+        return ""
+    options = volume.mount_options or MountOptions()
+    if (row.fs_type, row.mount_flags) != (options.fs_type, options.mount_flags):
+        return "its disk is mounted there with other options"
+    first = state.volume(row.namespace, row.volume_id)
+    if first is not None and first.secrets != volume.secrets:
+        # A second registration of a disk mounted with secrets must have the same secrets.
+        return "its disk is there as another volume, with other secrets"
+    if not row.live and row.volume_context != volume.context:
+        return "its disk is still there with the context that the volume had before"
+    return ""
+
+
+def _unlisted_refusal(state: State, volume: Volume, allocation: Allocation, mode: int) -> Refusal | None:
+    """After a restore, hosts may have volumes that the registry doesn't list. They must report first."""
+    alone = volume.access_mode in SINGLE_NODE_MODES
+    if not alone and (mode != WRITE or volume.access_mode != _ONE_WRITER):
+        return None
+    attachments = state.attachments
+    for id in attachments.unlisted_on(volume.plugin_id, volume.external_id):
+        if id != allocation.node_id:
+            fence = f", or, if that host is off for good: volstore node fence {id}" if state.level >= _FENCED else ""
+            return Refusal(
+                409,
+                f"volume max claim reached: node {id} has it, though the registry doesn't list that: run volstore node "
+                f"adopt there{fence}",
+            )
+    if why := unchecked(state):
+        return Refusal(409, f"volume max claim reached: {why}")
+    if id := silent_host(state, volume.plugin_id, controllers=False, but=allocation.node_id):
+        return Refusal(
+            409,
+            f"volume max claim reached: {cause(state)}, and node {id} hasn't said yet what it has: start "
+            f"its agent, or, if that host is off for good: volstore node fence {id}",
+        )
+    return None
+
+
+def _modes(one: Attachment | Volume) -> str:
+    return f"{one.access_mode} {one.attachment_mode}"
+
+
+def _other_name_refusal(
+    state: State, other: Volume, volume: Volume, allocation: Allocation, mode: int
+) -> Refusal | None:
+    """Claims on two volumes of one disk must be compatible, like claims on one volume. Holders in other namespaces
+    aren't named: the caller may not see them.
+    """
+    if _modes(other) == _modes(volume):
+        refusal = other_node_refusal(state, other, allocation) or (
+            writers_refusal(state, other, allocation) if mode == WRITE else None
+        )
+    else:
+        refusal = Refusal(409, f"volume max claim reached: it is used as {_modes(other)}, not as {_modes(volume)}")
+    if refusal is None or not _is_managed(state, other, allocation.node_id):
+        return None
+    if other.namespace != volume.namespace:
+        return Refusal(409, f"volume max claim reached: its disk is used as {_modes(other)} in another namespace")
+    return Refusal(409, f"{refusal.text}; volume {other.id} is the same disk")
+
+
+def _is_managed(state: State, other: Volume, node_id: str) -> bool:
+    """Whether an agent is involved. Otherwise reported claims are trusted."""
+    hosts = state.attachments
+    return hosts.host(node_id) is not None or any(hosts.host(id) is not None for id in state.claimed_nodes(other))

@@ -1,0 +1,259 @@
+"""The tables of attachments, operations and hosts, with their indexes."""
+
+from __future__ import annotations
+
+import re
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Iterator
+from hashlib import sha256
+from typing import Any
+
+from msgspec.structs import replace
+
+from volstore.core.attachments.rows import (
+    ASSIGNED,
+    Attachment,
+    AttachmentKey,
+    ControllerCall,
+    Host,
+    Loss,
+    WatchedAttachment,
+)
+from volstore.core.events import Event, HostChanged
+from volstore.core.store.tables import Table, grown
+
+LONGEST_UNEXPECTED = 1000
+"""The most unexpected mounts stored for one node."""
+MOST_MOVED = 10_000
+"""The most volumes for which the last change of their attachments is remembered."""
+_DISK_IN_PATH = re.compile(r"/[sp]/([0-9a-f]{16})(?=/|$)")
+"""Agents name their directories by a hash of plugin and external ID (node/reconcile/paths.py)."""
+
+
+class Attachments:
+    """Empty, and absent from the state's bytes, until the first node with an agent. `note` gets events. Methods that
+    change anything get the present index.
+    """
+
+    __slots__ = (
+        "_assigned",
+        "_by_node",
+        "_by_plugin",
+        "_by_volume",
+        "_moved",
+        "_nameless",
+        "_note",
+        "_unheard",
+        "_unlisted",
+        "calls",
+        "hosts",
+        "losses",
+        "moved_floor",
+        "restored_at",
+        "rows",
+    )
+
+    def __init__(self, note: Callable[[Event], None]) -> None:
+        self.hosts: Table[str, Host] = Table("hosts", Host, lambda row: row.id)
+        self.rows: Table[AttachmentKey, Attachment] = Table(
+            "attachments", Attachment, lambda row: row.key, grown(Attachment, WatchedAttachment)
+        )
+        self.calls: Table[str, ControllerCall] = Table("operations", ControllerCall, lambda row: row.id)
+        self.losses: Table[str, Loss] = Table("losses", Loss, lambda row: "")
+        self._note = note
+        self._by_node: dict[str, dict[AttachmentKey, None]] = {}
+        self._by_volume: dict[tuple[str, str], dict[AttachmentKey, None]] = {}
+        self._by_plugin: dict[str, dict[str, None]] = {}
+        self._assigned: dict[str, dict[str, None]] = {}
+        self._unlisted: dict[tuple[str, str], dict[str, None]] = {}
+        self._nameless: dict[str, dict[str, None]] = {}
+        self._unheard: dict[str, None] = {}
+        self._moved: OrderedDict[tuple[str, str], int] = OrderedDict()
+        self.moved_floor = 0
+        """Changes up to this index may be missing in `_moved`, which isn't part of the state's bytes."""
+        self.restored_at = 0
+        """The index of the last restore or loss. Set it before hosts are loaded, or by `restored`."""
+
+    @property
+    def used(self) -> bool:
+        return bool(self.hosts.rows)
+
+    @property
+    def loss(self) -> Loss | None:
+        return self.losses.get("")
+
+    # Reads.
+
+    def host(self, node_id: str) -> Host | None:
+        return self.hosts.get(node_id)
+
+    def on_node(self, node_id: str) -> list[Attachment]:
+        return [self.rows.rows[key] for key in self._by_node.get(node_id, ())]
+
+    def of_volume(self, plugin_id: str, external_id: str) -> list[Attachment]:
+        """The volume's attachments on all nodes."""
+        keys = self._by_volume.get((plugin_id, external_id))
+        return [self.rows.rows[key] for key in keys] if keys else []
+
+    def moved_since(self, namespace: str, id: str, index: int) -> bool:
+        """Whether the attachments that a volume shows may have changed after `index`."""
+        return self._moved.get((namespace, id), self.moved_floor if self.used else 0) > index
+
+    def unlisted_on(self, plugin_id: str, external_id: str) -> list[str]:
+        """The nodes that reported the volume although it isn't listed there, in order: refusals name one."""
+        return sorted(self._unlisted.get((plugin_id, external_id), ()))
+
+    def nameless_on(self, plugin_id: str, external_id: str) -> list[str]:
+        """The nodes that reported a mount of the volume without knowing which volume it is, in order."""
+        if not self._nameless:
+            return []
+        return sorted(self._nameless.get(sha256(f"{plugin_id}\0{external_id}".encode()).hexdigest()[:16], ()))
+
+    def unheard(self) -> list[str]:
+        """The nodes that haven't reported since `restored_at`."""
+        return list(self._unheard)
+
+    def count_on(self, node_id: str, plugin_id: str) -> int:
+        return sum(key[0] == plugin_id for key in self._by_node.get(node_id, ()))
+
+    def get(self, key: AttachmentKey) -> Attachment | None:
+        return self.rows.get(key)
+
+    def call(self, id: str) -> ControllerCall | None:
+        return self.calls.get(id)
+
+    def assigned_to(self, node_id: str) -> list[ControllerCall]:
+        return [self.calls.rows[id] for id in self._assigned.get(node_id, ())]
+
+    def calls_of(self, plugin_id: str) -> Iterator[ControllerCall]:
+        """Oldest first."""
+        return (self.calls.rows[id] for id in self._by_plugin.get(plugin_id, ()))
+
+    def next_due(self) -> int | None:
+        """The log time of the next retry or the next end of a lease."""
+        times = [call.lease_until if call.state == ASSIGNED else call.not_before for call in self.calls]
+        return min((time for time in times if time), default=None)
+
+    # Changes.
+
+    def put_host(self, host: Host) -> None:
+        old = self.hosts.put(host)
+        self._follow_host(old, host)
+        if old is None or old.work_index != host.work_index:
+            self._note(HostChanged(host.id))
+
+    def remove_host(self, node_id: str) -> None:
+        if node_id in self.hosts.rows:
+            self._follow_host(self.hosts.remove(node_id), None)
+            self._note(HostChanged(node_id))
+
+    def restored(self, index: int) -> None:
+        """The state went back to an earlier one at `index`: hosts may have more than these tables list."""
+        self.restored_at = index
+        self._unheard = dict.fromkeys(self.hosts.rows)
+
+    def _follow_host(self, old: Host | None, new: Host | None) -> None:
+        for one in old.unexpected if old is not None else ():
+            _discard(self._unlisted, (one.plugin_id, one.external_id), old.id if old is not None else "")
+        for one in new.unexpected if new is not None else ():
+            if one.external_id and new is not None:
+                self._unlisted.setdefault((one.plugin_id, one.external_id), {})[new.id] = None
+        for hash, id in _nameless_disks(old):
+            _discard(self._nameless, hash, id)
+        for hash, id in _nameless_disks(new):
+            self._nameless.setdefault(hash, {})[id] = None
+        if new is not None and new.reported_index < self.restored_at:
+            self._unheard[new.id] = None
+        elif host := new or old:
+            self._unheard.pop(host.id, None)
+
+    def touch(self, node_id: str, index: int) -> None:
+        """The node's work changed."""
+        host = self.hosts.get(node_id)
+        if host is not None and host.work_index != index:
+            self.put_host(replace(host, work_index=index))
+
+    def put(self, row: Attachment, index: int) -> None:
+        old = self.rows.put(row)
+        if old is None or old.shown != row.shown:
+            self._show(row.node_id, row.volumes | (old or row).volumes, index)
+        elif old.claims is not row.claims:
+            self._show(row.node_id, row.volumes ^ old.volumes, index)
+        self._index(row)
+        self.touch(row.node_id, index)
+
+    def remove(self, key: AttachmentKey, index: int) -> None:
+        row = self.rows.remove(key)
+        self._show(row.node_id, row.volumes, index)
+        _discard(self._by_node, row.node_id, key)
+        _discard(self._by_volume, (row.plugin_id, row.external_id), key)
+        self.touch(row.node_id, index)
+
+    def put_call(self, call: ControllerCall, index: int) -> None:
+        old = self.calls.put(call)
+        for one in {old.executor if old else "", call.executor} - {""}:
+            self.touch(one, index)
+        if old is not None and old.state == ASSIGNED:
+            _discard(self._assigned, old.executor, old.id)
+        self._index_call(call)
+
+    def remove_call(self, id: str, index: int) -> None:
+        old = self.calls.remove(id)
+        _discard(self._by_plugin, old.plugin_id, id)
+        if old.state == ASSIGNED:
+            _discard(self._assigned, old.executor, id)
+            self.touch(old.executor, index)
+
+    def _show(self, node_id: str, volumes: set[tuple[str, str]], index: int) -> None:
+        if changed := tuple(sorted(volumes)):
+            self._note(HostChanged(node_id, changed))
+        for key in changed:
+            self._moved[key] = index
+            self._moved.move_to_end(key)
+            if len(self._moved) > MOST_MOVED:
+                _, self.moved_floor = self._moved.popitem(last=False)
+
+    def _index(self, row: Attachment) -> None:
+        self._by_node.setdefault(row.node_id, {})[row.key] = None
+        self._by_volume.setdefault((row.plugin_id, row.external_id), {})[row.key] = None
+
+    def _index_call(self, call: ControllerCall) -> None:
+        self._by_plugin.setdefault(call.plugin_id, {})[call.id] = None
+        if call.state == ASSIGNED:
+            self._assigned.setdefault(call.executor, {})[call.id] = None
+
+    # Snapshots.
+
+    def tables(self) -> Iterator[Table[Any, Any]]:
+        """The tables; none before they are part of the state."""
+        if self.losses.rows:
+            yield self.losses
+        if self.used:
+            yield from (self.hosts, self.rows, self.calls)
+
+    def loaders(self, names: Collection[str]) -> dict[str, Callable[[bytes], object]]:
+        """For a snapshot with tables of these names."""
+        found: dict[str, Callable[[bytes], object]] = {}
+        if self.losses.name in names:
+            found[self.losses.name] = lambda row: self.restored(max(self.restored_at, self.losses.load(row).index))
+        if self.hosts.name in names:
+            found[self.hosts.name] = lambda row: self._follow_host(None, self.hosts.load(row))
+            found[self.rows.name] = lambda row: self._index(self.rows.load(row))
+            found[self.calls.name] = lambda row: self._index_call(self.calls.load(row))
+        return found
+
+
+def _nameless_disks(host: Host | None) -> list[tuple[str, str]]:
+    """The hash and the node of each mount whose agent has lost its record. A fenced host counts as off."""
+    if host is None or host.fenced:
+        return []
+    paths = (one.path for one in host.unexpected if not one.external_id)
+    return [(hash, host.id) for path in paths for hash in _DISK_IN_PATH.findall(path)]
+
+
+def _discard(index: dict, key: object, member: object) -> None:  # type: ignore[type-arg]  # of any keys
+    members = index.get(key)
+    if members is not None:
+        members.pop(member, None)
+        if not members:
+            del index[key]

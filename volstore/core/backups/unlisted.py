@@ -1,0 +1,110 @@
+"""A fence also takes the volumes that a host has although the registry doesn't list them, as after a restore.
+
+They are revoked like the listed ones, whether the host reported them before its fence or reports them afterwards. So a
+fenced host keeps no volume from others, and its fence ends only after it has given up all of them.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.attachments import claiming, fences, operations, reports
+from volstore.core.attachments.commands import FenceHost, ReportHost
+from volstore.core.attachments.rows import DETACHING, Host, RevokedVolume, UnexpectedMount
+from volstore.core.attachments.tables import LONGEST_UNEXPECTED
+from volstore.core.backups.restored import cause
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+
+MOST_REVOKED = 10 * LONGEST_UNEXPECTED
+"""Reports add no revoked volumes beyond this number. Further ones stay unexpected."""
+
+
+def fence(state: State, command: FenceHost) -> Refusal | None:
+    host = state.attachments.host(command.node_id)
+    if not command.on and host is not None and host.fenced and host.reported_index < state.attachments.restored_at:
+        return Refusal(
+            409,
+            f"{cause(state)}, and node {host.id} hasn't said yet what it has: let its agent run, then repeat",
+        )
+    refusal = fences.fence(state, command)
+    if refusal is None:
+        _revoke(state, command.node_id)
+    return refusal
+
+
+def take_report(state: State, command: ReportHost) -> Refusal | None:
+    refusal = reports.take_report(state, command)
+    if refusal is None:
+        _revoke(state, command.node_id)
+    return refusal
+
+
+def may_have_more(state: State, node_id: str) -> bool:
+    """Whether the node may use volumes that aren't listed for it. Its removal would free them."""
+    host = state.attachments.host(node_id)
+    if host is None or host.fenced:
+        return False
+    return host.reported_index < state.attachments.restored_at or any(one.external_id for one in host.unexpected)
+
+
+def may_have_any(state: State, host: Host) -> bool:
+    return bool(host.fenced or state.attachments.on_node(host.id)) or may_have_more(state, host.id)
+
+
+def remember(before: State, after: State, was: Host) -> None:
+    """A backup replaces the state: note the disks that it doesn't list on a host, until the host reports. It may be cut
+    off and go on writing, or be dead with the disks attached."""
+    host = after.attachments.host(was.id)
+    if host is None:
+        return
+    disks = {(row.plugin_id, row.external_id) for row in before.attachments.on_node(was.id)}
+    disks |= {(one.plugin_id, one.external_id) for one in was.unexpected if one.external_id}
+    lost = [disk for disk in sorted(disks) if after.attachments.get((*disk, was.id)) is None]
+    unexpected = (*(UnexpectedMount("", *disk) for disk in lost), *host.unexpected)[:LONGEST_UNEXPECTED]
+    if was.fenced and not host.fenced:  # the backup didn't know this host
+        revoked = tuple(replace(note, index=after.index) for note in was.revoked)
+        host = replace(host, fenced=True, reason=was.reason, revoked=revoked)
+    after.attachments.put_host(replace(host, unexpected=unexpected))
+    for disk in lost if was.fenced else ():
+        _detach(after, was.id, *disk)
+    _revoke(after, was.id)
+
+
+def _revoke(state: State, node_id: str) -> None:
+    """Turn a fenced host's unexpected mounts into revoked volumes. Mounts of unknown disks stay unexpected."""
+    host = state.attachments.hosts.rows[node_id]
+    if not host.fenced or not host.unexpected:
+        return
+    revoked = {(note.plugin_id, note.external_id) for note in host.revoked}
+    disks = dict.fromkeys((one.plugin_id, one.external_id) for one in host.unexpected if one.external_id)
+    new = [disk for disk in disks if disk not in revoked][: max(0, MOST_REVOKED - len(revoked))]
+    revoked.update(new)
+    state.attachments.put_host(
+        replace(
+            host,
+            revoked=(*host.revoked, *(RevokedVolume(*disk, state.index) for disk in new)),
+            unexpected=tuple(one for one in host.unexpected if (one.plugin_id, one.external_id) not in revoked),
+            work_index=state.index if new else host.work_index,
+        )
+    )
+    for disk in new:
+        _detach(state, node_id, *disk)
+        for row in state.attachments.of_volume(*disk):
+            state.attachments.touch(row.node_id, state.index)  # its set-up may have waited for this host
+
+
+def _detach(state: State, node_id: str, plugin_id: str, external_id: str) -> None:
+    """Storage attaches a disk elsewhere only after it was detached here. The call needs a registered volume's
+    secrets."""
+    volume = state.first_on_disk(plugin_id, external_id)
+    if volume is None:
+        return
+    row = claiming.new_attachment(state, volume, node_id)
+    # The host chose its storage ID. An empty one detaches the disk from all nodes, and another node's from that node.
+    taken = any(
+        other.node_id == node_id or other.external_node_id == row.external_node_id
+        for other in state.attachments.of_volume(plugin_id, external_id)
+    )
+    if row.needs_attach and row.external_node_id and not taken:
+        operations.settle(state, replace(row, state=DETACHING, fenced=True, was_attached=True))

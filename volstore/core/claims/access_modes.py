@@ -1,0 +1,194 @@
+"""The modes in which claims use a volume: chooses them, and checks whether the volume accepts one more claim.
+
+An unclaimed volume offers all its capabilities. The first claim chooses one of them, until the last claim is gone
+(`Volume.in_use`). A claim may name its modes. Otherwise it gets the one in use, or the first capability that allows it.
+
+Before level 3 a volume had one pair of modes, whatever its capabilities. Where that pair isn't its first capability, it
+stays the only one offered until the volume is registered again: it may be all that keeps a second writer out.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.attachments import claiming, sharing
+from volstore.core.claims.counts import size
+from volstore.core.claims.holders import claims_of, holders
+from volstore.core.claims.rules import (
+    READER_ONLY_MODES,
+    claim_form_refusal,
+    health_refusal,
+    node_refusal,
+    other_node_refusal,
+    terminal_refusal,
+    unknown_allocation,
+    writers_refusal,
+)
+from volstore.core.command_levels import taking
+from volstore.core.commands import UseVolume, UseVolumeV2
+from volstore.core.history.reading import modes_before_use
+from volstore.core.model import (
+    ACCESS_MODES_TODAY,
+    ATTACHMENT_MODES,
+    READ,
+    RELEASE,
+    WRITE,
+    Capability,
+    StatedVolume,
+    Volume,
+    stated,
+)
+from volstore.core.rules import Refusal, quoted, short
+from volstore.core.state import State
+
+_MANY_READERS = "multi-node-reader-only"
+_BY_WRITERS = (
+    *READER_ONLY_MODES,
+    "single-node-single-writer",
+    "single-node-writer",
+    "single-node-multi-writer",
+    "multi-node-single-writer",
+    "multi-node-multi-writer",
+)
+"""The access modes, from the strictest to the widest."""
+
+
+def check_use(state: State, command: UseVolume) -> Capability | Refusal:
+    """Check a UseVolume, and return the volume's mode of use with it. The allocation must be in the volume's namespace:
+    the caller's rights are for that one."""
+    if command.mode == RELEASE:
+        return Refusal(400, "validation: a claim is taken to read (0) or to write (1)")
+    refusal = claim_form_refusal(taking(command)) or _modes_refusal(command) or _path_refusal(command)
+    if refusal is not None:
+        return refusal
+    volume = state.volume(command.namespace, command.id)
+    if volume is None:
+        return Refusal(404, f"volume not found: {short(command.id)}")
+    allocation = state.allocation(command.allocation_id)
+    if allocation is None or allocation.namespace != command.namespace:
+        return unknown_allocation(command)
+    refusal = node_refusal(taking(command), allocation.node_id) or terminal_refusal(allocation)
+    if refusal is not None:
+        return refusal
+    used = _mode_of_use(state, volume, command)
+    if isinstance(used, Refusal):
+        return used
+    volume = in_mode(volume, used)
+    resume = isinstance(command, UseVolumeV2) and command.resume
+    refusal = (
+        claiming.check_take(state, volume, allocation, command.mode, resume=resume)
+        or sharing.check_disk(state, volume, allocation, command.mode)
+        or other_node_refusal(state, volume, allocation)
+    )
+    if refusal is None and not holds(volume, command):
+        refusal = health_refusal(state, volume) or (
+            writers_refusal(state, volume, allocation) if command.mode == WRITE else None
+        )
+    return refusal or used
+
+
+def in_mode(volume: Volume, used: Capability) -> Volume:
+    """The volume in this mode of use."""
+    if (volume.access_mode, volume.attachment_mode) == (used.access_mode, used.attachment_mode):
+        return volume
+    return replace(volume, access_mode=used.access_mode, attachment_mode=used.attachment_mode)
+
+
+def own_modes(state: State, volume: Volume) -> Capability | None:
+    """The only modes in which the volume may be used; None if its capabilities say that."""
+    if type(volume) is not Volume:
+        return volume.own_modes if isinstance(volume, StatedVolume) else None
+    modes, is_certain = modes_before_use(state, volume)
+    capabilities = volume.requested_capabilities
+    if modes == capabilities[0]:
+        return None
+    # They may be those of a forgotten claim, and then must not let more writers in than were registered.
+    is_wider = _BY_WRITERS.index(modes.access_mode) > _BY_WRITERS.index(capabilities[0].access_mode)
+    return None if is_wider and not is_certain and modes in capabilities else modes
+
+
+def is_used_as_stored(state: State, volume: Volume | None) -> bool:
+    """Whether the volume has modes of its own that a claim of level 3 would replace."""
+    return type(volume) is Volume and own_modes(state, volume) == Capability(volume.access_mode, volume.attachment_mode)
+
+
+def with_own_modes(state: State, volume: Volume) -> Volume:
+    """The volume in a form that keeps its registered modes apart from those of use."""
+    return stated(volume, True, own_modes(state, volume), ()) if type(volume) is Volume else volume
+
+
+def holds(volume: Volume, command: UseVolume) -> bool:
+    """Whether the allocation already has exactly this claim."""
+    return command.allocation_id in (volume.read_claims if command.mode == READ else volume.write_claims)
+
+
+def _mode_of_use(state: State, volume: Volume, command: UseVolume) -> Capability | Refusal:
+    """The volume's mode of use with this claim. The claim must be well-formed."""
+    if isinstance(command, UseVolumeV2) and (only := own_modes(state, volume)) is not None:
+        volume = replace(volume, requested_capabilities=(only,))
+    wanted = Capability(command.access_mode, command.attachment_mode)
+    own = len(claims_of(volume, command.allocation_id))
+    used = Capability(volume.access_mode, volume.attachment_mode)
+    if own and _fits(used, wanted) and (command.mode == READ or used.access_mode not in READER_ONLY_MODES):
+        return used  # also for a writer that becomes a reader: it may still have the disk mounted in the old mode
+    shares = isinstance(command, UseVolumeV2) and command.share
+    if size(volume) > own or holds(volume, command):
+        if shares and command.mode == WRITE and used.access_mode in READER_ONLY_MODES:
+            # If the volume has a mode for writers, only its present readers are in the way.
+            wanted = next((one for one in _offered(volume, wanted) if one.access_mode not in READER_ONLY_MODES), wanted)
+        return used if _fits(used, wanted) else _used_otherwise(state, volume, used, wanted)
+    possible = _offered(volume, wanted)
+    if not possible:
+        known = ", ".join(map(_words, volume.requested_capabilities))
+        return Refusal(409, f"unschedulable: the volume can't be used as {_words(wanted)}, only as one of: {known}")
+    if shares and command.mode == READ and (many := Capability(_MANY_READERS, possible[0].attachment_mode)) in possible:
+        return many
+    for capability in possible:
+        if command.mode == READ or capability.access_mode not in READER_ONLY_MODES:
+            return capability
+    modes = list(dict.fromkeys(capability.access_mode for capability in possible))
+    if len(modes) == 1:
+        return Refusal(409, f"unschedulable: access mode {modes[0]} takes no writers")
+    return Refusal(409, f"unschedulable: access modes {', '.join(modes)} take no writers")
+
+
+def _offered(volume: Volume, wanted: Capability) -> list[Capability]:
+    return [capability for capability in volume.requested_capabilities if _fits(capability, wanted)]
+
+
+def _fits(capability: Capability, wanted: Capability) -> bool:
+    return wanted.access_mode in ("", capability.access_mode) and wanted.attachment_mode in (
+        "",
+        capability.attachment_mode,
+    )
+
+
+def _words(capability: Capability) -> str:
+    return " ".join(mode for mode in (capability.access_mode, capability.attachment_mode) if mode)
+
+
+def _used_otherwise(state: State, volume: Volume, used: Capability, wanted: Capability) -> Refusal:
+    if wanted.attachment_mode not in ("", used.attachment_mode):
+        text = "cannot change attachment mode of claimed volume"
+    else:
+        text = "volume max claim reached"
+    return Refusal(
+        409,
+        f"{text}: it is used as {_words(used)}, not as {_words(wanted)}, until its last claim is released: claimed by "
+        f"{holders(state, volume)}",
+    )
+
+
+def _modes_refusal(command: UseVolume) -> Refusal | None:
+    for kind, mode, known in (
+        ("access", command.access_mode, ACCESS_MODES_TODAY[:-1]),
+        ("attachment", command.attachment_mode, ATTACHMENT_MODES),
+    ):
+        if mode and mode not in known:
+            return Refusal(400, f"validation: unknown {kind} mode {quoted(mode)}, one of: {', '.join(known)}")
+    return None
+
+
+def _path_refusal(command: UseVolume) -> Refusal | None:
+    error = claiming.path_error(command.path) if command.path else ""
+    return Refusal(400, f"validation: {error}") if error else None

@@ -1,0 +1,448 @@
+"""Appliers of the commands about allocations and claims.
+
+A claim is part of its volume's row. It may outlive its allocation, so it has the allocation's node, job and namespace.
+It ends by a release, by its allocation's end (`complete`, `failed`), with its node, or by an operator.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from msgspec.structs import replace
+
+from volstore.core.attachments import claiming
+from volstore.core.attachments.rows import AttachmentKey
+from volstore.core.claims import rules as claim_rules
+from volstore.core.claims.access_modes import check_use, in_mode, with_own_modes
+from volstore.core.claims.holders import claims_of, claims_on, is_alive
+from volstore.core.command_levels import releasing, taking
+from volstore.core.commands import (
+    ClaimVolume,
+    DeleteAllocation,
+    DetachVolume,
+    FreeClaims,
+    PutAllocations,
+    ReleaseClaim,
+    ReportAllocations,
+    StoreAllocations,
+    StoreAllocationsV2,
+    SweepClaims,
+    TakeClaim,
+    UseVolume,
+    UseVolumeV2,
+)
+from volstore.core.host_volumes import apply as host_volumes
+from volstore.core.model import (
+    NOTHING,
+    READ,
+    READY_TO_FREE,
+    RELEASE,
+    UNPUBLISHING,
+    Allocation,
+    Capability,
+    Claim,
+    Key,
+    Volume,
+)
+from volstore.core.nodes.plugins import put_plugin
+from volstore.core.rules import Refusal, partly
+from volstore.core.state import State
+
+# Collects one command's changes of claims by volume, so that each row is copied and stored once.
+#
+# The result is the same as if the claims had ended one after the other: departures are recorded in that order, as in
+# level 1 (levels.py).
+
+
+class ClaimChanges:
+    """Create it, collect changes, and call `put`, all while one command is applied."""
+
+    __slots__ = ("_drafts", "_given_up", "_held", "_state")
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._drafts: dict[Key, _Draft] = {}
+        self._held: dict[AttachmentKey, frozenset[tuple[str, str, str]]] = {}
+        """Claims held by nodes' agents, for the attachments looked up so far."""
+        self._given_up: dict[AttachmentKey, dict[str, bool]] = {}
+        """Allocations whose claims agents must give up, and whether by force. The attachment touched last comes
+        last."""
+
+    def release(self, volume: Volume, allocation_id: str, node_id: str | None = None, *, force: bool = False) -> None:
+        """End the claims of an allocation, only those from `node_id` if given. Claims held by a node's agent become
+        past ones, and end when it reports that nothing of them is left.
+        """
+        for claim in claims_of(volume, allocation_id):
+            key = volume.plugin_id, volume.external_id, claim.node_id
+            if node_id in (None, claim.node_id) and self._is_held(key, volume, allocation_id):
+                self._draft(volume).unpublish(allocation_id)
+                given_up = self._given_up.pop(key, {})
+                self._given_up[key] = given_up
+                given_up[allocation_id] = force
+                return
+        self.free(volume, allocation_id, node_id)
+
+    def _is_held(self, key: AttachmentKey, volume: Volume, allocation_id: str) -> bool:
+        if key not in self._held:
+            self._held[key] = claiming.held(self._state, key)
+        return (allocation_id, volume.namespace, volume.id) in self._held[key]
+
+    def free(self, volume: Volume, allocation_id: str, node_id: str | None = None) -> None:
+        """As `release`, but end all of them at once."""
+        left = self._draft(volume).release(allocation_id, node_id)
+        if left:
+            self._state.volume_left(volume, left)
+
+    def show(self, volume: Volume, allocation_id: str) -> None:
+        """The allocation changed. The volume's answer shows it, so the volume counts as touched, though its row stays
+        the same."""
+        if allocation_id in volume.read_claims or allocation_id in volume.write_claims:
+            self._draft(volume).shown = True
+
+    def put(self) -> None:
+        state = self._state
+        for key, given_up in self._given_up.items():
+            claiming.release(state, key, given_up)
+        for draft in self._drafts.values():
+            volume = draft.volume
+            if draft.released:
+                volume = replace(
+                    volume,
+                    read_claims=draft.claims[0] or NOTHING,
+                    write_claims=draft.claims[1] or NOTHING,
+                    past_claims=draft.claims[2] or NOTHING,
+                    modify_index=state.index,
+                )
+            if draft.released or draft.shown:
+                state.put_volume(replace(volume, touch_index=state.index), draft.released, noted=True)
+
+    def _draft(self, volume: Volume) -> _Draft:
+        key = (volume.namespace, volume.id)
+        draft = self._drafts.get(key)
+        if draft is None:
+            draft = self._drafts[key] = _Draft(volume, dict(self._state.claimed_nodes(volume)))
+        return draft
+
+
+class _Draft:
+    """A volume's claims while they change. `nodes` counts them by node; `released` are allocations, in order."""
+
+    __slots__ = ("_copied", "claims", "nodes", "released", "shown", "volume")
+
+    def __init__(self, volume: Volume, nodes: dict[str, int]) -> None:
+        self.volume = volume
+        self.claims = [volume.read_claims, volume.write_claims, volume.past_claims]
+        self.nodes = nodes
+        self.released: list[str] = []
+        self.shown = False
+        self._copied = [False, False, False]
+
+    def unpublish(self, allocation_id: str) -> None:
+        """Turn the allocation's claim into a past one."""
+        held = [by_allocation.get(allocation_id) for by_allocation in self.claims]
+        claim = held[1] or held[0]
+        if claim is None:
+            return
+        self._without(0, allocation_id)
+        self._without(1, allocation_id)
+        self._copy(2)[allocation_id] = replace(claim, mode=RELEASE, state=UNPUBLISHING)
+        self.nodes[claim.node_id] += 1 - sum(one is not None for one in held)
+        self.released.append(allocation_id)
+
+    def _copy(self, kind: int) -> dict[str, Claim]:
+        if not self._copied[kind]:
+            self._copied[kind] = True
+            self.claims[kind] = self.claims[kind].copy()
+        return self.claims[kind]
+
+    def _without(self, kind: int, allocation_id: str) -> None:
+        if allocation_id in self.claims[kind]:
+            del self._copy(kind)[allocation_id]
+
+    def release(self, allocation_id: str, node_id: str | None) -> set[str]:
+        """Returns the nodes that no longer have a claim."""
+        ended: list[Claim] = []
+        for kind, by_allocation in enumerate(self.claims):
+            claim = by_allocation.get(allocation_id)
+            if claim is None or node_id not in (None, claim.node_id):
+                continue
+            self._without(kind, allocation_id)
+            ended.append(claim)
+        left = set()
+        for claim in ended:
+            self.nodes[claim.node_id] -= 1
+            if not self.nodes[claim.node_id]:
+                del self.nodes[claim.node_id]
+                left.add(claim.node_id)
+        if ended:
+            self.released.append(allocation_id)
+        return left
+
+
+# Appliers of the commands about allocations and claims.
+
+
+def _put_allocations(state: State, command: PutAllocations | ReportAllocations) -> Refusal | None:
+    refusal = claim_rules.check_put_allocations(state, command)
+    if refusal is None:
+        _store(state, command.allocations)
+    return refusal
+
+
+def _store_allocations(state: State, command: StoreAllocations) -> Refusal | None:
+    refused = claim_rules.check_store(state, command)
+    if isinstance(refused, Refusal):
+        return refused
+    stored = [allocation for allocation in command.allocations if allocation.id not in refused]
+    _store(state, stored)
+    for allocation in stored:
+        host_volumes.follow_allocation(state, allocation)
+    return partly({id: why.text for id, why in refused.items()}) if refused else None
+
+
+def _store(state: State, allocations: Iterable[Allocation]) -> None:
+    changes = ClaimChanges(state)
+    for allocation in allocations:
+        old = state.allocation(allocation.id)
+        state.put_allocation(
+            replace(
+                allocation,
+                create_index=old.create_index if old is not None else state.index,
+                modify_index=state.index,
+            )
+        )
+        _follow_allocation(state, allocation, changes)
+    changes.put()
+
+
+def _follow_allocation(state: State, allocation: Allocation, changes: ClaimChanges) -> None:
+    """Update the plugins that the allocation runs and the volumes that it claims: they show it. If it has ended, end
+    its claims."""
+    _move_plugins(state, allocation.id)
+    for volume in state.volumes_claimed_by(allocation.id):
+        if allocation.ended:
+            changes.release(volume, allocation.id)
+        else:
+            changes.show(volume, allocation.id)
+
+
+def _move_plugins(state: State, allocation_id: str) -> None:
+    """A plugin's own answer shows its instances' allocations; its volumes' answers don't."""
+    for plugin in state.plugins_run_by(allocation_id):
+        put_plugin(state, replace(plugin, modify_index=state.index))
+
+
+def _delete_allocation(state: State, command: DeleteAllocation) -> Refusal | None:
+    refusal = claim_rules.check_delete_allocation(state, command)
+    if refusal is not None:
+        return refusal
+    state.remove_allocation(command.id)
+    _move_plugins(state, command.id)
+    changes = ClaimChanges(state)
+    for volume in state.volumes_claimed_by(command.id):
+        changes.show(volume, command.id)
+    changes.put()
+    return None
+
+
+def _claim_volume(state: State, command: ClaimVolume) -> Refusal | None:
+    refusal = claim_rules.check_claim(state, command)
+    if refusal is None:
+        _carry_out(state, command)
+    return refusal
+
+
+def _take_claim(state: State, command: TakeClaim) -> Refusal | None:
+    refusal = claim_rules.check_take(state, command)
+    if refusal is None:
+        _carry_out(state, taking(command), path=command.path)
+    return refusal
+
+
+def _use_volume(state: State, command: UseVolume) -> Refusal | None:
+    used = check_use(state, command)
+    if isinstance(used, Refusal):
+        return used
+    _carry_out(state, taking(command), path=command.path, used=used, keeps_modes=isinstance(command, UseVolumeV2))
+    return None
+
+
+def _release_claim(state: State, command: ReleaseClaim) -> Refusal | None:
+    refusal = claim_rules.check_release(state, command)
+    if refusal is None:
+        _carry_out(state, releasing(command), force=command.force)
+    return refusal
+
+
+def _carry_out(
+    state: State,
+    command: ClaimVolume,
+    *,
+    path: str = "",
+    force: bool = False,
+    used: Capability | None = None,
+    keeps_modes: bool = False,
+) -> None:
+    """Execute a valid claim or release. `used`: the volume in its mode of use from now on. `keeps_modes`: that
+    doesn't replace the modes that it was registered with."""
+    volume = state.volume(command.namespace, command.id)
+    if volume is None:
+        raise ValueError("a volume that is claimed is there")
+    if keeps_modes:
+        volume = with_own_modes(state, volume)
+    if used is not None:
+        volume = in_mode(volume, used)
+    allocation = state.allocation(command.allocation_id)
+    if command.mode != RELEASE and allocation is not None:
+        claiming.take(state, volume, allocation, command.mode, path)
+    if command.mode == RELEASE and any(
+        claiming.holds(state, volume, claim.node_id, command.allocation_id)
+        for claim in claims_of(volume, command.allocation_id)
+    ):
+        changes = ClaimChanges(state)
+        changes.release(volume, command.allocation_id, force=force)
+        changes.put()
+        moved = state.volume(command.namespace, command.id) or volume
+    elif command.mode == RELEASE:
+        moved = _released(volume, command)
+    elif claim_rules.already_claimed(volume, command):
+        moved = volume
+    else:
+        moved = _claimed(state, volume, command)
+    # Touch the volume even if nothing changed, so that the caller sees its own write.
+    state.put_volume(replace(moved, modify_index=state.index, touch_index=state.index), (command.allocation_id,))
+
+
+def _claimed(state: State, volume: Volume, command: ClaimVolume) -> Volume:
+    """The volume with the allocation as reader or writer, and without its earlier claims."""
+    allocation = state.allocation(command.allocation_id)
+    if allocation is None:
+        raise ValueError("a claim is taken by an allocation that is there")
+    free = _without(volume, allocation.id) if volume.in_use else volume
+    claim = Claim(
+        allocation_id=allocation.id,
+        node_id=allocation.node_id,
+        mode=command.mode,
+        namespace=allocation.namespace,
+        job_id=allocation.job_id,
+        taken_at=state.stamp,
+    )
+    if command.mode == READ:
+        return replace(free, read_claims=_with(free.read_claims, claim))
+    return replace(free, write_claims=_with(free.write_claims, claim))
+
+
+def _with(claims: dict[str, Claim], claim: Claim) -> dict[str, Claim]:
+    # Use `copy()`: other ways take ten times as long after a deletion from the dictionary.
+    more = claims.copy()
+    more[claim.allocation_id] = claim
+    return more
+
+
+def _released(volume: Volume, command: ClaimVolume) -> Volume:
+    """The volume without the claim, or with the progress of its unmounting. Without a claim there is no progress to
+    record: otherwise a release would create a claim.
+    """
+    id = command.allocation_id
+    if command.state == READY_TO_FREE:
+        return _without(volume, id)
+    held = volume.write_claims.get(id) or volume.read_claims.get(id) or volume.past_claims.get(id)
+    if held is None:
+        return volume
+    noted = replace(held, mode=RELEASE, state=command.state)
+    return replace(volume, past_claims=_with(volume.past_claims, noted))
+
+
+def _detach_volume(state: State, command: DetachVolume) -> Refusal | None:
+    refusal = claim_rules.check_detach(state, command)
+    volume = state.volume(command.namespace, command.id)
+    if refusal is not None or volume is None:
+        return refusal
+    changes = ClaimChanges(state)
+    _free_node(changes, volume, command.node_id)
+    changes.put()
+    return None
+
+
+def _sweep_claims(state: State, command: SweepClaims) -> Refusal | None:
+    """Check each claim again, because it may have changed since it was found abandoned. Changed claims stay, without a
+    refusal."""
+    changes = ClaimChanges(state)
+    for key in command.claims:
+        volume = state.volume(key.namespace, key.volume_id)
+        if volume is None or state.node(key.node_id) is not None:
+            continue
+        if any(
+            claim.node_id == key.node_id and not is_alive(state, claim)
+            for claim in claims_of(volume, key.allocation_id)
+        ):
+            changes.release(volume, key.allocation_id, key.node_id)
+    changes.put()
+    return None
+
+
+def _free_claims(state: State, command: FreeClaims) -> Refusal | None:
+    """Check each claim again, as in _sweep_claims."""
+    changes = ClaimChanges(state)
+    for key in command.claims:
+        volume = state.volume(key.namespace, key.volume_id)
+        if volume is None:
+            continue
+        gone = state.node(key.node_id) is None
+        if any(
+            claim.node_id == key.node_id
+            and (state.allocation(claim.allocation_id) is None or (gone and not is_alive(state, claim)))
+            for claim in claims_of(volume, key.allocation_id)
+        ):
+            changes.release(volume, key.allocation_id, key.node_id)
+    changes.put()
+    return None
+
+
+def release_node(state: State, node_id: str) -> None:
+    """Release all claims on a node that was just removed."""
+    changes = ClaimChanges(state)
+    for volume in state.volumes_claimed_on(node_id):
+        _free_node(changes, volume, node_id)
+    changes.put()
+
+
+def _free_node(changes: ClaimChanges, volume: Volume, node_id: str) -> None:
+    for claim in claims_on(volume, node_id):
+        changes.release(volume, claim.allocation_id, node_id)
+
+
+def _without(volume: Volume, allocation_id: str) -> Volume:
+    """The volume without the claims of this allocation."""
+
+    def kept(claims: dict[str, Claim]) -> dict[str, Claim]:
+        if allocation_id not in claims:
+            return claims
+        kept = claims.copy()
+        del kept[allocation_id]
+        return kept or NOTHING
+
+    return replace(
+        volume,
+        read_claims=kept(volume.read_claims),
+        write_claims=kept(volume.write_claims),
+        past_claims=kept(volume.past_claims),
+    )
+
+
+APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
+    PutAllocations: _put_allocations,
+    ReportAllocations: _put_allocations,
+    StoreAllocations: _store_allocations,
+    StoreAllocationsV2: _store_allocations,
+    DeleteAllocation: _delete_allocation,
+    ClaimVolume: _claim_volume,
+    TakeClaim: _take_claim,
+    UseVolume: _use_volume,
+    UseVolumeV2: _use_volume,
+    ReleaseClaim: _release_claim,
+    DetachVolume: _detach_volume,
+    SweepClaims: _sweep_claims,
+    FreeClaims: _free_claims,
+}

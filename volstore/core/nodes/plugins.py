@@ -1,0 +1,138 @@
+"""Derives plugins from their instances: a node's report updates the rows of its plugins.
+
+Rows are updated by differences, so the cost of a report depends on its node's instances, not on the number of nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import asdict, replace
+
+from volstore.core.model import ControlledPlugin, DatedPlugin, Fingerprint, Node, Plugin
+from volstore.core.nodes.instances import effective, requires_controller
+from volstore.core.state import State
+
+_DATED = 3
+_CONTROLLED = 9
+"""The level since which plugins have dates."""
+
+
+class Agreed(NamedTuple):
+    """What a plugin is according to all its nodes (nodes/apply.py)."""
+
+    provider: str
+    controller_required: bool
+
+
+def follow_node(state: State, old: Node | None, new: Node | None, agreed: Mapping[str, Agreed] | None = None) -> None:
+    """Update the plugins from a node's report `old` to `new` (None: unknown or removed). The caller updates the node's
+    row. Plugins that aren't in `agreed` follow the report.
+
+    `modify_index` moves with everything in the plugin's own answer, fingerprints included; `touch_index` only with the
+    fields that volumes show. A repeated report moves neither.
+    """
+    concerned = {
+        plugin_id
+        for node in (old, new)
+        if node is not None
+        for plugin_id in (*node.controller_plugins, *node.node_plugins)
+    }
+    for plugin_id in sorted(concerned):
+        controllers = _Step(plugin_id, old, new, lambda node: node.controller_plugins)
+        nodes = _Step(plugin_id, old, new, lambda node: node.node_plugins)
+        row, word = state.plugin_row(plugin_id), agreed.get(plugin_id) if agreed else None
+        differs = row is not None and word not in (None, (row.provider, row.controller_required))
+        if controllers.moves or nodes.moves or differs:
+            _move(state, plugin_id, controllers, nodes, word)
+
+
+def put_plugin(state: State, plugin: Plugin) -> None:
+    """Store the row. It gets dates once a command of the level that has them was applied (levels.py)."""
+    if state.level >= _DATED:
+        if not isinstance(plugin, DatedPlugin):
+            plugin = DatedPlugin(**asdict(plugin))
+        created = state.stamp if plugin.create_index == state.index else plugin.create_time
+        plugin = replace(plugin, create_time=created, modify_time=state.stamp)
+    state.put_plugin(plugin)
+
+
+def release_plugin(state: State, plugin_id: str) -> None:
+    """Drop the row of a plugin without instances once no volume shows it."""
+    row = state.plugin_row(plugin_id)
+    if row is not None and not row.present and not state.uses_plugin(plugin_id):
+        state.remove_plugin(plugin_id)
+
+
+class _Step:
+    """One instance in two successive reports; None if a report lacks it."""
+
+    __slots__ = ("after", "before", "reported")
+
+    def __init__(
+        self,
+        plugin_id: str,
+        old: Node | None,
+        new: Node | None,
+        reports: Callable[[Node], dict[str, Fingerprint]],
+    ) -> None:
+        was = reports(old).get(plugin_id) if old is not None else None
+        now = reports(new).get(plugin_id) if new is not None else None
+        self.before = effective(old, was) if old is not None and was is not None else None
+        self.after = effective(new, now) if new is not None and now is not None else None
+        self.reported = now if now != was else None
+        """The new fingerprint if it differs from the old one: a repeated one isn't the plugin's latest report."""
+
+    @property
+    def moves(self) -> bool:
+        return self.before != self.after
+
+    @property
+    def expected(self) -> int:
+        return (self.after is not None) - (self.before is not None)
+
+    @property
+    def healthy(self) -> int:
+        return (self.after is not None and self.after.healthy) - (self.before is not None and self.before.healthy)
+
+
+def _with_controller(plugin: Plugin, has_one: bool) -> Plugin:
+    if isinstance(plugin, ControlledPlugin):
+        return replace(plugin, has_controller=has_one)
+    return ControlledPlugin(**asdict(plugin)) if has_one else plugin
+
+
+def _move(state: State, plugin_id: str, controllers: _Step, nodes: _Step, agreed: Agreed | None) -> None:
+    row = state.plugin_row(plugin_id) or Plugin(id=plugin_id)
+    moved = replace(
+        row,
+        controllers_healthy=row.controllers_healthy + controllers.healthy,
+        controllers_expected=row.controllers_expected + controllers.expected,
+        nodes_healthy=row.nodes_healthy + nodes.healthy,
+        nodes_expected=row.nodes_expected + nodes.expected,
+        modify_index=state.index,
+    )
+    if agreed is not None:
+        moved = replace(moved, provider=agreed.provider, controller_required=agreed.controller_required)
+    elif controllers.reported is not None:
+        moved = replace(moved, controller_required=requires_controller(controllers.reported))
+    if state.level >= _CONTROLLED and controllers.after is not None:
+        moved = _with_controller(moved, controllers.after.requires_controller_plugin and not moved.controller_required)
+    renamed = moved.provider != row.provider
+    for fingerprint in (controllers.after, nodes.after) if renamed else (controllers.reported, nodes.reported):
+        if fingerprint is None or (agreed is not None and fingerprint.provider != agreed.provider):
+            continue
+        # The node hasn't asked this plugin for its name yet: keep the known one.
+        if fingerprint.provider or fingerprint.provider_version:
+            moved = replace(moved, provider=fingerprint.provider, version=fingerprint.provider_version)
+    if not moved.present:
+        if not state.uses_plugin(plugin_id):
+            state.remove_plugin(plugin_id)
+            return
+        moved = _with_controller(replace(moved, controller_required=False), False)
+    elif not row.present:
+        moved = replace(moved, create_index=state.index)
+    if replace(moved, modify_index=row.modify_index) != row:
+        moved = replace(moved, touch_index=state.index)
+    put_plugin(state, moved)

@@ -1,0 +1,126 @@
+"""Remembers outcomes by Idempotency-Key for ten minutes of log time, so that clients can repeat requests.
+
+Log time (logtime.py) is part of the state, so every member forgets a key at the same index. No outcome is dropped
+early: a full table refuses new keys instead.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from volstore.core.log_format import Idempotency, Outcome
+from volstore.core.store.frozen import Frozen
+from volstore.core.store.tables import Table
+
+KEPT_FOR = 600 * 10**9
+"""Nanoseconds of log time."""
+CAPACITY = 100_000
+TOO_MANY_OF_ONE = (
+    f"{CAPACITY} Idempotency-Keys are remembered at most, each for 10 minutes, and a caller has no more of them than "
+    "are free: repeat later, or send none"
+)
+FORGOTTEN_AT_ONCE = 64
+"""The most expired rows removed with one command. More than one, so that they never fill the table."""
+
+
+class Remembered(Frozen, frozen=True, kw_only=True):
+    """The first outcome under a caller's key, and the SHA-256 of the request that it belongs to. No body, no secret.
+
+    `time`: nanoseconds since 1970, log time.
+    """
+
+    caller: str
+    key: str
+    request_hash: bytes
+    time: int
+    index: int
+    status: int
+    text: str
+
+    @property
+    def outcome(self) -> Outcome:
+        return Outcome(self.index, self.status, self.text)
+
+
+class Outcomes:
+    """Remembered outcomes by caller and key. The table's rows are in the order of their time."""
+
+    __slots__ = ("_by_caller", "_queue", "table")
+
+    def __init__(self) -> None:
+        self.table: Table[tuple[str, str], Remembered] = Table("outcomes", Remembered, _key)
+        self._queue: deque[Remembered] = deque()
+        self._by_caller: dict[str, int] = {}
+
+    def has_its_share(self, caller: str) -> bool:
+        """Whether a caller has as many keys as there are free places. So a few callers can't take all of them. Checked
+        when a request arrives, not in `apply`: requests in flight may exceed it a little.
+        """
+        return self._by_caller.get(caller, 0) >= CAPACITY - len(self.table)
+
+    @property
+    def full(self) -> bool:
+        return len(self.table) >= CAPACITY
+
+    def find(self, asked: Idempotency, now: int) -> Remembered | None:
+        found = self.table.get((asked.caller, asked.key))
+        return None if found is None or _expired(found, now) else found
+
+    def remember(self, asked: Idempotency, now: int, outcome: Outcome) -> None:
+        """Remember `outcome` from `now` on. It replaces an expired row of the same key, and goes to the end."""
+        key = (asked.caller, asked.key)
+        if key in self.table.rows:
+            self._remove(key)
+        row = Remembered(
+            caller=asked.caller,
+            key=asked.key,
+            request_hash=asked.request_hash,
+            time=now,
+            index=outcome.index,
+            status=outcome.status,
+            text=outcome.text,
+        )
+        self.table.put(row)
+        self._add(row)
+
+    def next_expiry(self) -> int | None:
+        """The log time at which the oldest row expires (or one that was replaced since); None if there are none."""
+        return self._queue[0].time + KEPT_FOR if self._queue else None
+
+    def forget_expired(self, now: int, most: int | None = None) -> None:
+        """Drop the oldest expired rows, at most `most` (usually FORGOTTEN_AT_ONCE). Queue entries of replaced rows
+        don't count: the queue of a restored member lacks them, and both members must drop the same rows.
+        """
+        dropped, most = 0, FORGOTTEN_AT_ONCE if most is None else most
+        while self._queue and dropped < most and _expired(self._queue[0], now):
+            row = self._queue.popleft()
+            if self.table.get(_key(row)) is row:
+                self._remove(_key(row))
+                dropped += 1
+
+    def load(self, encoded: bytes) -> None:
+        """Add a row of a snapshot. Raises ValueError if it is older than the previous one."""
+        row = self.table.load(encoded)
+        if self._queue and row.time < self._queue[-1].time:
+            raise ValueError("the outcomes are not in the order of their time")
+        self._add(row)
+
+    def _add(self, row: Remembered) -> None:
+        self._queue.append(row)
+        self._by_caller[row.caller] = self._by_caller.get(row.caller, 0) + 1
+
+    def _remove(self, key: tuple[str, str]) -> None:
+        caller = self.table.remove(key).caller
+        count = self._by_caller[caller] - 1
+        if count:
+            self._by_caller[caller] = count
+        else:
+            del self._by_caller[caller]
+
+
+def _key(row: Remembered) -> tuple[str, str]:
+    return row.caller, row.key
+
+
+def _expired(row: Remembered, now: int) -> bool:
+    return now - row.time >= KEPT_FOR

@@ -1,0 +1,156 @@
+"""Log time: a clock in the replicated state that doesn't trust any member's wall clock.
+
+Log time is a count of nanoseconds in the state (`State.log_time`). Everything that expires depends on it alone: tokens
+with a TTL, remembered Idempotency-Keys, unfinished restores, nodes that are down for too long. It is no date. Dates for
+users come from the wall clock of the member that took the request, and decide nothing.
+
+How it moves. A leader measures with its monotonic clock how long ago it applied the last move of log time, and proposes
+that duration (`commands.AdvanceTime`): every TICK_EVERY seconds while something can expire, at once when something is
+due, and otherwise not at all. So an idle cluster writes nothing. Log time then falls behind the wall clock, which does
+no harm. A new leader has applied the last move, too, and continues from there.
+
+Invariants, for any state of all wall clocks:
+
+- It never goes back. Another cluster's backup brings its own: the two may have begun decades apart.
+- It never runs faster than the monotonic clock of the leader that measured: a measure names the log time from which it
+  was taken (`base`), and one whose base is not the present log time moves nothing. So no second is counted twice, even
+  after changes of leader and with late or repeated messages.
+- One entry moves it by at most MAX_STEP. A leader drops what it measured beyond that. Time in which no member ran that
+  had applied the last move is dropped, too. So it may lag, mainly by the time without a leader.
+- It is never corrected towards a wall clock. A harmless correction would be too slow to be useful.
+
+The next measure also covers time before the present command. So a period that begins now may end up to MAX_STEP of log
+time too early. If that matters, count from `State.counted_from`. A token must not end too late, so the member that
+proposes one with a TTL moves log time first (`timekeeping.py`).
+
+Before all members are at level 2, log time is the greatest wall clock of any proposer, as level 1 has it. The first
+`AdvanceTime` begins the measured time (`Timers.begin`) from wherever log time is. This also repairs log time that a
+wrong clock moved into the future: everything stamped then expires after its intended duration, as measured.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from volstore.core.store.frozen import Frozen
+from volstore.core.store.tables import Table
+
+MAX_STEP = 60 * 10**9
+"""The most nanoseconds by which one command moves log time."""
+TICK_EVERY = 30 * 10**9
+"""Nanoseconds between two moves while something can expire and nothing is due."""
+FORGOTTEN_BY_A_MOVE = 1024
+"""The most expired rows of a kind removed with one move of log time: some 5 ms of work."""
+
+_HOUR = 3600 * 10**9
+
+EPOCH, TOKEN, NODE, ORIGIN = "epoch", "token", "node", "origin"
+"""Kinds of timer: when the measured time began, when a token expires, since when a node is down, and when a cluster
+began whose epoch is a backup's."""
+
+
+class Timer(Frozen, frozen=True, kw_only=True):
+    """`at` is log time in nanoseconds. `wall`: the leader's wall clock, for EPOCH and ORIGIN only."""
+
+    kind: str
+    id: str = ""
+    at: int
+    wall: int = 0
+
+
+class Timers:
+    """Timers in measured log time. Empty, and absent from the state's bytes, until that begins."""
+
+    __slots__ = ("_down", "measured", "table")
+
+    def __init__(self) -> None:
+        self.table: Table[tuple[str, str], Timer] = Table("timers", Timer, lambda row: (row.kind, row.id))
+        self.measured = False
+        """Whether only measures move log time."""
+        self._down: dict[str, int] = {}
+        """Since when each node is down, oldest first."""
+
+    @property
+    def epoch(self) -> Timer | None:
+        return self.table.get((EPOCH, ""))
+
+    def begin(self, log_time: int, wall: int) -> None:
+        """From now on only measures move log time."""
+        self._put(Timer(kind=EPOCH, at=log_time, wall=wall))
+
+    @property
+    def origin(self) -> int:
+        """The date at which this cluster's measured time began, 0 before that. It tells clusters with one ID apart."""
+        timer = self.table.get((ORIGIN, "")) or self.epoch
+        return 0 if timer is None else timer.wall
+
+    def keep_origin(self, before: Timers) -> None:
+        """A cluster stays the same one, whichever backup it is given."""
+        if before.origin not in (0, self.origin):
+            self._put(Timer(kind=ORIGIN, at=0, wall=before.origin))
+
+    @property
+    def ahead(self) -> int:
+        """How far log time was ahead of the leader's wall clock when the measured time began; 0 if less than an hour.
+        Earlier dates are wrong by this much."""
+        epoch = self.epoch
+        ahead = epoch.at - epoch.wall if epoch is not None else 0
+        return ahead if ahead >= _HOUR else 0
+
+    # Tokens.
+
+    def token(self, accessor_id: str) -> int | None:
+        """When the token expires; None if it has no timer: it is from before the measured time, or has no TTL."""
+        timer = self.table.get((TOKEN, accessor_id))
+        return None if timer is None else timer.at
+
+    def set_token(self, accessor_id: str, at: int) -> None:
+        self._put(Timer(kind=TOKEN, id=accessor_id, at=at))
+
+    def drop_token(self, accessor_id: str) -> None:
+        if (TOKEN, accessor_id) in self.table.rows:
+            self.table.remove((TOKEN, accessor_id))
+
+    # Nodes.
+
+    def down_since(self, node_id: str) -> int | None:
+        """Since when the node is down. For one that was down before the measured time began, this is its beginning, as
+        earlier times can't be trusted. None before that."""
+        since = self._down.get(node_id)
+        if since is not None:
+            return since
+        epoch = self.epoch
+        return None if epoch is None else epoch.at
+
+    def node_down(self, node_id: str, at: int) -> None:
+        self.node_up(node_id)
+        self._put(Timer(kind=NODE, id=node_id, at=at))
+
+    def node_up(self, node_id: str) -> None:
+        """The node is no longer down, or was removed."""
+        if self._down.pop(node_id, None) is not None:
+            self.table.remove((NODE, node_id))
+
+    def last_down(self) -> int | None:
+        """When the last node went down."""
+        return next(reversed(self._down.values()), None)
+
+    # Snapshots.
+
+    def tables(self) -> Iterator[Table[tuple[str, str], Timer]]:
+        """The table; none before it is part of the state."""
+        if self.measured:
+            yield self.table
+
+    def load(self, encoded: bytes) -> None:
+        self._note(self.table.load(encoded))
+
+    def _put(self, timer: Timer) -> None:
+        self.table.put(timer)
+        self._note(timer)
+
+    def _note(self, timer: Timer) -> None:
+        if timer.kind == EPOCH:
+            self.measured = True
+        elif timer.kind == NODE:
+            self._down[timer.id] = timer.at

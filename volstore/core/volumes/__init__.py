@@ -1,0 +1,1 @@
+"""Volumes: their table, its queries, and registration."""

@@ -1,0 +1,298 @@
+"""Queries for lists of volumes, and the indexes that answer them in order without a scan."""
+
+from __future__ import annotations
+
+import heapq
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import chain, groupby, islice, repeat, takewhile
+
+from volstore.core.claims.counts import MANY, ClaimCounts, size
+from volstore.core.model import Key, Volume
+from volstore.core.store.tables import Ordered, with_prefix
+from volstore.core.volumes.disks import Disks
+
+MERGED = 100
+"""The most nodes or plugins whose volumes are merged into one list. Each slice of it begins the merge again."""
+
+_NOWHERE: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeQuery:
+    """The filters of a list of volumes; all must match. `namespace` None: every namespace. The others are prefixes, ""
+    for no filter. `node_id`: volumes claimed on such nodes, by read, write or past claims.
+    """
+
+    namespace: str | None = None
+    prefix: str = ""
+    plugin_id: str = ""
+    node_id: str = ""
+
+    @property
+    def whole(self) -> bool:
+        """Whether there is no filter but the namespace."""
+        return not (self.prefix or self.plugin_id or self.node_id)
+
+    def matches(self, volume: Volume) -> bool:
+        return self.fits(volume.namespace, volume.id, volume.plugin_id) and (
+            not self.node_id or any(node.startswith(self.node_id) for node in claimed_nodes(volume))
+        )
+
+    def fits(self, namespace: str, volume_id: str, plugin_id: str) -> bool:
+        """Whether a volume with these values matches all filters but `node_id`."""
+        return (
+            (self.namespace is None or namespace == self.namespace)
+            and volume_id.startswith(self.prefix)
+            and plugin_id.startswith(self.plugin_id)
+        )
+
+
+def claimed_nodes(volume: Volume) -> frozenset[str]:
+    """The IDs of the nodes on which the volume is claimed, past claims included."""
+    if not volume.in_use:
+        return frozenset()
+    claims = (volume.read_claims, volume.write_claims, volume.past_claims)
+    return frozenset(claim.node_id for by_allocation in claims for claim in by_allocation.values())
+
+
+def claimants(volume: Volume) -> set[str]:
+    """The IDs of all allocations with a claim on the volume."""
+    return {*volume.read_claims, *volume.write_claims, *volume.past_claims}
+
+
+def _holds(volume: Volume, allocation_id: str) -> bool:
+    return (
+        allocation_id in volume.read_claims
+        or allocation_id in volume.write_claims
+        or allocation_id in volume.past_claims
+    )
+
+
+class Keys:
+    """Volume keys in order, as each namespace's IDs: two strings compare in a third of the time that pairs take."""
+
+    __slots__ = ("_ids",)
+
+    def __init__(self) -> None:
+        self._ids: dict[str, Ordered[str]] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._ids)
+
+    def __contains__(self, namespace: str) -> bool:
+        return namespace in self._ids
+
+    def __iter__(self) -> Iterator[Key]:
+        return chain.from_iterable(self.span(namespace) for namespace in self.namespaces())
+
+    def namespaces(self) -> list[str]:
+        """All namespaces with a key, in order."""
+        return sorted(self._ids)
+
+    def ids(self, namespace: str) -> Ordered[str]:
+        """The namespace's IDs, for a caller that adds at least one."""
+        ids = self._ids.get(namespace)
+        if ids is None:
+            ids = self._ids[namespace] = Ordered()
+        return ids
+
+    def remove(self, key: Key) -> None:
+        namespace, id = key
+        ids = self._ids[namespace]
+        ids.remove(id)
+        if not ids:
+            del self._ids[namespace]
+
+    def span(self, namespace: str, prefix: str = "", after: Key | None = None) -> Iterator[Key]:
+        """The keys of one namespace whose IDs start with `prefix`, strictly after `after`."""
+        ids = self._ids.get(namespace)
+        if ids is None or (after is not None and after[0] > namespace):
+            return iter(())
+        first, beyond = prefix, False
+        if after is not None and after[0] == namespace and after[1] >= prefix:
+            first, beyond = after[1], True
+        found = ids.starting(first, after=beyond)
+        return zip(repeat(namespace), takewhile(lambda id: id.startswith(prefix), found) if prefix else found)
+
+
+class _Groups:
+    """Volume keys by a name (of a plugin, of a node): names in order, and each name's keys in order."""
+
+    __slots__ = ("_by_name", "_names")
+
+    def __init__(self) -> None:
+        self._names: Ordered[str] = Ordered()
+        self._by_name: dict[str, Keys] = {}
+
+    def ids(self, name: str, namespace: str) -> Ordered[str]:
+        """As `Keys.ids`."""
+        keys = self._by_name.get(name)
+        if keys is None:
+            keys = self._by_name[name] = Keys()
+            self._names.add(name)
+        return keys.ids(namespace)
+
+    def remove(self, name: str, key: Key) -> None:
+        keys = self._by_name[name]
+        keys.remove(key)
+        if not keys:
+            del self._by_name[name]
+            self._names.remove(name)
+
+    def named(self, name: str) -> Keys | None:
+        return self._by_name.get(name)
+
+    def names(self) -> Iterator[str]:
+        return iter(self._names)
+
+    def has_few(self, prefix: str) -> bool:
+        return next(islice(with_prefix(self._names, prefix), MERGED, None), None) is None
+
+    def with_prefix(self, prefix: str) -> list[Keys]:
+        return [self._by_name[name] for name in with_prefix(self._names, prefix)]
+
+
+class VolumeIndex:
+    """The keys of all volumes in the order of lists: whole, by plugin, by node and by allocation; and by disk."""
+
+    __slots__ = ("_all", "_by_allocation", "_by_node", "_by_plugin", "_counts", "disks")
+
+    def __init__(self) -> None:
+        self._all = Keys()
+        self._by_plugin = _Groups()
+        self._by_node = _Groups()
+        self._by_allocation: dict[str, set[Key]] = {}
+        self.disks = Disks()
+        self._counts: dict[Key, ClaimCounts] = {}
+
+    def replace(
+        self, key: Key, old: Volume | None, new: Volume | None, changed: Collection[str] | None = None
+    ) -> frozenset[str] | set[str]:
+        """Update the indexes from `old` to `new`; None if the volume is new or removed. `changed`: the only allocations
+        whose claims differ; None: any may. Returns the nodes that no longer have a claim.
+        """
+        if old is None or new is None or old.plugin_id != new.plugin_id or old.external_id != new.external_id:
+            if old is not None:
+                self.disks.remove(key, old)
+                self._by_plugin.remove(old.plugin_id, key)
+            if new is not None:
+                self.disks.add(key, new)
+                self._by_plugin.ids(new.plugin_id, key[0]).add(key[1])
+        if old is None:
+            self._all.ids(key[0]).add(key[1])
+        elif new is None:
+            self._all.remove(key)
+        # For the indexes of claims, a volume without any is as good as none.
+        old, new = old if old is not None and old.in_use else None, new if new is not None and new.in_use else None
+        if old is None and new is None:
+            return _NOWHERE
+        self.disks.follow_use(key, old, new)
+        return self._follow_claims(key, old, new, changed)
+
+    def add(self, keys: Sequence[Key], volumes: Sequence[Volume]) -> None:
+        """As `replace` for each. They must be new, and have no claims."""
+        groups: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
+        for key, volume in zip(keys, volumes, strict=True):
+            groups[volume.plugin_id, volume.namespace].append(volume.id)
+            self.disks.add(key, volume)
+        for (plugin_id, namespace), ids in groups.items():
+            self._by_plugin.ids(plugin_id, namespace).update(ids)
+            self._all.ids(namespace).update(ids)
+
+    def claiming(self) -> list[str]:
+        """The allocations with any claim, in no order."""
+        return list(self._by_allocation)
+
+    def _follow_claims(
+        self, key: Key, old: Volume | None, new: Volume | None, changed: Collection[str] | None
+    ) -> frozenset[str] | set[str]:
+        counts = self._counts.get(key)
+        left: frozenset[str] | set[str]
+        came: frozenset[str] | set[str]
+        if counts is not None and changed is not None and old is not None and new is not None:
+            left, came = counts.move(old, new, changed)
+            before = {id for id in changed if _holds(old, id)}
+            after = {id for id in changed if _holds(new, id)}
+        else:
+            old_nodes = claimed_nodes(old) if old else _NOWHERE
+            new_nodes = claimed_nodes(new) if new else _NOWHERE
+            left, came = old_nodes - new_nodes, new_nodes - old_nodes
+            before = claimants(old) if old else set()
+            after = claimants(new) if new else set()
+            counts = None
+        for node in left:
+            self._by_node.remove(node, key)
+        for node in came:
+            self._by_node.ids(node, key[0]).add(key[1])
+        for allocation in before - after:
+            keys = self._by_allocation[allocation]
+            keys.remove(key)
+            if not keys:
+                del self._by_allocation[allocation]
+        for allocation in after - before:
+            self._by_allocation.setdefault(allocation, set()).add(key)
+        self._keep_counts(key, new, counts)
+        return left
+
+    def _keep_counts(self, key: Key, volume: Volume | None, counts: ClaimCounts | None) -> None:
+        """Store `counts` if the volume has many claims. Counts that exist stay a while below the bound, as the next
+        claim could need them again."""
+        claims = 0 if volume is None else size(volume)
+        if volume is not None and counts is None and claims > MANY:
+            self._counts[key] = ClaimCounts(volume)
+        elif claims <= MANY // 2 or (counts is None and claims <= MANY):
+            self._counts.pop(key, None)
+
+    def counts(self, volume: Volume) -> ClaimCounts:
+        """The counts of the volume's present claims. Don't change them."""
+        return self._counts.get((volume.namespace, volume.id)) or ClaimCounts(volume)
+
+    def indexed_part(self, query: VolumeQuery) -> VolumeQuery:
+        """The filters of `query` for which `candidates` is exact and quick; the same object if that holds for all."""
+        if query.node_id:
+            if self._by_node.has_few(query.node_id):
+                return replace(query, plugin_id="") if query.plugin_id else query
+            query = replace(query, node_id="")
+        if query.plugin_id and not self._by_plugin.has_few(query.plugin_id):
+            return replace(query, plugin_id="")
+        return query
+
+    def candidates(self, query: VolumeQuery, after: Key | None) -> Iterator[Key]:
+        """A superset of the keys that match `query`, in order, strictly after `after`. Exact for namespace and prefix;
+        other filters use the narrowest index.
+        """
+        if query.node_id:
+            ranges = self._by_node.with_prefix(query.node_id)
+        elif query.plugin_id:
+            ranges = self._by_plugin.with_prefix(query.plugin_id)
+        else:
+            ranges = [self._all]
+        namespaces = self._all.namespaces() if query.namespace is None else [query.namespace]
+        return chain.from_iterable(
+            _merged([keys.span(namespace, query.prefix, after) for keys in ranges if namespace in keys])
+            for namespace in namespaces
+        )
+
+    def uses_plugin(self, plugin_id: str, namespace: str | None = None) -> bool:
+        """Whether any volume (of that namespace) names this plugin."""
+        keys = self._by_plugin.named(plugin_id)
+        return keys is not None and (namespace is None or namespace in keys)
+
+    def claimed_by(self, allocation_id: str) -> Collection[Key]:
+        return self._by_allocation.get(allocation_id, ())
+
+    def claimed_on(self, node_id: str) -> list[Key]:
+        return list(self._by_node.named(node_id) or ())
+
+    def nodes(self) -> Iterator[str]:
+        """The IDs of the nodes with any claim, in order."""
+        return self._by_node.names()
+
+
+def _merged(spans: list[Iterator[Key]]) -> Iterator[Key]:
+    """The keys of all spans in order, each once: a volume claimed on several nodes is in several."""
+    if len(spans) == 1:
+        return spans[0]
+    return (key for key, _ in groupby(heapq.merge(*spans)))

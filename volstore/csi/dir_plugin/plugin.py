@@ -1,0 +1,257 @@
+"""The plugin's CSI calls. All are idempotent, also after a crash."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from volstore.csi.dir_plugin import volumes
+from volstore.csi.dir_plugin.capabilities import Capability, Unsupported, capability_of
+from volstore.csi.dir_plugin.serving import Answer, Refusal
+from volstore.csi.dir_plugin.volumes import Volumes, is_block, kind_of
+from volstore.linux import mountinfo, syscalls
+
+NAME = "dir.csi.volstore"
+TOPOLOGY_KEY = f"{NAME}/node"
+_AFTER = "after:"
+"""A page's token is this and the last ID, so it stays valid while volumes come and go."""
+_CONFIRMED = ("volume_capabilities", "volume_context", "parameters")
+
+
+class DirPlugin:
+    """Serves the volumes below `root` on the node `node_id`.
+
+    `shared`: the directory is the same on all nodes (a network file system), so that volumes aren't bound to this one.
+    """
+
+    def __init__(self, root: Path, node_id: str, *, shared: bool = False) -> None:
+        self.volumes = Volumes(root)
+        self.node_id = node_id
+        self.shared = shared
+        self.stages = True
+        """Whether callers must stage a volume first."""
+        self._attaching = asyncio.Lock()
+        """Held while loop devices change: two calls at once would attach a file twice."""
+
+    def answers(self) -> dict[str, Answer]:
+        """The served calls by name."""
+        return {
+            "GetPluginInfo": self.get_plugin_info,
+            "GetPluginCapabilities": self.get_plugin_capabilities,
+            "Probe": self.probe,
+            "ControllerGetCapabilities": self.controller_get_capabilities,
+            "CreateVolume": self.create_volume,
+            "DeleteVolume": self.delete_volume,
+            "ValidateVolumeCapabilities": self.validate_volume_capabilities,
+            "ListVolumes": self.list_volumes,
+            "NodeGetCapabilities": self.node_get_capabilities,
+            "NodeGetInfo": self.node_get_info,
+            "NodeStageVolume": self.node_stage_volume,
+            "NodeUnstageVolume": self.node_unstage_volume,
+            "NodePublishVolume": self.node_publish_volume,
+            "NodeUnpublishVolume": self.node_unpublish_volume,
+        }
+
+    async def get_plugin_info(self, request: dict[str, Any]) -> dict[str, Any]:
+        from importlib.metadata import version  # imported here, as it takes half as long as all other imports
+
+        return {"name": NAME, "vendor_version": version("volstore")}
+
+    async def get_plugin_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
+        services = ["CONTROLLER_SERVICE"] + ([] if self.shared else ["VOLUME_ACCESSIBILITY_CONSTRAINTS"])
+        return {"capabilities": [{"service": {"type": service}} for service in services]}
+
+    async def probe(self, request: dict[str, Any]) -> dict[str, Any]:
+        return {"ready": {"value": True}}
+
+    async def controller_get_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
+        return _rpcs("CREATE_DELETE_VOLUME", "LIST_VOLUMES")
+
+    async def node_get_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
+        return _rpcs("STAGE_UNSTAGE_VOLUME")
+
+    async def node_get_info(self, request: dict[str, Any]) -> dict[str, Any]:
+        return {"node_id": self.node_id, **({} if self.shared else {"accessible_topology": self._topology()})}
+
+    def _topology(self) -> dict[str, Any]:
+        return {"segments": {TOPOLOGY_KEY: self.node_id}}
+
+    def _described(self, volume_id: str, size: int) -> dict[str, Any]:
+        reach = {} if self.shared else {"accessible_topology": [self._topology()]}
+        return {"volume": {"volume_id": volume_id, "capacity_bytes": size, **reach}}
+
+    async def create_volume(self, request: dict[str, Any]) -> dict[str, Any]:
+        name = _required(request, "name")
+        kinds = {capability.block for capability in _capabilities(request)}
+        if len(kinds) > 1:
+            raise Refusal("INVALID_ARGUMENT", "a volume is a block device or a file system, not both")
+        if "volume_content_source" in request:
+            raise Refusal("INVALID_ARGUMENT", "a volume can't be made from another one here")
+        if request.get("mutable_parameters"):
+            raise Refusal("INVALID_ARGUMENT", "there are no mutable_parameters here")
+        wanted = request.get("capacity_range", {})
+        least, most = wanted.get("required_bytes", 0), wanted.get("limit_bytes", 0)
+        if min(least, most) < 0:
+            raise Refusal("INVALID_ARGUMENT", "capacity_range is negative")
+        if 0 < most < least:
+            raise Refusal("OUT_OF_RANGE", "limit_bytes is less than required_bytes")
+        requisite = request.get("accessibility_requirements", {}).get("requisite")
+        if requisite and not self.shared and self.node_id not in map(_node_of, requisite):
+            raise Refusal("RESOURCE_EXHAUSTED", f"volumes are made on {self.node_id} only, which isn't requisite")
+        return self._described(*self.volumes.create(name, block=kinds.pop(), least=least, most=most))
+
+    async def delete_volume(self, request: dict[str, Any]) -> dict[str, Any]:
+        async with self._attaching:
+            self.volumes.delete(_volume_id(request))
+        return {}
+
+    async def validate_volume_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
+        volume_id = _volume_id(request)
+        try:
+            for capability in _capabilities(request):
+                self._fitting(volume_id, capability)
+        except Unsupported as refusal:
+            self.volumes.find(volume_id)
+            return {"message": refusal.text}
+        return {"confirmed": {name: request[name] for name in _CONFIRMED if name in request}}
+
+    async def list_volumes(self, request: dict[str, Any]) -> dict[str, Any]:
+        most, token = request.get("max_entries", 0), request.get("starting_token") or _AFTER
+        if most < 0:
+            raise Refusal("INVALID_ARGUMENT", "max_entries is negative")
+        if not token.startswith(_AFTER):
+            raise Refusal("ABORTED", "starting_token is none of this plugin: begin again without one")
+        left = [(id, size) for id, size in self.volumes.all() if id > token.removeprefix(_AFTER)]
+        page = left[: most or None]
+        more = {"next_token": _AFTER + page[-1][0]} if len(page) < len(left) else {}
+        return {"entries": [self._described(*one) for one in page], **more}
+
+    async def node_stage_volume(self, request: dict[str, Any]) -> dict[str, Any]:
+        volume_id = _volume_id(request)
+        _path(request, "staging_target_path")
+        capability = capability_of(request.get("volume_capability"))
+        async with self._attaching:
+            path = self._fitting(volume_id, capability)
+            if is_block(path):
+                await volumes.attach(path, read_only="ro" in capability.flags)
+        return {}
+
+    async def node_unstage_volume(self, request: dict[str, Any]) -> dict[str, Any]:
+        volume_id = _volume_id(request)
+        _path(request, "staging_target_path")
+        path = self.volumes.find(volume_id)
+        if is_block(path):
+            async with self._attaching:
+                devices = volumes.devices_of(path)
+                table = mountinfo.read()
+                names = {f"/{device.removeprefix('/dev/')}" for device in devices}
+                if any(mount.fs_type == "devtmpfs" and mount.root in names for mount in table):
+                    raise Refusal("FAILED_PRECONDITION", f"{path.name} is still published")
+                await volumes.detach(path)
+        return {}
+
+    async def node_publish_volume(self, request: dict[str, Any]) -> dict[str, Any]:
+        volume_id, target = _volume_id(request), _path(request, "target_path")
+        capability = capability_of(request.get("volume_capability"), read_only=request.get("readonly", False))
+        path = self._fitting(volume_id, capability)
+        if self.stages and not request.get("staging_target_path"):
+            raise Refusal("FAILED_PRECONDITION", "staging_target_path is missing")
+        if not is_block(path):
+            _show(path, target, capability)
+            return {}
+        async with self._attaching:
+            if not volumes.devices_of(path):
+                raise Refusal("FAILED_PRECONDITION", f"{path.name} must be staged first")
+            _show(Path(await volumes.attach(path, read_only="ro" in capability.flags)), target, capability)
+        return {}
+
+    async def node_unpublish_volume(self, request: dict[str, Any]) -> dict[str, Any]:
+        _volume_id(request)
+        _hide(_path(request, "target_path"))
+        return {}
+
+    def _fitting(self, volume_id: str, capability: Capability) -> Path:
+        """The volume of a request. It must be of the requested kind."""
+        path = self.volumes.find(volume_id)
+        if capability.block != is_block(path):
+            raise Unsupported(f"{path.name} is a {kind_of(path)}")
+        return path
+
+
+def _show(source: Path, target: Path, capability: Capability) -> None:
+    table = mountinfo.read()
+    holder = next(found[-1] for above in (source, *source.parents) if (found := table.at(str(above))))
+    options = capability.options(holder.options)
+    if found := table.at(str(target)):
+        if not target.samefile(source):
+            raise Refusal("ALREADY_EXISTS", f"something else is mounted at {target}")
+        if found[-1].options - {"rw"} != options:
+            raise Refusal("ALREADY_EXISTS", f"{target} is mounted with {','.join(sorted(found[-1].options))}")
+        return
+    _make_point(target, block=capability.block)
+    if options == holder.options - {"rw"}:
+        syscalls.bind(str(source), str(target))
+        return
+    # A mount reaches other namespaces with the options that it is made with, so a first one gets them elsewhere.
+    folder = Path(tempfile.mkdtemp(prefix="volstore-bind-")).resolve()
+    first = folder / "volume"
+    try:
+        _make_point(first, block=capability.block)
+        syscalls.bind(str(source), str(first))
+        syscalls.set_options(str(first), options)
+        syscalls.bind(str(first), str(target))
+    finally:
+        _hide(first)
+        folder.rmdir()
+
+
+def _make_point(point: Path, *, block: bool) -> None:
+    if block:
+        os.close(os.open(point, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600))
+    else:
+        point.mkdir(mode=0o755, exist_ok=True)
+
+
+def _hide(target: Path) -> None:
+    while mountinfo.read().at(str(target)):
+        syscalls.unmount(str(target))
+    if target.is_dir():
+        target.rmdir()
+    else:
+        target.unlink(missing_ok=True)
+
+
+def _rpcs(*names: str) -> dict[str, Any]:
+    return {"capabilities": [{"rpc": {"type": name}} for name in names]}
+
+
+def _capabilities(request: dict[str, Any]) -> list[Capability]:
+    if not request.get("volume_capabilities"):
+        raise Refusal("INVALID_ARGUMENT", "volume_capabilities is empty")
+    return [capability_of(stated) for stated in request["volume_capabilities"]]
+
+
+def _node_of(topology: dict[str, Any]) -> str | None:
+    """The keys of a topology ignore case."""
+    return next((value for key, value in topology.get("segments", {}).items() if key.lower() == TOPOLOGY_KEY), None)
+
+
+def _path(request: dict[str, Any], name: str) -> Path:
+    """As mountinfo names it. The path itself isn't looked at: its file system may be dead."""
+    path = Path(_required(request, name))
+    if not path.is_absolute() or "\0" in str(path):
+        raise Refusal("INVALID_ARGUMENT", f"{name} is no absolute path")
+    return path.parent.resolve() / path.name
+
+
+def _volume_id(request: dict[str, Any]) -> str:
+    return _required(request, "volume_id")
+
+
+def _required(request: dict[str, Any], name: str) -> str:
+    if not request.get(name):
+        raise Refusal("INVALID_ARGUMENT", f"{name} is missing")
+    return str(request[name])

@@ -1,0 +1,390 @@
+"""All checks of a drill's record: one for each promise and each objective. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from heapq import heappop, heappush
+
+from volstore.drill.checks.final_state import Final, Held
+from volstore.drill.checks.history import Effect, Write, failed, line, lines, writes
+from volstore.drill.checks.linearizability import Operation, TooManyStates
+from volstore.drill.checks.shrinking import Known, explained, shrink
+from volstore.drill.record import Absence, Check, Kind, Outage, Outcome, Request
+from volstore.drill.scenario import Objective
+
+# Checks the order of requests by X-Nomad-Index, over all volumes: the state never goes back in time. Pure.
+
+
+STALE_SLACK = 4.0
+"""Seconds by which the claimed age of a stale read may be too low.
+
+It counts from the arrival of the leader's message. That message may have been in flight until the connection was given
+up, and its sender may have been a leader that didn't know yet that it was deposed.
+"""
+_LINEARIZABLE = (Kind.READ_DEFAULT, Kind.READ_CONSISTENT)
+
+
+@dataclass(frozen=True, slots=True)
+class _Seen:
+    """The state was at `index` at some time between `start` and `end`. `moved`: this request brought it there."""
+
+    start: float
+    end: float
+    index: int
+    moved: bool
+    request: Request
+
+
+def _seen(asked: Sequence[Write], requests: Iterable[Request]) -> list[_Seen]:
+    found = [
+        _Seen(write.start, write.end, write.index, True, write.requests[0])
+        for write in asked
+        if write.effect is Effect.DONE and write.end is not None and write.index is not None
+    ]
+    found += [
+        _Seen(request.start, request.end, request.index, False, request)
+        for request in requests
+        if request.kind in _LINEARIZABLE and request.outcome is Outcome.DONE and request.index is not None
+    ]
+    return sorted(found, key=lambda one: one.start)
+
+
+class _Floor:
+    """The highest index seen by requests that had ended before an instant. Successive instants must not decrease."""
+
+    def __init__(self, seen: Sequence[_Seen]) -> None:
+        self._by_end = sorted(seen, key=lambda one: one.end)
+        self._next = 0
+        self._highest: _Seen | None = None
+
+    def at(self, instant: float) -> _Seen | None:
+        while self._next < len(self._by_end) and self._by_end[self._next].end < instant:
+            one = self._by_end[self._next]
+            if self._highest is None or one.index > self._highest.index:
+                self._highest = one
+            self._next += 1
+        return self._highest
+
+
+def in_order(asked: Sequence[Write], requests: Sequence[Request]) -> Check:
+    """A request that begins after another has ended sees its effect: a write has a higher index, a read no lower
+    one."""
+    name = "Later requests see no earlier state"
+    seen = _seen(asked, requests)
+    floor = _Floor(seen)
+    for one in seen:
+        before = floor.at(one.start)
+        if before is not None and (one.index < before.index or (one.moved and one.index == before.index)):
+            detail = f"index {one.index} came after index {before.index} had been answered"
+            return Check(name, False, detail, lines([before.request, one.request]))
+    return Check(name, True, f"the indexes of {len(seen)} writes and linearizable reads follow their times")
+
+
+def as_fresh_as_claimed(asked: Sequence[Write], requests: Sequence[Request], absences: Sequence[Absence]) -> Check:
+    """A stale read shows everything that was answered before its claimed age. On one node reads never go back, except
+    after a restart."""
+    name = "Stale reads are no older than they say, and never go back"
+    stale = sorted(
+        (r for r in requests if r.kind is Kind.READ_STALE and r.outcome is Outcome.DONE and r.index is not None),
+        key=lambda request: request.start - (request.staleness or 0.0),
+    )
+    floor, claims = _Floor(_seen(asked, requests)), 0
+    for request in stale:
+        if request.staleness is None or request.index is None:
+            continue
+        claims += 1
+        before = floor.at(request.start - request.staleness - STALE_SLACK)
+        if before is not None and request.index < before.index:
+            detail = (
+                f"a stale read claims to be {request.staleness:.3f} s old at most, and lacks index {before.index}, "
+                f"answered {request.start - before.end:.3f} s before it began"
+            )
+            return Check(name, False, detail, lines([before.request, request]))
+    for earlier, later in _back(requests, absences):
+        detail = f"{later.node} showed index {earlier.index} first, then index {later.index}"
+        return Check(name, False, detail, [line(earlier), line(later)])
+    return Check(name, True, f"{len(stale)} stale reads, {claims} of them with a claim that could be judged")
+
+
+def _back(requests: Sequence[Request], absences: Sequence[Absence]) -> Iterator[tuple[Request, Request]]:
+    """Pairs of reads of one node where the second began after the first had ended, and has a lower index."""
+    for node in {request.node for request in requests}:
+        restarts = sorted((one.start, one.end) for one in absences if one.node == node and one.restarts)
+        reads = sorted(
+            (r for r in requests if r.node == node and not r.kind.writes and r.outcome is Outcome.DONE and r.index),
+            key=lambda request: request.start,
+        )
+        ended: list[tuple[float, int, Request]] = []
+        highest: Request | None = None
+        for read in reads:
+            while restarts and restarts[0][0] <= read.end:
+                if read.start <= restarts[0][1]:
+                    break
+                restarts.pop(0)
+                ended, highest = [], None
+            if restarts and restarts[0][0] <= read.end:
+                continue
+            while ended and ended[0][0] < read.start:
+                one = heappop(ended)[2]
+                if highest is None or (one.index or 0) > (highest.index or 0):
+                    highest = one
+            if highest is not None and (read.index or 0) < (highest.index or 0):
+                yield highest, read
+            heappush(ended, (read.end, read.number, read))
+
+
+# Checks each volume: no acknowledged write is lost, each took effect once, and the history is linearizable. Pure.
+
+
+_SHOWN = 20
+_CLASHES = (400, 404, 409)
+"""Statuses with which the state machine refuses a command."""
+
+
+def kept(asked: Sequence[Write], finals: Sequence[Final]) -> Check:
+    """On every node each volume is as its last acknowledged write, or a later write without an answer, left it."""
+    name = "No acknowledged write is lost"
+    acknowledged = sum(write.effect is Effect.DONE for write in asked)
+    lost: list[tuple[Write, str]] = []
+    volumes = _by_volume(asked)
+    for node in finals:
+        if node.error:
+            return Check(name, False, f"{node.node} could not be read at the end: {node.error}")
+        for volume, of_volume in volumes.items():
+            last = max((w for w in of_volume if w.effect is Effect.DONE), key=_index, default=None)
+            held = node.volumes.get(volume)
+            if last is not None and not _explains(last, of_volume, held):
+                lost.append((last, _holds(node, volume)))
+    if not lost:
+        return Check(name, True, f"{acknowledged} acknowledged writes looked for on {len(finals)} nodes")
+    shown = [text for write, held in lost[: _SHOWN // 2] for text in (line(_answered(write)), held)]
+    detail = (
+        f"{len({write.volume for write, _ in lost})} of {len(volumes)} volumes are not as acknowledged writes left them"
+    )
+    return Check(name, False, detail, shown)
+
+
+def _explains(last: Write, of_volume: Sequence[Write], held: Held | None) -> bool:
+    """Whether `held` is possible if `last` is the acknowledged write with the highest index."""
+    if held is None:
+        return last.value is None or any(w.effect is Effect.UNKNOWN and w.value is None for w in of_volume)
+    if last.value == held.value:
+        return True
+    writers = (write for write in of_volume if write.value == held.value)
+    return any(write.effect is Effect.UNKNOWN for write in writers) and held.index > _index(last)
+
+
+def once(asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]) -> Check:
+    """No write took effect twice, no refused write took effect, and every value was written by somebody."""
+    name = "Every write takes effect once, or not at all where it was refused"
+    for detail, history in _strange(asked, requests, finals):
+        return Check(name, False, detail, history)
+    repeated = sum(len(write.requests) > 1 for write in asked)
+    refused = sum(write.effect is Effect.NONE for write in asked)
+    return Check(
+        name, True, f"{len(asked)} writes, {repeated} of them repeated under their key, {refused} refused on all tries"
+    )
+
+
+def _strange(
+    asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]
+) -> Iterator[tuple[str, list[str]]]:
+    at: dict[int, Write] = {}
+    for write in asked:
+        done = [request for request in write.requests if request.outcome is Outcome.DONE]
+        if len({request.index for request in done}) > 1:
+            yield "a repeat under the same Idempotency-Key was carried out as another write", lines(done)
+        again = [r for r in write.requests if r.status in _CLASHES and done and r.start >= done[0].end]
+        if again:
+            yield "a repeat of an acknowledged write was executed again", lines([done[0], again[0]])
+        if write.effect is Effect.DONE and write.index is not None:
+            if write.index in at:
+                other = at[write.index]
+                yield f"two writes were answered index {write.index}", lines([_answered(other), _answered(write)])
+            at[write.index] = write
+    writers = {write.value: write for write in asked if write.value is not None}
+    for request in requests:
+        if not request.kind.writes and request.outcome is Outcome.DONE and request.value is not None:
+            detail = _impossible(request.value, request.volume, writers)
+            if detail:
+                yield detail, lines([*_requests_of(writers.get(request.value)), request])
+    for node in finals:
+        for volume, held in node.volumes.items():
+            writer = writers.get(held.value)
+            detail = _impossible(held.value, volume, writers)
+            if not detail and writer is not None and writer.effect is Effect.DONE and held.index != writer.index:
+                detail = (
+                    f"the write of {held.value} was answered index {writer.index}, and took effect at {held.index} too"
+                )
+            if detail:
+                yield detail, [*lines(_requests_of(writer)), _holds(node, volume)]
+
+
+def _impossible(value: str, volume: str, writers: dict[str, Write]) -> str:
+    """Why `volume` can't have had `value`; "" if it may have had it."""
+    writer = writers.get(value)
+    if writer is None or writer.volume != volume:
+        return f"{volume} shows {value}, which nobody wrote there"
+    return f"{volume} shows {value}, whose write was refused" if writer.effect is Effect.NONE else ""
+
+
+def linearizable(asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]) -> Check:
+    """For each volume, some order of its operations within their times explains every answer."""
+    name = "Every volume's history is linearizable"
+    histories = operations_by_volume(asked, requests, finals)
+    undecided = []
+    for volume, history in histories.items():
+        try:
+            if explained(history):
+                continue
+        except TooManyStates as error:
+            undecided.append(f"{volume}: {error}")
+            continue
+        rest = shrink(history)
+        detail = f"no order explains the answers about {volume}; {len(rest)} of its {len(history)} operations show it"
+        return Check(name, False, detail, rest)
+    if undecided:
+        return Check(name, False, f"{len(undecided)} of {len(histories)} histories could not be decided", undecided)
+    operations = sum(len(history) for history in histories.values())
+    return Check(name, True, f"{operations} operations on {len(histories)} volumes")
+
+
+def operations_by_volume(
+    asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]
+) -> dict[str, list[Known[str]]]:
+    """The history of each volume; the final state of each node counts as a read at the end."""
+    found: dict[str, list[Known[str]]] = defaultdict(list)
+    end = 0.0
+    for write in asked:
+        operation = _operation(write)
+        if operation is not None:
+            found[write.volume].append(Known(operation, line(_answered(write))))
+    for request in requests:
+        end = max(end, request.end)
+        if request.kind in (Kind.READ_DEFAULT, Kind.READ_CONSISTENT) and request.outcome is Outcome.DONE:
+            operation = Operation(request.start, request.end, ("read",), request.value)
+            found[request.volume].append(Known(operation, line(request)))
+    for node in finals:
+        for volume, history in found.items():
+            if not node.error:
+                held = node.volumes.get(volume)
+                operation = Operation(end + 1, end + 2, ("read",), held.value if held else None)
+                history.append(Known(operation, _holds(node, volume)))
+    return found
+
+
+def _operation(write: Write) -> Operation | None:
+    if write.effect is Effect.NONE:
+        return None
+    if write.kind is Kind.REGISTER:
+        return Operation(write.start, write.end, ("write", write.value), True if write.end is not None else None)
+    output = None if write.end is None else write.effect is Effect.DONE
+    return Operation(write.start, write.end, ("delete",), output)
+
+
+def _by_volume(asked: Iterable[Write]) -> dict[str, list[Write]]:
+    found: dict[str, list[Write]] = defaultdict(list)
+    for write in asked:
+        found[write.volume].append(write)
+    return found
+
+
+def _index(write: Write) -> int:
+    return write.index if write.index is not None else 0
+
+
+def _answered(write: Write) -> Request:
+    """The request that shows a write's outcome best: the first that was answered, otherwise the last."""
+    return next((request for request in write.requests if request.end == write.end), write.requests[-1])
+
+
+def _requests_of(write: Write | None) -> Sequence[Request]:
+    return write.requests if write is not None else ()
+
+
+def _holds(node: Final, volume: str) -> str:
+    held = node.volumes.get(volume)
+    what = f"holds {volume}: {held.value}, ModifyIndex {held.index}" if held else f"does not hold {volume}"
+    return f"at the end {node.node} {what}"
+
+
+# All checks of a drill's record: one for each promise and each objective. Pure.
+
+
+SHOWN = 12
+"""The most requests that a check shows."""
+
+
+def judge(
+    requests: Sequence[Request],
+    finals: Sequence[Final],
+    outages: Sequence[Outage],
+    objective: Objective,
+    absences: Sequence[Absence],
+) -> list[Check]:
+    """One check for each promise, then one for each objective.
+
+    `requests` are all requests of a drill whose load has ended, `finals` the final state of every node, `absences` the
+    times in which the drill had broken a node on purpose.
+    """
+    asked = writes(requests)
+    return [
+        _something_done(requests),
+        kept(asked, finals),
+        once(asked, requests, finals),
+        linearizable(asked, requests, finals),
+        in_order(asked, requests),
+        as_fresh_as_claimed(asked, requests, absences),
+        _same_state(finals),
+        _outage("writes", outages, objective.write_outage, objective.why),
+        _outage("reads", outages, objective.read_outage, objective.why),
+        _failed(requests, absences, objective),
+    ]
+
+
+def _something_done(requests: Sequence[Request]) -> Check:
+    """Check that writes and reads were done: a drill without load proves nothing."""
+    done = [request.kind for request in requests if request.outcome is Outcome.DONE]
+    counts = ", ".join(f"{done.count(kind)} {kind.value}" for kind in Kind)
+    passed = Kind.REGISTER in done and any(not kind.writes for kind in done)
+    why = "" if passed else "; without successful writes and reads nothing is proven"
+    return Check("There was a load", passed, f"{len(done)} of {len(requests)} requests done: {counts}{why}")
+
+
+def _same_state(finals: Sequence[Final]) -> Check:
+    name = "All nodes hold the same state"
+    unasked = [f"{final.node}: {final.error}" for final in finals if final.error]
+    if unasked:
+        return Check(name, False, "not every node answered", unasked)
+    shown = [f"{final.node} at index {final.index}: {final.digest}" for final in finals]
+    if len({final.index for final in finals}) != 1:
+        return Check(name, False, "the nodes did not reach the same index: one lags, or is still cut off", shown)
+    if len({final.digest for final in finals}) != 1:
+        return Check(name, False, f"the digests at index {finals[0].index} differ", shown)
+    return Check(name, True, f"digest {finals[0].digest} at index {finals[0].index} on {len(finals)} nodes")
+
+
+def _outage(what: str, outages: Sequence[Outage], most: float | None, why: str) -> Check:
+    """Check the longest outage against the objective. If it is missed, show the reason for the objective."""
+    longest = max((one for one in outages if one.what == what), key=lambda one: one.seconds, default=None)
+    felt = "no fault was measured"
+    if longest is not None:
+        where = f"at {longest.node}" if longest.node else "on all nodes"
+        felt = f"{longest.seconds:.3f} s {where} from {longest.start:.3f} s on, after {longest.fault}"
+    if most is None:
+        return Check(f"Outage of {what}", True, f"{felt}; not judged here: {why}")
+    passed = longest is not None and longest.seconds <= most
+    return Check(f"Outage of {what} at most {most:g} s", passed, felt if passed else f"{felt}: {why}")
+
+
+def _failed(requests: Sequence[Request], absences: Sequence[Absence], objective: Objective) -> Check:
+    found, most = failed(requests, absences), objective.failed_requests
+    of = f"{len(found)} of {len(requests)} requests failed on nodes that should have answered"
+    history = lines(found)[:SHOWN]
+    if most is None:
+        return Check("Failed requests", True, f"{of}; not judged here: {objective.why}", history)
+    name = f"At most {most} failed requests" if most else "No failed request"
+    passed = len(found) <= most
+    return Check(name, passed, of if passed else f"{of}: {objective.why}", history)

@@ -1,0 +1,210 @@
+"""Faults that need an operator's commands: a lost disk, an old disk, a new address, a backup under load."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import sys
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from volstore.drill.exchange import Exchange
+from volstore.drill.targets.local_server import LocalNode
+from volstore.drill.targets.target import Access, Fault, TargetError, TargetNode
+
+_NOTICED_WITHIN = 60.0
+_LOOK_EVERY = 0.05
+_WITHIN = 2.0
+
+
+class Operator:
+    """Runs `volstore` commands as an operator does. `environment` has the variables for the cluster."""
+
+    def __init__(self, environment: Callable[[], Mapping[str, str]]) -> None:
+        self.environment = environment
+
+    async def run(self, at: TargetNode, *words: str) -> str:
+        """Run a command and return its output. Raises TargetError if it fails."""
+        inherited = {name: text for name, text in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_"))}
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-m", "volstore", *words),
+            env=inherited | {"VOLSTORE_ADDR": at.url} | dict(self.environment()),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+            start_new_session=True,
+        )
+        try:
+            output, _ = await process.communicate()
+        finally:
+            if process.returncode is None:
+                process.kill()
+        text = output.decode(errors="replace").strip()
+        if process.returncode != 0:
+            raise TargetError(f"volstore {' '.join(words)} failed: {text}")
+        return text
+
+
+class Replace:
+    """Kills a node and wipes its disk. Healing replaces it with an empty node of its name, as in deploy/README.md."""
+
+    def __init__(self, nodes: Mapping[str, LocalNode], operator: Operator) -> None:
+        self._nodes = nodes
+        self._operator = operator
+
+    def cannot(self, fault: Fault) -> str | None:
+        return None
+
+    def plan(self, fault: Fault) -> list[str]:
+        return [
+            line
+            for name in fault.nodes
+            for line in (
+                f"kill -KILL (process of {name}); rm -r (its data); later:",
+                f"volstore agent --name {name} --join (the other members)",
+                f"volstore operator replace {name} {name}",
+            )
+        ]
+
+    async def do(self, fault: Fault) -> None:
+        for name in fault.nodes:
+            await self._nodes[name].kill()
+            self._nodes[name].wipe()
+
+    async def heal(self, fault: Fault) -> None:
+        for name in fault.nodes:
+            await self._replace(self._nodes[name])
+
+    async def _replace(self, node: LocalNode) -> None:
+        if node.runs:
+            return
+        others = [other.node for other in self._nodes.values() if other is not node and other.runs]
+        if not others:
+            raise TargetError(f"{node.name} can't be replaced while no other node runs")
+        await node.start([other.url.partition("//")[2] for other in others], self._operator.environment())
+        await self._operator.run(others[0], "operator", "replace", node.name, node.name, "--timeout", "60")
+
+
+class DiskWentBack(Replace):
+    """Makes a node continue with data from `age` seconds before, like a restored snapshot of a machine. The node must
+    report it, unless a new leader accepts it meanwhile and sends the missing entries. Healing replaces the node.
+    """
+
+    def __init__(self, nodes: Mapping[str, LocalNode], operator: Operator, access: Callable[[], Access]) -> None:
+        super().__init__(nodes, operator)
+        self._access = access
+        self._old: set[str] = set()
+        """The nodes whose disks went back and weren't replaced yet."""
+
+    def plan(self, fault: Fault) -> list[str]:
+        copied = [
+            f"cp -r (the data of {name}) (a copy); {fault.age:g} s later: kill -KILL, put the copy back, start"
+            for name in fault.nodes
+        ]
+        return [*copied, *super().plan(fault)]
+
+    async def do(self, fault: Fault) -> None:
+        for name in fault.nodes:
+            node = self._nodes[name]
+            copy = node.folder / "before"  # not on its own disk, which may be small
+            node.pause()  # so that the copy is of one moment
+            try:
+                await asyncio.to_thread(shutil.copytree, node.data, copy)
+            finally:
+                node.resume()
+            await asyncio.sleep(fault.age)
+            self._old.add(name)
+            await node.kill()
+            node.wipe()
+            await asyncio.to_thread(shutil.move, copy, node.data)
+            await node.start()
+            await self._noticed(node)
+
+    async def heal(self, fault: Fault) -> None:
+        for name in fault.nodes:
+            node = self._nodes[name]
+            if name in self._old:
+                await node.kill()
+                if node.data.exists():
+                    node.wipe()
+                self._old.remove(name)
+            await self._replace(node)
+
+    async def _noticed(self, node: LocalNode) -> None:
+        """Wait until the node reports the reason, or is ready. Raises TargetError."""
+        end = time.monotonic() + _NOTICED_WITHIN
+        exchange = Exchange(self._access())
+        try:
+            while True:
+                answer = await exchange.ask("GET", node.node.url, "/v1/agent/health/ready", within=_WITHIN)
+                if answer.status == 200 or "went back in time" in answer.text:
+                    return
+                if time.monotonic() > end:
+                    raise TargetError(
+                        f"{node.name} did not say within {_NOTICED_WITHIN:g} s that its disk went back: {answer.text}"
+                    )
+                await asyncio.sleep(_LOOK_EVERY)
+        finally:
+            await exchange.close()
+
+
+class AddressChange:
+    """Restarts a node with its disk at another raft address, and tells the others the address."""
+
+    def __init__(self, nodes: Mapping[str, LocalNode], operator: Operator, free_port: Callable[[], int]) -> None:
+        self._nodes = nodes
+        self._operator = operator
+        self._free_port = free_port
+
+    def cannot(self, fault: Fault) -> str | None:
+        return None
+
+    def plan(self, fault: Fault) -> list[str]:
+        return [
+            line
+            for name in fault.nodes
+            for line in (
+                f"kill -TERM (process of {name}), wait for its end, start it at another address",
+                f"volstore operator move-peer {name} (its new address)",
+            )
+        ]
+
+    async def do(self, fault: Fault) -> None:
+        for name in fault.nodes:
+            node = self._nodes[name]
+            host, _, _ = str(node.settings["raft_addr"]).rpartition(":")
+            address = f"{host}:{self._free_port()}"
+            await node.stop()
+            node.settings = {**node.settings, "raft_addr": address, "raft_advertise": address}
+            await node.start()
+            asked = next((other for other in self._nodes.values() if other is not node and other.runs), node)
+            await self._operator.run(asked.node, "operator", "move-peer", name, address)
+
+    async def heal(self, fault: Fault) -> None:
+        for name in fault.nodes:
+            await self._nodes[name].start()
+
+
+class Backup:
+    """Saves a backup from one node under load, and inspects it."""
+
+    def __init__(self, nodes: Mapping[str, LocalNode], operator: Operator, file: Path) -> None:
+        self._nodes = nodes
+        self._operator = operator
+        self._file = file
+
+    def cannot(self, fault: Fault) -> str | None:
+        return None
+
+    def plan(self, fault: Fault) -> list[str]:
+        return [f"volstore operator snapshot save (a file), at {name}; then inspect it" for name in fault.nodes]
+
+    async def do(self, fault: Fault) -> None:
+        for name in fault.nodes:
+            await self._operator.run(self._nodes[name].node, "operator", "snapshot", "save", str(self._file))
+            await self._operator.run(self._nodes[name].node, "operator", "snapshot", "inspect", str(self._file))
+
+    async def heal(self, fault: Fault) -> None:
+        self._file.unlink(missing_ok=True)

@@ -1,0 +1,1 @@
+"""The clusters that a drill breaks: a throw-away one, or an existing one."""

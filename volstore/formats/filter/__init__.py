@@ -1,0 +1,7 @@
+"""Nomad's filter expressions (go-bexpr): parses them, and compiles them to tests of rows. Pure."""
+
+from volstore.formats.filter.compiler import Predicate, compile_filter
+from volstore.formats.filter.parser import parse
+from volstore.formats.filter.tree import EvaluationError, FilterError, SyntaxFault
+
+__all__ = ["EvaluationError", "FilterError", "Predicate", "SyntaxFault", "compile_filter", "parse"]

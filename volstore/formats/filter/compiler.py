@@ -1,0 +1,492 @@
+"""Compiles a syntax tree, given the shape of rows, to a test of rows. Lookups that don't depend on the row are done
+once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from operator import eq
+from typing import Any, NamedTuple
+
+import re2
+
+from volstore.formats.filter.literals import COERCIONS, Unconvertible, quote
+from volstore.formats.filter.parser import parse
+from volstore.formats.filter.schema import (
+    DYNAMIC,
+    INT,
+    STRING,
+    Dynamic,
+    Found,
+    Getter,
+    Missing,
+    Nullable,
+    Record,
+    Scalar,
+    Sequence,
+    Shape,
+    Table,
+    Variable,
+    direct,
+    pointer,
+    settled,
+    walk,
+)
+from volstore.formats.filter.tree import (
+    And,
+    Collection,
+    EvaluationError,
+    Expression,
+    Match,
+    Not,
+    Operator,
+    Or,
+    SyntaxFault,
+)
+
+# Regular expressions as in Go's regexp: RE2's. Their time is at most that of the pattern's size times the text's.
+
+
+MOST_MEMORY = 128 * 1024
+"""The most bytes of a compiled pattern: 3 ms of work."""
+MOST_PATTERNS = 8
+"""The most patterns of one request."""
+_STEP = 100
+
+_GO_TEXTS = (
+    ("missing ): ", "missing closing ): `{}`"),
+    ("missing ]: ", "missing closing ]: `{}`"),
+    ("unexpected ): ", "unexpected ): `{}`"),
+    ("no argument for repetition operator: ", "missing argument to repetition operator: `{}`"),
+    ("bad repetition operator: ", "invalid nested repetition operator: `{}`"),
+    ("invalid repetition size: ", "invalid repeat count: `{}`"),
+    ("invalid escape sequence: ", "invalid escape sequence: `{}`"),
+    ("invalid character class range: ", "invalid character class range: `{}`"),
+    ("invalid perl operator: ", "invalid or unsupported Perl syntax: `{}`"),
+    ("invalid named capture group: ", "invalid named capture: `{}`"),
+    ("trailing \\", "trailing backslash at end of expression: ``"),
+)
+
+
+class BadPattern(ValueError):
+    """An invalid pattern. The message is go-bexpr's."""
+
+
+class Pattern(NamedTuple):
+    """`search` looks for it anywhere in UTF-8 text. `size`: its instructions. Each takes up to 20 ns for each byte."""
+
+    search: Callable[[bytes], bool]
+    size: int
+
+    def steps(self, text: bytes) -> int:
+        """The cost of a search, in steps of up to 2 us."""
+        return 1 + self.size * len(text) // _STEP
+
+
+def compile_pattern(pattern: str) -> Pattern:
+    """Raises BadPattern."""
+    options = re2.Options()
+    options.log_errors = False
+    options.max_mem = MOST_MEMORY
+    try:
+        compiled = re2.compile(pattern.encode(), options)
+    except re2.error as error:
+        raise BadPattern(
+            f"failed to compile regular expression {quote(pattern)}: error parsing regexp: {_go_text(error)}"
+        ) from None
+    match, anywhere = compiled._regexp.Match, re2._Anchor.UNANCHORED
+    # re2's own `search` makes a match object through a generator, which takes longer than the match itself.
+    return Pattern(lambda text: bool(match(anywhere, text, 0, len(text))[0][0] >= 0), compiled.programsize)
+
+
+def _go_text(error: re2.error) -> str:
+    reason = error.args[0]
+    text = reason.decode(errors="replace") if isinstance(reason, bytes) else str(reason)
+    for prefix, shown in _GO_TEXTS:
+        if text.startswith(prefix):
+            return shown.format(text[len(prefix) :])
+    return text
+
+
+# The comparison operators, by the value's type, with go-bexpr's errors for unsupported types.
+
+
+_NEGATED = {
+    Operator.NOT_EQUAL: Operator.EQUAL,
+    Operator.NOT_IN: Operator.IN,
+    Operator.NOT_EMPTY: Operator.EMPTY,
+    Operator.NOT_NIL: Operator.NIL,
+    Operator.NOT_MATCHES: Operator.MATCHES,
+}
+
+Test = Callable[[Any], bool]
+Take = Callable[[int], None]
+"""Counts steps of a row. Raises EvaluationError if they are too many."""
+_UNCOUNTED = 4000
+"""A pattern's size times the text's bytes, up to which its steps aren't worth counting: 80 us."""
+
+
+class Matcher:
+    """One comparison. It converts its value once for each type."""
+
+    def __init__(self, node: Match, take: Take) -> None:
+        self._take = take
+        self._raw = node.value
+        self._selector = str(node.selector)
+        self._operator = _NEGATED.get(node.operator, node.operator)
+        self._negated = node.operator in _NEGATED
+        self._tests: dict[Shape, Test] = {}
+
+    def prepared(self, shape: Shape) -> Test:
+        """The test of values of one shape, which is neither a pointer nor dynamic. Its outcome is the same each time,
+        even if that is an error.
+        """
+        test = self._tests.get(shape)
+        if test is None:
+            test = self._tests[shape] = self._negating(self._made(shape))
+        return test
+
+    def of(self, shape: Shape, value: Any) -> bool:
+        """Whether a value matches. Raises EvaluationError."""
+        if self._operator is Operator.NIL and isinstance(shape, Nullable):
+            return (value is None) is not self._negated
+        shape, value = settled(shape, value)
+        return self.prepared(shape)(value)
+
+    def _negating(self, test: Test) -> Test:
+        return (lambda value: not test(value)) if self._negated else test
+
+    def _made(self, shape: Shape) -> Test:
+        try:
+            match self._operator:
+                case Operator.EQUAL:
+                    return self._equal(shape)
+                case Operator.IN:
+                    return self._in(shape)
+                case Operator.EMPTY:
+                    if isinstance(shape, Sequence | Table) or shape == STRING:
+                        return lambda value: not value
+                    raise self._cannot("is-empty", shape)
+                case Operator.NIL:
+                    if isinstance(shape, Sequence | Table):
+                        return lambda value: not value
+                    if shape.kind == "invalid" or isinstance(shape, Record):
+                        return lambda value: value is None
+                    raise self._cannot("is-nil", shape)
+                case _:
+                    return self._matches(shape)
+        except EvaluationError as error:
+            return _failing(str(error))
+
+    def _cannot(self, operation: str, shape: Shape) -> EvaluationError:
+        return EvaluationError(
+            f"cannot perform {operation} operations on type {shape.kind} for selector: {quote(self._selector)}"
+        )
+
+    def _coerced(self, kind: str) -> Any:
+        try:
+            return COERCIONS[kind](self._raw)
+        except Unconvertible as error:
+            raise EvaluationError(f"error getting match value in expression: {error}") from error
+
+    def _equal(self, shape: Shape) -> Test:
+        if not isinstance(shape, Scalar) or shape.kind not in COERCIONS:
+            raise EvaluationError("unable to find suitable primitive comparison function for matching")
+        return partial(eq, self._coerced(shape.kind))
+
+    def _in(self, shape: Shape) -> Test:
+        raw = self._raw
+        match shape:
+            case Table():
+                return lambda value: bool(value) and raw in value
+            case Sequence():
+                return self._among(shape.item)
+            case Scalar() if shape == STRING:
+                return lambda value: raw in value
+            case Scalar() if shape.kind in COERCIONS:
+                self._coerced(shape.kind)
+        raise self._cannot("in/contains", shape)
+
+    def _among(self, item: Shape) -> Test:
+        while isinstance(item, Nullable):
+            item = item.target
+        if isinstance(item, Dynamic):
+            return self._among_any
+        if not isinstance(item, Scalar):
+            raise EvaluationError('unable to find suitable primitive comparison function for "in" comparison')
+        wanted = self._coerced(item.kind)
+        return lambda value: bool(value) and wanted in value
+
+    def _among_any(self, value: Any) -> bool:
+        """For elements of any type. Those to whose type the filter's value can't be converted are skipped."""
+        for element in value or ():
+            shape, _ = settled(Dynamic(), element)
+            if shape.kind not in COERCIONS:
+                raise EvaluationError(
+                    'unable to find suitable primitive comparison function for "in" comparison in interface slice: '
+                    f"{shape.kind}"
+                )
+            try:
+                if COERCIONS[shape.kind](self._raw) == element:
+                    return True
+            except Unconvertible:
+                continue
+        return False
+
+    def _matches(self, shape: Shape) -> Test:
+        if shape != STRING:
+            raise EvaluationError(f"value of type {shape.type_name} is not convertible to []byte")
+        try:
+            pattern = compile_pattern(self._raw)
+            search, size = pattern
+        except BadPattern as error:
+            raise EvaluationError(str(error)) from None
+        take = self._take
+
+        def found(value: str) -> bool:
+            text = value.encode(errors="surrogatepass")
+            if size * len(text) > _UNCOUNTED:
+                take(pattern.steps(text))
+            return search(text)
+
+        return found
+
+
+def _failing(text: str) -> Test:
+    def fails(value: Any) -> bool:
+        raise EvaluationError(text)
+
+    return fails
+
+
+# Compiles a syntax tree, given the shape of rows, to a test of rows. Lookups that don't depend on the row are done
+# once.
+
+
+MOST_STEPS_OF_ROW = 4000
+MOST_STEPS = 10_000_000
+"""The most steps of a filter's blocks and patterns: for one row, and for all rows of one answer. A block takes one for
+each of its comparisons with each element; a pattern as many as it is large and the text long. One is up to 2 us."""
+
+_COLLECTIONS = (Sequence, Table)
+
+Names = Mapping[str, Variable]
+"""The variables of the enclosing blocks. Each is one object for all rows, because rows are tested one by one."""
+
+
+class Steps:
+    """Counts the steps of a filter's blocks and patterns: for the present row, and for the whole answer."""
+
+    __slots__ = ("answer", "row")
+
+    def __init__(self) -> None:
+        self.row = 0
+        self.answer = [0]
+
+    def take(self, steps: int) -> None:
+        self.row += steps
+        self.answer[0] += steps
+        if self.row > MOST_STEPS_OF_ROW:
+            raise EvaluationError(f"the filter's blocks and patterns take over {MOST_STEPS_OF_ROW} steps for a row")
+        if self.answer[0] > MOST_STEPS:
+            raise EvaluationError(f"the filter's blocks and patterns take over {MOST_STEPS} steps")
+
+
+class Predicate:
+    """A compiled filter. `comparisons`: the most that a row needs, without blocks. `is_costly`: it has blocks or
+    patterns."""
+
+    __slots__ = ("_steps", "_test", "comparisons", "is_costly")
+
+    def __init__(self, test: Test, steps: Steps, comparisons: int, *, is_costly: bool) -> None:
+        self.is_costly = is_costly
+        self._test = test
+        self._steps = steps
+        self.comparisons = comparisons
+
+    def begin(self) -> Callable[[Any], bool]:
+        """The test function for the rows of one answer. It raises EvaluationError. Each answer counts its own steps, so
+        one filter can serve several answers at a time.
+        """
+        test, steps, spent = self._test, self._steps, [0]
+
+        def tested(row: Any) -> bool:
+            steps.row, steps.answer = 0, spent
+            return test(row)
+
+        return tested
+
+
+def compile_filter(text: str, shape: Record) -> Predicate:
+    """Raises SyntaxFault. An unknown field or a bad value raises only when a row is tested, as in go-bexpr."""
+    steps = Steps()
+    compiler = _Compiler(shape, steps)
+    test = compiler.compiled(parse(text), {})
+    return Predicate(test, steps, compiler.comparisons, is_costly=bool(compiler.blocks or compiler.patterns))
+
+
+class _Compiler:
+    def __init__(self, shape: Record, steps: Steps) -> None:
+        self._shape = shape
+        self._steps = steps
+        self.comparisons = self.blocks = self.patterns = 0
+
+    def compiled(self, node: Expression, names: Names) -> Test:
+        match node:
+            case Not():
+                operand = self.compiled(node.operand, names)
+                return lambda row: not operand(row)
+            case And():
+                return self._all([self.compiled(operand, names) for operand in node.operands])
+            case Or():
+                return self._any([self.compiled(operand, names) for operand in node.operands])
+            case Match():
+                return self._match(node, names)
+            case Collection():
+                return self._collection(node, names)
+
+    @staticmethod
+    def _all(tests: list[Test]) -> Test:
+        def every(row: Any) -> bool:
+            for test in tests:  # noqa: SIM110 (a generator for each row costs more than the tests)
+                if not test(row):
+                    return False
+            return True
+
+        return every
+
+    @staticmethod
+    def _any(tests: list[Test]) -> Test:
+        def either(row: Any) -> bool:
+            for test in tests:  # noqa: SIM110
+                if test(row):
+                    return True
+            return False
+
+        return either
+
+    def _match(self, node: Match, names: Names) -> Test:
+        self.comparisons += 1
+        self.patterns += node.operator in (Operator.MATCHES, Operator.NOT_MATCHES)
+        if self.patterns > MOST_PATTERNS:
+            raise SyntaxFault(f"a filter may have {MOST_PATTERNS} patterns (matches); one may have several parts: a|b")
+        test, path, absent = Matcher(node, self._steps.take), node.selector.path, node.operator.if_absent
+        look = self._looking(path, names)
+
+        def looked_up(row: Any) -> bool:
+            try:
+                found = look(row)
+            except Missing:
+                return absent
+            return test.of(*found)
+
+        known = self._direct(path, names)
+        if known is None or isinstance(known[0], Nullable | Dynamic):
+            return looked_up
+        prepared, get = test.prepared(known[0]), known[1]
+
+        def directly(row: Any) -> bool:
+            try:
+                value = get(row)
+            except (LookupError, TypeError):
+                return looked_up(row)
+            return prepared(value)
+
+        return directly
+
+    def _direct(self, path: tuple[str, ...], names: Names) -> tuple[Shape, Getter] | None:
+        """As `shapes.direct`, beginning at the row, or at the path's variable."""
+        variable = names.get(path[0])
+        if variable is None:
+            return direct(self._shape, path)
+        known = direct(variable.known, path[1:])
+        if known is None:
+            return None
+        shape, get = known
+        return shape, lambda row: get(variable.value)
+
+    def _looking(self, path: tuple[str, ...], names: Names) -> Callable[[Any], Found]:
+        """A function that follows the path step by step, from the row or a variable. Errors have Nomad's texts."""
+        root, variable, rest = self._shape, names.get(path[0]), path[1:]
+        if variable is None:
+            return lambda row: walk((root, row), path)
+
+        def from_name(row: Any) -> Found:
+            found = variable.shape, variable.value
+            if not rest:
+                return found
+            if variable.base is None:
+                raise EvaluationError(
+                    f"/{path[0]} references a {variable.shape.type_name} so {pointer(path)} is invalid"
+                )
+            return walk(found, rest, variable)
+
+        return from_name
+
+    def _settled(self, path: tuple[str, ...], names: Names) -> Callable[[Any], Found]:
+        """As `_looking`, without pointers and dynamic shapes at its end."""
+        look, known = self._looking(path, names), self._direct(path, names)
+        if known is None or isinstance(known[0], Nullable | Dynamic):
+            return lambda row: settled(*look(row))
+        shape, get = known
+
+        def found(row: Any) -> Found:
+            try:
+                return shape, get(row)
+            except (LookupError, TypeError):
+                return settled(*look(row))
+
+        return found
+
+    def _collection(self, node: Collection, names: Names) -> Test:
+        binding, every, path = node.binding, node.every, node.selector.path
+        known = self._direct(path, names)
+        default, place, element = _variables(DYNAMIC if known is None else known[0])
+        bound = {binding.default: default, binding.index: place, binding.value: element}
+        bound.pop("", None)
+        before = self.comparisons
+        inner = self.compiled(node.inner, {**names, **bound})
+        steps, self.comparisons = max(self.comparisons - before, 1), before
+        self.blocks += 1
+        look, take, outer = self._settled(path, names), self._steps.take, names.get(path[0])
+        same = bool(binding.index) and binding.index == binding.value
+
+        def over(row: Any) -> bool:
+            try:
+                shape, value = look(row)
+            except Missing:
+                return every
+            if not isinstance(shape, _COLLECTIONS):
+                raise EvaluationError(f"{node.selector} is not a list or a map")
+            if not value:
+                return every
+            table = isinstance(shape, Table)
+            place.shape = STRING if table else INT
+            element.shape, element.base = shape.item, path if outer is None else (*outer.path, *path[1:])
+            default.shape, default.base = (place if table else element).shape, None if table else element.base
+            for key, member in value.items() if table else enumerate(value):
+                take(steps)
+                if same:
+                    raise EvaluationError(
+                        f'"{binding.index}" cannot be used as a placeholder for both the index and the value'
+                    )
+                place.value = element.key = default.key = key
+                element.value = member
+                default.value = key if table else member
+                if inner(row) is not every:
+                    return not every
+            return every
+
+        return over
+
+
+def _variables(shape: Shape) -> tuple[Variable, Variable, Variable]:
+    """The variables of a block over a list or map: its only one (`as x`), the index or key, and the member."""
+    while isinstance(shape, Nullable):
+        shape = shape.target
+    if isinstance(shape, Table):
+        return Variable(STRING), Variable(STRING), Variable(shape.item)
+    if isinstance(shape, Sequence):
+        return Variable(shape.item), Variable(INT), Variable(shape.item)
+    return Variable(DYNAMIC), Variable(DYNAMIC), Variable(DYNAMIC)

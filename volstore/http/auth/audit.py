@@ -1,0 +1,297 @@
+"""The audit log: a line of JSON for each write, each secret that is read, and each denied request.
+
+A thread of its own appends them in batches, so that a slow disk delays only requests that must wait for their entry.
+Entries contain no secrets: callers are named by their accessors, objects by their IDs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
+from pathlib import Path
+
+import msgspec
+import structlog
+from msgspec import Struct
+from msgspec.structs import replace
+
+from volstore.common.audit_file import AuditFile
+from volstore.common.text import shortened
+from volstore.core.store.errors import ApiError, NoLeader
+from volstore.http.auth.caller import HttpCaller
+from volstore.http.json.parameters import Query
+from volstore.http.json.replies import Reply
+from volstore.http.limits.addresses import client_of
+
+NAMES_IN_ONE = 100
+"""The most objects in one entry; more are in further ones."""
+MOST_PENDING = 10_000
+"""The most entries waiting for the disk. More are lost, and the log says so."""
+DENIALS_A_SECOND = 10
+"""Denied requests of one caller with an entry of their own, per second. One more entry stands for all others."""
+NAMES_OF_DENIED = 10
+"""The most objects named for a denied request."""
+
+_log = structlog.get_logger("volstore.audit")
+
+
+class AuditEntry(Struct, kw_only=True, omit_defaults=True):
+    """`time` is RFC 3339. `outcome`: "attempted" (before a write, where it must be noted first), "done", "refused",
+    "denied", "failed" or "unknown" (it may still be done). `object` is the path's IDs, in `namespace`.
+
+    A token calls (`accessor_id`) or a node (`node_id`). `objects`: everything that the request would change, or whose
+    secrets it shows. `part` counts from 1 if there are several entries. `count`: the number of denied requests for
+    which this entry stands.
+    """
+
+    time: str
+    request_id: str
+    accessor_id: str = ""
+    node_id: str = ""
+    address: str
+    action: str
+    method: str
+    namespace: str = ""
+    object: str = ""
+    objects: tuple[str, ...] = ()
+    part: int = 0
+    count: int = 1
+    outcome: str
+    status: int = 0
+    index: int = 0
+
+
+class AuditFailed(Exception):
+    """The entry could not be written; the text says why, for the operator."""
+
+
+class _Denials(Struct):
+    """Denied requests of one caller in this second. `last` stands for those without an entry."""
+
+    count: int = 0
+    last: AuditEntry | None = None
+
+
+class AuditLog:
+    """Appends to `path`. `enforce`: a request fails if its entry can't be written."""
+
+    def __init__(self, path: Path, *, enforce: bool) -> None:
+        """Raises OSError if the file can't be opened."""
+        self.enforce = enforce
+        self._file = AuditFile(path)
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="audit")
+        self._pending: list[bytes] = []
+        self._batch: asyncio.Future[None] | None = None
+        self._writer: asyncio.Task[None] | None = None
+        self._failing = False
+        self._denied: dict[tuple[str, str], _Denials] = {}
+        self._second: asyncio.TimerHandle | None = None
+        self._opened("audit_file_opened")
+
+    def note(self, entry: AuditEntry) -> None:
+        """Write the entry soon. If it can't be written, the log says that it is lost."""
+        if len(self._pending) >= MOST_PENDING:
+            self._lost(1, "too many entries wait for the disk")
+            return
+        self._add(entry)
+
+    def note_denied(self, entry: AuditEntry) -> None:
+        """As `note`, but limited per caller, so that nobody can fill the disk with requests that do nothing. Each
+        outcome is counted by itself."""
+        if (more := len(entry.objects) - NAMES_OF_DENIED) > 0:
+            entry.objects = (*entry.objects[:NAMES_OF_DENIED], f"and {more} more")
+        if self._second is None:
+            self._second = asyncio.get_running_loop().call_later(1, self._next_second)
+        caller = entry.accessor_id or entry.node_id or client_of(entry.address)
+        denials = self._denied.setdefault((caller, entry.outcome), _Denials())
+        denials.count += 1
+        if denials.count <= DENIALS_A_SECOND:
+            self.note(entry)
+        else:
+            denials.last = entry
+
+    async def write(self, entry: AuditEntry) -> None:
+        """Write the entry, and return once the operating system has it. Raises AuditFailed."""
+        if len(self._pending) >= MOST_PENDING:
+            raise AuditFailed("too many entries wait for the disk")
+        await asyncio.shield(self._add(entry))
+
+    def reopen(self) -> None:
+        """Begin a new file, as the old one was moved. On failure, continue with the old one."""
+        self._thread.submit(self._reopen)
+
+    async def close(self) -> None:
+        """Write all waiting entries."""
+        if self._second is not None:
+            self._second.cancel()
+            self._next_second()
+        if self._writer is not None:
+            await self._writer
+        self._thread.shutdown(wait=True)
+        self._file.close()
+
+    def _next_second(self) -> None:
+        denied, self._denied, self._second = self._denied, {}, None
+        for denials in denied.values():
+            if denials.last is not None:
+                self.note(replace(denials.last, count=denials.count - DENIALS_A_SECOND))
+
+    def _add(self, entry: AuditEntry) -> asyncio.Future[None]:
+        """Queue an entry. Returns the future of its batch."""
+        self._pending.extend(_lines(entry))
+        if self._batch is None:
+            self._batch = asyncio.get_running_loop().create_future()
+            # Nobody may wait for the batch; its error was logged.
+            self._batch.add_done_callback(lambda done: done.exception())
+        if self._writer is None or self._writer.done():
+            self._writer = asyncio.create_task(self._write_all())
+        return self._batch
+
+    async def _write_all(self) -> None:
+        loop = asyncio.get_running_loop()
+        while self._batch is not None:
+            lines, batch = self._pending, self._batch
+            self._pending, self._batch = [], None
+            try:
+                await loop.run_in_executor(self._thread, self._file.append, lines)
+            except Exception as error:
+                # Catch everything: waiting requests must fail, and the next entries must be tried.
+                reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
+                self._lost(len(lines), reason)
+                batch.set_exception(AuditFailed(reason))
+            else:
+                if self._failing:
+                    self._failing = False
+                    _log.info("audit_writes_again", file=str(self._file.path))
+                batch.set_result(None)
+
+    def _reopen(self) -> None:
+        """Runs in the thread."""
+        try:
+            self._file.reopen()
+        except OSError as error:
+            _log.error("audit_file_not_reopened", file=str(self._file.path), reason=error.strerror)
+            return
+        self._opened("audit_file_reopened")
+
+    def _opened(self, event: str) -> None:
+        """Log the last hash: somebody who changes the file and all its hashes can't change the log."""
+        _log.info(event, file=str(self._file.path), last_hash=self._file.last)
+
+    def _lost(self, count: int, reason: str) -> None:
+        """Log this once, and once more when writing works again: a full disk must not fill the log, too."""
+        if not self._failing:
+            _log.error("audit_entries_lost", file=str(self._file.path), count=count, reason=reason)
+        self._failing = True
+
+
+def _lines(entry: AuditEntry) -> Iterator[bytes]:
+    names = entry.objects
+    for part, start in enumerate(range(0, max(len(names), 1), NAMES_IN_ONE), 1):
+        if len(names) > NAMES_IN_ONE:
+            entry = replace(entry, objects=names[start : start + NAMES_IN_ONE], part=part)
+        # Not msgspec's encoder: it doesn't escape DEL, C1 and bidirectional controls, which a terminal would execute.
+        yield json.dumps(msgspec.to_builtins(entry), sort_keys=True, separators=(",", ":")).encode()
+
+
+# Makes the audit entries of one request.
+
+
+LONGEST_NAME = 512
+"""The most characters of a name in an entry."""
+
+_DENIED = (401, 403)
+
+
+class AuditedRequest:
+    """One request, which may need an entry. `address` is its client's."""
+
+    def __init__(self, log: AuditLog | None, request_id: str, method: str, address: str) -> None:
+        self._log = log
+        self._request_id = request_id
+        self._method = method
+        self._address = address
+        self._caller: HttpCaller | None = None
+        self._action = self._object = self._namespace = ""
+        self._objects: tuple[str, ...] = ()
+        self._always = False
+        self._is_outside = False
+        """Whether access control has yet to let the request do anything."""
+
+    def begins(self, action: str, caller: HttpCaller, ids: tuple[str, ...], query: Query, *, always: bool) -> None:
+        """`always`: the request gets an entry in any case; otherwise only if it is denied."""
+        if self._log is None:
+            return
+        self._action, self._caller, self._always = action, caller, always
+        self._is_outside = caller.restricted
+        named = "/".join(ids) or query.text("id") or query.text("address")  # the query names members
+        self._object, self._namespace = shortened(named, LONGEST_NAME), shortened(query.namespace, LONGEST_NAME)
+
+    def concerns(self, names: Iterable[str]) -> None:
+        """The request would change `names`, or show their secrets. So it gets an entry in any case."""
+        if self._log is not None:
+            self._objects = tuple(shortened(name, LONGEST_NAME) for name in names)
+            self._always = True
+
+    async def attempted(self) -> None:
+        """Call this once the request is allowed, before it does anything. Raises ApiError 503 if its entry must be
+        written first and can't be."""
+        self._is_outside = False
+        if self._log is None or not self._log.enforce or not self._always:
+            return
+        try:
+            await self._log.write(self._entry("attempted"))
+        except AuditFailed as error:
+            _log.error("write_refused_unaudited", reason=str(error), request_id=self._request_id)
+            raise ApiError(503, "the audit log can't be written, so nothing may be changed", retry_after=5) from None
+
+    def ended(self, reply: Reply, error: Exception | None) -> None:
+        """Write the entry with the outcome, for writes and denied requests."""
+        if self._log is None or not (reply.status in _DENIED or self._always):
+            return
+        entry = self._entry(_outcome(reply.status, error))
+        entry.status = reply.status
+        entry.index = int(reply.headers.get("X-Nomad-Index", 0))
+        if reply.status in _DENIED or (self._is_outside and reply.status >= 400):
+            self._log.note_denied(entry)
+        else:
+            self._log.note(entry)
+
+    def left(self) -> None:
+        """The client hung up before the answer, so the outcome is unknown."""
+        if self._log is not None and self._always:
+            note = self._log.note_denied if self._is_outside else self._log.note
+            note(self._entry("unknown"))
+
+    def _entry(self, outcome: str) -> AuditEntry:
+        caller = self._caller
+        return AuditEntry(
+            time=datetime.now(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z"),
+            request_id=self._request_id,
+            accessor_id=caller.accessor_id if caller is not None else "",
+            node_id=caller.node_id if caller is not None else "",
+            address=self._address,
+            action=self._action,
+            method=self._method,
+            namespace=self._namespace,
+            object=self._object,
+            objects=self._objects,
+            outcome=outcome,
+        )
+
+
+NOT_AUDITED = AuditedRequest(None, "", "", "")
+"""Used for all requests without an audit log. It does nothing."""
+
+
+def _outcome(status: int, error: Exception | None) -> str:
+    if status in _DENIED:
+        return "denied"
+    if isinstance(error, NoLeader) and error.may_happen:
+        return "unknown"
+    if status >= 500:
+        return "failed"
+    return "refused" if status >= 400 else "done"

@@ -1,0 +1,153 @@
+"""The caller of a request: its token or address, and its rights."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Mapping
+
+from volstore.core.acl.callers import Rights, rights_of
+from volstore.core.acl.check import PERMISSION_DENIED, TOKEN_NOT_FOUND
+from volstore.core.acl.commands import Caller
+from volstore.core.acl.rows import MANAGEMENT_TYPE
+from volstore.core.acl.tables import ANONYMOUS, Source
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.limits.addresses import client_of
+
+TOKEN_HEADER = "X-Nomad-Token"
+_BEARER = "bearer "
+
+Clock = Callable[[], int]
+"""Returns nanoseconds of log time, as measured by this node (`Registry.log_now`)."""
+
+
+class Denied(ApiError):
+    """403: the caller lacks a right, or its token is unknown."""
+
+
+def permission_denied() -> Denied:
+    return Denied(*PERMISSION_DENIED)
+
+
+def hash_secret(secret: str) -> bytes:
+    """The SHA-256 of a secret; nothing else of it is stored. Surrogates stand for bytes of a header that aren't
+    UTF-8."""
+    return hashlib.sha256(secret.encode(errors="surrogateescape")).digest()
+
+
+def secret_of(headers: Mapping[str, str]) -> str:
+    """The token's secret, from X-Nomad-Token, otherwise from `Authorization: Bearer`; "" when there is none."""
+    given = headers.get(TOKEN_HEADER, "").strip()
+    if given:
+        return given
+    authorization = headers.get("Authorization", "").strip()
+    return authorization[len(_BEARER) :].strip() if authorization.lower().startswith(_BEARER) else ""
+
+
+class HttpCaller:
+    """The caller of one request. Its rights are looked up in the state each time.
+
+    `restricted` is False while access control is off. `address` is the client's. A token expires by `clock` or by the
+    state's log time, whichever is later. The repr hides the fields, as one is the hash of a secret.
+    """
+
+    __slots__ = ("_accessor_id", "_clock", "_secret_hash", "_shown", "address", "node_id", "restricted")
+
+    def __init__(self, secret: str = "", address: str = "", *, restricted: bool, clock: Clock = lambda: 0) -> None:
+        self.restricted = restricted
+        self.address = address
+        self._secret_hash = hash_secret(secret) if secret and restricted else b""
+        self._clock = clock
+        self._accessor_id = ""
+        self._shown = b""
+        self.node_id = ""
+        """The node with the caller's secret, set by `identity`; "" for tokens and anonymous callers."""
+
+    @property
+    def anonymous(self) -> bool:
+        return not self._secret_hash
+
+    def may_wait(self, state: State) -> bool:
+        """Whether blocking queries wait for this caller. Without a token and without the policy `anonymous` there is
+        nothing to wait for, and strangers could take the places of all others."""
+        return not (self.restricted and self.anonymous) or state.access.policies.get(ANONYMOUS) is not None
+
+    @property
+    def accessor_id(self) -> str:
+        """The token's accessor, set by `identity`; "" for nodes and anonymous callers."""
+        return self._accessor_id
+
+    def now(self, state: State) -> int:
+        return max(self._clock(), state.log_time)
+
+    def rights(self, state: State) -> Rights:
+        """Raises Denied if the token is unknown, removed or expired."""
+        rights = rights_of(state, self.identity(state), self.now(state) if self.restricted else 0)
+        if rights is None:
+            raise Denied(*TOKEN_NOT_FOUND)
+        return rights
+
+    def is_management(self, state: State) -> bool:
+        token = state.access.token_of(self._secret_hash, self.now(state))
+        return token is not None and token.type == MANAGEMENT_TYPE
+
+    def identity(self, state: State) -> Caller | None:
+        """The identity whose rights `apply` checks for a write; None while access control is off. Raises Denied as
+        `rights` does."""
+        if not self.restricted:
+            return None
+        if not self._secret_hash:
+            return Caller()
+        token = state.access.token_of(self._secret_hash, self.now(state))
+        if token is not None:
+            self._accessor_id = token.accessor_id
+            return Caller(accessor_id=token.accessor_id)
+        if node_id := state.access.node_of(self._secret_hash):
+            self.node_id = node_id
+            return Caller(node_secret_hash=self._secret_hash)
+        raise Denied(*TOKEN_NOT_FOUND)
+
+    def shows(self, state: State, secret_hash: bytes) -> None:
+        """The body has a node's secret. An anonymous caller then counts as that node in limits and in the audit log.
+        Its rights stay the same."""
+        if self.restricted and self.anonymous and (node_id := state.access.node_of(secret_hash)):
+            self.node_id, self._shown = node_id, secret_hash
+
+    def drop_if_unknown(self, state: State) -> None:
+        """Become anonymous if the token is unknown. A caller that asks for a token may send an expired one, or the one
+        that its bootstrap is about to make."""
+        try:
+            self.identity(state)
+        except Denied:
+            self._secret_hash = b""
+
+    def sources(self, state: State) -> tuple[Source, ...]:
+        """The token and policies on which the rights depend; () while access control is off. Raises as `rights`
+        does."""
+        if not self.restricted:
+            return ()
+        return state.access.sources(self.rights(state).token)
+
+    def rights_moved_since(self, state: State, index: int) -> bool:
+        """Whether the rights may have changed since FSM index `index`; True when the token is gone."""
+        try:
+            return any(state.access.moved_since(kind, index, id) for kind, id in self.sources(state))
+        except Denied:
+            return True
+
+    def name(self, state: State) -> str:
+        """The caller's key for limits: the token, otherwise the node, otherwise the client's address. A session counts
+        as its token, and all tokens of one user's logins as one: otherwise a caller could multiply its limits."""
+        try:
+            identity = self.identity(state)
+        except Denied:
+            identity = None
+        if identity is not None and identity.accessor_id:
+            return state.access.origin(state.access.tokens.rows[identity.accessor_id]).holder
+        if identity is not None and (of_node := identity.node_secret_hash or self._shown):
+            return f"node {of_node.hex()}"
+        return f"address {client_of(self.address)}"
+
+
+ANYBODY = HttpCaller(restricted=False)
+"""The caller while access control is off, and of calls without a request."""

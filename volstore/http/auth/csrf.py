@@ -1,0 +1,91 @@
+"""Refuses requests without a token that a page of another site makes a browser send.
+
+Without access control, every client may do everything. With it, every client may still bootstrap it, and use the policy
+`anonymous`. A browser can reach the same nodes as its user, and any page may send requests to them. The browser then
+names the page in `Origin` and `Sec-Fetch-Site`, which no page can forge. Or the page's own name is changed to point to
+the node (DNS rebinding). Then the browser sees one origin, but `Host` has the page's name.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Mapping
+from functools import lru_cache
+from urllib.parse import urlsplit
+
+from volstore.core.acl.tables import ANONYMOUS, Access
+from volstore.core.store.errors import ApiError
+
+_OWN = ("same-origin", "none")
+"""Values of `Sec-Fetch-Site` for this node's own pages, and for an address typed by the user."""
+
+_FOREIGN = "a page of another site may not use this node without a token"
+_PLAIN = (
+    "without access control, a browser's body of text/plain is refused, as any web page may send one: "
+    "say Content-Type: application/json"
+)
+BOOTSTRAP = "/v1/acl/bootstrap"
+
+
+def refuse_strangers(headers: Mapping[str, str], names: frozenset[str], path: str, access: Access | None) -> None:
+    """Raises ApiError 403 for a request from another site's page, and for one to a name that isn't this node's. Call it
+    for requests without a token, and for each bootstrap, which ignores a made-up one. `names`: the node's names in
+    lower case, besides its addresses. `access` is None without access control. Other names are refused only to
+    browsers, and only where no token is needed. Links from other sites to the console are allowed, as its files have no
+    secrets.
+    """
+    host = headers.get("Host", "")
+    if _is_foreign(host, names) and _needs_no_token(path, access) and _is_browser(headers):
+        raise ApiError(
+            403,
+            "this node isn't known by the name in Host: use its address, or add the name to http_names "
+            "(without a token it answers a browser by no others)",
+        )
+    site = headers.get("Sec-Fetch-Site")
+    if site is not None:
+        followed = (path in ("/", "/ui") or path.startswith("/ui/")) and headers.get("Sec-Fetch-Mode") == "navigate"
+        if site not in _OWN and not followed:
+            raise ApiError(403, _FOREIGN)
+    elif (origin := headers.get("Origin")) is not None and origin.partition("://")[2].lower() != host.lower():
+        raise ApiError(403, _FOREIGN)
+    is_plain = access is None and headers.get("Content-Type", "")[:10].lower() == "text/plain"
+    if (
+        is_plain
+        and (headers.get("Content-Length", "0") != "0" or "Transfer-Encoding" in headers)
+        and _is_browser(headers)
+    ):
+        raise ApiError(403, _PLAIN)
+
+
+def _needs_no_token(path: str, access: Access | None) -> bool:
+    return access is None or path == BOOTSTRAP or (ANONYMOUS in access.policies.rows and path.startswith("/v1/"))
+
+
+def _is_browser(headers: Mapping[str, str]) -> bool:
+    """Over plain HTTP, a page's reads from its own origin show only by `Accept-Language`. The `fetch` of Node.js sends
+    that too, but with `Sec-Fetch-Mode`, which no page can add. A headless Chromium names no language, but its engine.
+    """
+    agent = headers.get("User-Agent", "")
+    return (
+        "Origin" in headers
+        or "Sec-Fetch-Site" in headers
+        or ("Accept-Language" in headers and "Sec-Fetch-Mode" not in headers)
+        or "AppleWebKit/" in agent
+        or "Gecko/" in agent
+    )
+
+
+@lru_cache(maxsize=256)
+def _is_foreign(host: str, names: frozenset[str]) -> bool:
+    """Whether a `Host` header has neither an address nor one of this node's names."""
+    try:
+        name = (urlsplit(f"//{host}").hostname or "").rstrip(".")
+    except ValueError:
+        return True
+    if name.rpartition(".")[2] == "localhost" or name in names:
+        return False
+    try:
+        ipaddress.ip_address(name.partition("%")[0])
+    except ValueError:
+        return bool(name)
+    return False

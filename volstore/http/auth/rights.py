@@ -1,0 +1,115 @@
+"""Rules with which endpoints declare the rights that a caller needs."""
+
+from __future__ import annotations
+
+import time
+from bisect import bisect_left
+from collections.abc import Awaitable, Callable
+
+from msgspec import Struct
+
+from volstore.core.acl.callers import Rights
+from volstore.core.acl.rights import Acl
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.caller import Denied, HttpCaller
+from volstore.http.limits.turns import SLICE
+from volstore.http.server.call import Call
+
+LIST_VOLUMES = ("csi-list-volume", "csi-read-volume", "csi-mount-volume", "list-jobs")
+READ_VOLUME = ("csi-read-volume", "csi-mount-volume", "read-job")
+EVERY = "*"
+"""The namespace of a request for everything that the caller may see."""
+
+Rule = Callable[[Call, State, Rights], bool]
+"""Whether these rights allow the call. Not called for management tokens, which may do everything."""
+
+
+class Need(Struct, frozen=True):
+    """Requires a right: one of `one_of` in the request's namespace, or the level of an area (any of them, if both are
+    given). `node_secret`: any node's secret is enough, too. `own_node`: that of the node in the path is.
+    """
+
+    one_of: tuple[str, ...] = ()
+    area: tuple[str, str] | None = None
+    node_secret: bool = False
+    own_node: bool = False
+
+    def __call__(self, call: Call, state: State, rights: Rights) -> bool:
+        if self.node_secret and rights.node_secret_hash:
+            return True
+        node = state.node(call.ids[0]) if self.own_node and rights.node_secret_hash else None
+        if node is not None and node.secret_hash == rights.node_secret_hash:
+            return True
+        if self.area is not None and rights.acl.allows_area(*self.area):
+            return True
+        return bool(self.one_of) and allows_somewhere(state, rights.acl, self.one_of, call.query.namespace)
+
+
+def nothing(call: Call, state: State, rights: Rights) -> bool:
+    """Allows every caller, even with an unknown token: a health check must not fail because of its token."""
+    return True
+
+
+def management(call: Call, state: State, rights: Rights) -> bool:
+    """Allows only management tokens."""
+    return False
+
+
+def speaks_for_nodes(call: Call, state: State, rights: Rights) -> bool:
+    return bool(rights.node_secret_hash) or rights.acl.allows_area("node", "write")
+
+
+def must_be_on(call: Call) -> None:
+    """Raises ApiError while access control is off: users would expect rules written then to have an effect."""
+    if not call.service.settings.acl_enabled:
+        raise ApiError(400, "ACL support disabled: start the agents with --acl-enabled")
+
+
+def allows_somewhere(state: State, acl: Acl, capabilities: tuple[str, ...], namespace: str) -> bool:
+    """Whether one of `capabilities` is granted in `namespace`, or, for EVERY, in any existing one."""
+    if namespace != EVERY:
+        return acl.allows_one(capabilities, namespace)
+    return acl.management or any(acl.allows_one(capabilities, row.name) for row in state.namespaces())
+
+
+class _Sorted(tuple[str, ...]):
+    """Sorted names. Lists ask it about each volume's namespace."""
+
+    __slots__ = ()
+
+    def __contains__(self, name: object) -> bool:
+        place = bisect_left(self, str(name))
+        return place < len(self) and self[place] == name
+
+
+def visible_namespaces(state: State, acl: Acl, capabilities: tuple[str, ...]) -> tuple[str, ...] | None:
+    """The namespaces in which one of `capabilities` is granted; None: all, also future ones."""
+    if acl.management:
+        return None
+    return _Sorted(row.name for row in state.namespaces() if acl.allows_one(capabilities, row.name))
+
+
+def sees_namespace(acl: Acl, name: str) -> bool:
+    """Whether the caller has any right in the namespace."""
+    return acl.management or bool(acl.capabilities(name) - {"deny"})
+
+
+async def prepare_rights(caller: HttpCaller, state: Callable[[], State], turn: Callable[[], Awaitable[None]]) -> None:
+    """Match the caller's rules against all namespaces, a slice in each of its turns. Checks of rights can't yield, and
+    with many of both one of them would hold the loop for longer than followers wait for their leader."""
+    while caller.restricted:
+        try:
+            acl = caller.rights(state()).acl
+        except Denied:
+            return  # The check itself refuses.
+        if acl.is_prepared(state().namespace_count()):
+            return
+        await turn()
+        if acl.is_prepared(state().namespace_count()):  # by another request
+            continue
+        steps, end = acl.prepare([row.name for row in state().namespaces()]), time.perf_counter() + SLICE
+        for _ in steps:
+            if time.perf_counter() >= end:
+                await turn()
+                end = time.perf_counter() + SLICE

@@ -1,0 +1,1 @@
+"""Fairness: no caller takes the server's memory or time from the others."""

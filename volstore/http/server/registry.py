@@ -1,0 +1,112 @@
+"""The interface of a running node for the HTTP API. The agent implements it, so that the HTTP API doesn't depend on
+`cluster`."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import Protocol
+
+from msgspec import Struct
+
+from volstore.api.events.buffer import EventBuffer
+from volstore.core.acl.commands import Caller
+from volstore.core.commands import Command
+from volstore.core.log_format import Idempotency, Outcome
+from volstore.core.state import State
+from volstore.http.watch.waiters import Watch
+
+
+class Contact(Struct, frozen=True):
+    """The freshness of an answer: milliseconds since this node heard from the leader, and whether it knows one."""
+
+    last_contact: int
+    known_leader: bool
+
+
+@dataclass(frozen=True, slots=True)
+class ServerView:
+    """A member of the cluster as the API shows it. Addresses are "HOST:PORT"; `status` alive, failed or left."""
+
+    name: str
+    incarnation: str
+    raft_address: str
+    http_address: str
+    version: str
+    leader: bool
+    voter: bool
+    status: str
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterView:
+    """The cluster as this node sees it now. `stats` are the figures for agent/self, as strings. `seen_at`: the HTTP
+    addresses of all members, also of absent ones.
+    """
+
+    name: str
+    region: str
+    datacenter: str
+    leader: ServerView | None
+    servers: tuple[ServerView, ...]
+    stats: dict[str, dict[str, str]]
+    seen_at: frozenset[str] = frozenset()
+
+
+class Heard(Struct, frozen=True, array_like=True):
+    """The answer to a heartbeat: nanoseconds within which the next one must come, and the node's state."""
+
+    ttl: int
+    node_modify_index: int
+    node_count: int
+    index: int
+
+
+class Registry(Protocol):
+    """One running node of volstore."""
+
+    @property
+    def state(self) -> State:
+        """The applied state. Don't store it: a snapshot replaces the object."""
+        ...
+
+    @property
+    def watch(self) -> Watch: ...
+
+    @property
+    def events(self) -> EventBuffer: ...
+
+    def log_now(self) -> int:
+        """Log time, as measured by this node (timekeeping.py), for the expiry of tokens."""
+        ...
+
+    async def submit(
+        self,
+        command: Command,
+        deadline: float,
+        idempotency: Idempotency | None = None,
+        caller: Caller | None = None,
+    ) -> Outcome:
+        """Propose `command`. Returns its outcome once this node has applied it. `deadline`: seconds of the loop's
+        clock. `caller`: its rights are checked again when the command is applied (None: the cluster itself). Raises
+        NoLeader (with may_happen) past the deadline, Overloaded at a limit.
+        """
+        ...
+
+    async def barrier(self, *, stale: bool, deadline: float, began: float = math.inf) -> Contact:
+        """Wait until a read of `state` is linearizable; with `stale`, return at once. Raises NoLeader past the
+        deadline. `began`: the loop's time at which the read began, if it has waited since. Any later barrier of this
+        node serves for it."""
+        ...
+
+    async def heartbeat(self, node_id: str, deadline: float) -> Heard:
+        """Send a node's heartbeat to the leader. A node that was down becomes ready. Raises NoLeader past the deadline,
+        Overloaded, and ApiError 404 for an unknown node.
+        """
+        ...
+
+    def heartbeat_ttl(self, node_id: str) -> int:
+        """Nanoseconds within which a node must send a heartbeat after its report."""
+        ...
+
+    def cluster(self) -> ClusterView: ...

@@ -1,0 +1,1 @@
+"""Blocking queries: waiters, and what wakes them."""

@@ -1,0 +1,135 @@
+"""Turns replies into answers: headers, a body that is compressed if the client accepts it, and the encoded head."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections.abc import Mapping
+from email.utils import formatdate
+from http import HTTPStatus
+from typing import cast
+
+from msgspec import Struct
+from msgspec.structs import astuple
+
+from volstore.http.json.replies import JSON, TEXT, Json, Reply, Stream, indented
+from volstore.http.limits.outgoing import LARGE
+from volstore.http.limits.slices import next_slice
+
+_LONG_WORK = 64 * 1024
+"""The size of an answer from which compressing takes more than a millisecond."""
+_JSON_HEADERS = {"Server": "volstore", "Content-Type": JSON, "Vary": "Accept-Encoding"}
+_TEXT_HEADERS = {"Content-Type": TEXT, "X-Content-Type-Options": "nosniff"}
+"""Headers that keep a browser from showing a text as a page: it may quote the request."""
+_REASONS = {status.value: status.phrase for status in HTTPStatus}
+
+
+class Answer(Struct, frozen=True):
+    """A response. `headers` don't include Content-Length and Date, which are added to every response. With a `stream`
+    there is no `body`, and the connection ends with the stream.
+    """
+
+    status: int
+    headers: dict[str, str]
+    body: bytes
+    stream: Stream | None = None
+
+
+async def answer_to(reply: Reply, asked: Mapping[str, str], gzip_from: int) -> Answer:
+    """`asked`: the request's headers. JSON from `gzip_from` bytes on is compressed if they accept it."""
+    packs = reply.json is not None and len(reply.json.raw) >= gzip_from
+    if packs and (accepted := asked.get("Accept-Encoding")) and _takes_gzip(accepted):
+        return await _packed(reply)
+    if reply.packed is not None:
+        return _either(reply, _takes_gzip(asked.get("Accept-Encoding", "")))
+    return _unpacked(reply)
+
+
+def _either(reply: Reply, gzip: bool) -> Answer:
+    assert reply.content is not None
+    assert reply.packed is not None
+    headers = {**reply.headers, "Server": "volstore", "Vary": "Accept-Encoding"}
+    if gzip:
+        headers["Content-Encoding"] = "gzip"
+    return Answer(reply.status, headers, reply.packed if gzip else reply.content)
+
+
+async def _packed(reply: Reply) -> Answer:
+    assert reply.json is not None
+    headers = {**reply.headers, **_JSON_HEADERS, "Content-Encoding": "gzip"}
+    return Answer(reply.status, headers, await _compressed(reply.json))
+
+
+async def _compressed(json: Json) -> bytes:
+    """Compress once for all simultaneous requests with this answer."""
+    if len(json.raw) < _LONG_WORK:
+        return json.packed()
+    if json.packing is None or (json.packing.done() and json.packing.exception() is not None):
+        json.packing = asyncio.get_running_loop().run_in_executor(None, json.packed)
+    return await asyncio.shield(json.packing)  # shielded: other requests may wait for it, too
+
+
+def _unpacked(reply: Reply) -> Answer:
+    if reply.json is not None:
+        return Answer(reply.status, {**reply.headers, **_JSON_HEADERS}, reply.json.raw)
+    headers = {**reply.headers, "Server": "volstore"}
+    if reply.stream is not None:
+        headers["X-Accel-Buffering"] = "no"  # Otherwise nginx holds the lines back until its buffer is full.
+        return Answer(reply.status, headers, b"", reply.stream)
+    if reply.content is not None:
+        return Answer(reply.status, headers, reply.content)
+    if reply.text:
+        headers |= _TEXT_HEADERS
+    return Answer(reply.status, headers, reply.text.encode(errors="backslashreplace"))
+
+
+def _takes_gzip(accepted: str) -> bool:
+    for coding in accepted.lower().split(","):
+        name, _, quality = coding.partition(";")
+        if name.strip() in ("gzip", "x-gzip"):
+            return not re.fullmatch(r"\s*q\s*=\s*0(\.0*)?\s*", quality)
+    return False
+
+
+async def indent(reply: Reply) -> None:
+    """Indent the reply's JSON, unless that is done. Raises ApiError as `next_slice` does."""
+    if reply.json is None or reply.json.raw.endswith(b"\n"):
+        return
+    text = bytearray()
+    for piece in indented(reply.json.raw):
+        if text:
+            await next_slice()
+        text += piece
+    reply.json = Json(cast(bytes, text) if len(text) >= LARGE else bytes(text))  # A long copy would stop the loop.
+
+
+class _Date:
+    """The Date header of this second."""
+
+    def __init__(self) -> None:
+        self._second = 0
+        self._text = ""
+
+    def now(self) -> str:
+        second = int(time.time())
+        if second != self._second:
+            self._second, self._text = second, formatdate(second, usegmt=True)
+        return self._text
+
+
+_date = _Date()
+
+
+def encode_head(answer: Answer) -> bytes:
+    """The head of an HTTP/1.1 answer to GET, PUT, POST or DELETE, byte for byte as aiohttp sends it."""
+    status, headers, body, stream = astuple(answer)
+    lines = [f"HTTP/1.1 {status} {_REASONS.get(status, '')}", *map(": ".join, headers.items())]
+    if body and "Content-Type" not in headers:
+        lines.append("Content-Type: application/octet-stream")
+    length = f"Content-Length: {len(body)}" if stream is None else "Connection: close"
+    lines.append(f"{length}\r\nDate: {_date.now()}\r\n\r\n")
+    head = "\r\n".join(lines)
+    if head.count("\n") != len(lines) + 2:
+        raise ValueError("a header of an answer has a line break in it")
+    return head.encode()

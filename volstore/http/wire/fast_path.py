@@ -1,0 +1,371 @@
+"""The fast path for HTTP connections: handles plain requests, and leaves all others to aiohttp.
+
+Parsing and answering a request with aiohttp costs as much as a register itself. Most requests are small and arrive at
+once; they don't need it. Nothing is refused here: aiohttp takes over the connection from the first unusual request
+on. Both paths share everything after the parsing (`HttpServer.answer`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import re
+import select
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple, cast
+
+from multidict import CIMultiDict, CIMultiDictProxy
+
+from volstore.http.json.replies import Stream
+from volstore.http.limits.admission import Ticket
+from volstore.http.limits.bodies import MUCH
+from volstore.http.limits.outgoing import LARGE, Outgoing
+from volstore.http.limits.turns import Turns
+from volstore.http.server.settings import HttpSettings
+from volstore.http.wire.answers import Answer, encode_head
+from volstore.http.wire.connection import MOST_HEADERS
+
+# Parses plain requests: those that HTTP parsers can't read in different ways. `fast_path.py` answers them.
+
+
+_FIRST_LINE = re.compile(rb"(GET|PUT|POST|DELETE) (/[!\"$-~]*) HTTP/1\.1")
+"""The request line of a plain request. Its target has no fragment."""
+_LINES = re.compile(rb"(?:\r\n[A-Za-z0-9-]+:[ -~]*)+")
+"""Header lines that HTTP parsers can't interpret in different ways."""
+_UNUSUAL = (
+    "Content-Encoding",
+    "Expect",
+    "Keep-Alive",
+    "Proxy-Connection",
+    "TE",
+    "Trailer",
+    "Transfer-Encoding",
+    "Upgrade",
+)
+"""Headers about the framing of the request or its connection: requests with these go to aiohttp."""
+_LONGEST_FOLLOWING = 8 * 1024
+"""Bytes of the largest body that may come after its head."""
+
+
+class PlainRequest:
+    """A complete request, with the attributes of aiohttp's. Each header is there once; `raw_path` includes the
+    query."""
+
+    __slots__ = ("body", "headers", "method", "raw_path", "remote")
+
+    def __init__(self, method: str, raw_path: str, headers: CIMultiDictProxy[str], body: bytes) -> None:
+        self.method = method
+        self.raw_path = raw_path
+        self.headers = headers
+        self.body = body
+        self.remote: str | None = None
+
+
+class _Head(NamedTuple):
+    """Parsed header lines; `length` is that of the body."""
+
+    lines: bytes
+    headers: CIMultiDictProxy[str]
+    length: int
+
+
+class PlainReader:
+    """Parses the requests of one connection. Clients repeat the same header lines, so their result is cached."""
+
+    __slots__ = ("_head", "_longest_head", "body_follows")
+
+    def __init__(self, longest_head: int) -> None:
+        self._longest_head = longest_head
+        self._head: _Head | None = None
+        self.body_follows = False
+        """Whether the last `read` found a plain request that lacks only its small body, or the end of it."""
+
+    def read(self, data: bytes) -> PlainRequest | None:
+        """The request if `data` is exactly one plain request; otherwise None."""
+        self.body_follows = False
+        end = data.find(b"\r\n\r\n", 0, self._longest_head)
+        found = _FIRST_LINE.match(data, 0, end)
+        if end < 0 or found is None:
+            return None
+        head, lines = self._head, data[found.end() : end]
+        if head is None or head.lines != lines:
+            self._head = head = _head(lines)
+            if head is None:
+                return None
+        start = end + 4
+        if len(data) - start != head.length:
+            self.body_follows = len(data) - start < head.length <= _LONGEST_FOLLOWING
+            return None
+        method, target = found.groups()
+        return PlainRequest(method.decode(), target.decode(), head.headers, data[start:])
+
+
+def _head(lines: bytes) -> _Head | None:
+    if _LINES.fullmatch(lines) is None or lines.count(b"\n") >= MOST_HEADERS:
+        return None
+    headers: CIMultiDict[str] = CIMultiDict()
+    for line in lines.decode().split("\r\n")[1:]:
+        name, _, value = line.partition(":")
+        if name in headers:
+            return None
+        headers[name] = value.strip(" ")
+    if "Host" not in headers or any(map(headers.__contains__, _UNUSUAL)):
+        return None
+    if headers.get("Connection", "keep-alive").lower() != "keep-alive":
+        return None
+    length = headers.get("Content-Length", "0")
+    if not length.isdigit() or len(length) > 9:
+        return None
+    return _Head(lines, CIMultiDictProxy(headers), int(length))
+
+
+# The fast path for HTTP connections: handles plain requests, and leaves all others to aiohttp.
+
+
+_LONGEST_HEAD = 4096
+_MOST_HELD = 64 * 1024
+"""Bytes (and one read more) accepted after a request while it is being answered: a hang-up is only noticed while
+reading."""
+_BODY_FOLLOWS = 0.05
+"""Seconds for a small body to follow its head, in one piece: Python's clients send them apart."""
+_LOOK = 1.0
+"""Seconds between two checks for a hang-up while reading is paused."""
+
+
+Serve = Callable[[PlainRequest], Awaitable[Answer]]
+"""Answers a request. Raises only CancelledError."""
+Other = Callable[[Ticket], asyncio.Protocol]
+"""Makes aiohttp's protocol, which takes over a connection."""
+
+
+class PlainConnections:
+    """The connections on the fast path. All methods belong to one event loop."""
+
+    def __init__(self, serve: Serve, other: Other, outgoing: Outgoing, turns: Turns) -> None:
+        self.serve = serve
+        self.outgoing = outgoing
+        self.open: set[PlainConnection] = set()
+        self._other = other
+        self._turns = turns
+        self._handed: dict[asyncio.Task[None], asyncio.Transport] = {}
+
+    def hand_over(self, transport: asyncio.Transport, data: bytes, ticket: Ticket) -> None:
+        """Let aiohttp take over a connection that has just received `data`. With the start of a large body it waits for
+        its turn, as hundreds may come at once.
+        """
+        if len(data) < MUCH:
+            self._hand_over(transport, data, ticket)
+            return
+        transport.pause_reading()  # aiohttp's protocol resumes it when it has handled so much data.
+
+        async def in_turn() -> None:
+            await self._turns.wait(ticket.client)
+            if not transport.is_closing():
+                self._hand_over(transport, data, ticket)
+
+        task = asyncio.create_task(in_turn())
+        self._handed[task] = transport
+        task.add_done_callback(self._handed.pop)
+
+    def _hand_over(self, transport: asyncio.Transport, data: bytes, ticket: Ticket) -> None:
+        protocol = self._other(ticket)
+        transport.set_protocol(protocol)
+        protocol.connection_made(transport)
+        protocol.data_received(data)
+
+    async def stop(self, within: float) -> None:
+        """Let running requests end within so many seconds, and close all connections."""
+        for waiting, transport in self._handed.items():
+            waiting.cancel()
+            transport.abort()
+        tasks = [task for connection in list(self.open) if (task := connection.finish()) is not None]
+        if tasks:
+            _, late = await asyncio.wait(tasks, timeout=within)
+            for task in late:
+                task.cancel()
+            await asyncio.gather(*late, return_exceptions=True)
+        for connection in list(self.open):
+            connection.abort()
+
+
+class PlainConnection(asyncio.Protocol):
+    """Answers one request at a time. Further ones wait in a buffer of `_MOST_HELD` bytes; then reading pauses. It has
+    the limits of `connection.Connection`: the first request must come within `head_deadline`, the next ones within
+    `idle_timeout`, and an answer must make progress within `send_deadline`.
+    """
+
+    def __init__(self, connections: PlainConnections, ticket: Ticket, limits: HttpSettings) -> None:
+        self._connections = connections
+        self._ticket = ticket
+        self._limits = limits
+        self._loop = asyncio.get_running_loop()
+        self._reader = PlainReader(min(_LONGEST_HEAD, limits.max_url_bytes, limits.max_header_bytes))
+        self._transport: asyncio.Transport | None = None
+        self._remote = ""
+        self._answering: asyncio.Task[None] | None = None
+        self._held = b""
+        self._look_timer: asyncio.TimerHandle | None = None
+        self._body_timer: asyncio.TimerHandle | None = None
+        self._finishing = False
+        self._idle_since = -math.inf
+        self._idle_timer: asyncio.TimerHandle | None = None
+        self._send_timer: asyncio.TimerHandle | None = None
+        self._sent: asyncio.Future[None] | None = None
+        """Done when the client has read enough of a large answer for the next piece."""
+
+    # Callbacks of the event loop.
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # A cast, not a check: uvloop's transports don't inherit from asyncio's.
+        self._transport = cast(asyncio.Transport, transport)
+        address = transport.get_extra_info("peername")
+        self._remote = str(address[0]) if address else ""
+        self._connections.open.add(self)
+        self._idle_timer = self._loop.call_later(self._limits.head_deadline, self._check_idle)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._leave()
+        self._ticket.give_back()
+        if self._answering is not None:
+            self._answering.cancel()  # Cancelling the request frees its place among the waiters.
+
+    def data_received(self, data: bytes) -> None:
+        transport = self._transport
+        if transport is None or self._finishing:
+            return
+        if self._answering is not None or self._send_timer is not None:
+            self._held += data
+            if len(self._held) > _MOST_HELD and self._look_timer is None:
+                transport.pause_reading()
+                self._look_timer = self._loop.call_later(_LOOK, self._look)
+            return
+        waited = self._body_timer
+        if waited is not None:
+            waited.cancel()
+            data, self._held, self._body_timer = self._held + data, b"", None
+        request = self._reader.read(data)
+        if request is not None:
+            request.remote = self._remote
+            self._answering = self._loop.create_task(self._answer(request))
+        elif self._reader.body_follows and waited is None:
+            self._held = data
+            self._body_timer = self._loop.call_later(_BODY_FOLLOWS, self.data_received, b"")
+        else:
+            self._leave()
+            self._connections.hand_over(transport, data, self._ticket)
+
+    def pause_writing(self) -> None:
+        """The client isn't reading: stop reading from it, and abort after `send_deadline`."""
+        self._send_timer = self._loop.call_later(self._limits.send_deadline, self.abort)
+
+    def resume_writing(self) -> None:
+        if self._send_timer is not None:
+            self._send_timer.cancel()
+            self._send_timer = None
+        if self._sent is not None and not self._sent.done():
+            self._sent.set_result(None)
+        if self._answering is None:
+            self._go_on()
+
+    # Requests.
+
+    async def _answer(self, request: PlainRequest) -> None:
+        try:
+            answer = await self._connections.serve(request)
+            head = encode_head(answer)
+            if answer.stream is not None:
+                await self._pour(head, answer.stream)
+                return
+            if len(answer.body) < LARGE:
+                await self._write(head + answer.body)
+            else:
+                await self._write(head)
+                await self._connections.outgoing.send(answer.body, self._write, self.abort, request.remote or "")
+        except Exception as fault:
+            # A part of the answer may be sent already, so only log the error.
+            self._loop.call_exception_handler({"message": "answering a request failed", "exception": fault})
+            self.abort()
+            return
+        finally:
+            self._answering = None
+            self._idle_since = self._loop.time()
+        if self._transport is None:
+            return
+        if self._finishing:
+            self._transport.close()
+        elif self._send_timer is None:
+            self._go_on()
+
+    async def _pour(self, head: bytes, stream: Stream) -> None:
+        """Send all of `stream`, as fast as the client reads, and close the connection."""
+        try:
+            piece = head
+            while piece and self._transport is not None:
+                await self._write(piece)
+                piece = await stream.read()
+        finally:
+            stream.close()
+        if self._transport is not None:
+            self._transport.close()
+
+    async def _write(self, piece: bytes | memoryview) -> None:
+        """Write a piece, and wait until the client has read enough of it."""
+        if self._transport is None:
+            return
+        self._transport.write(piece)
+        if self._send_timer is not None:
+            self._sent = self._loop.create_future()
+            await self._sent
+
+    def _go_on(self) -> None:
+        if self._held and self._transport is not None:
+            held, self._held = self._held, b""
+            if self._look_timer is not None:
+                self._look_timer.cancel()
+                self._look_timer = None
+                self._transport.resume_reading()
+            self.data_received(held)
+
+    def _look(self) -> None:
+        """Reading is paused, so the loop notices no hang-up: ask the kernel."""
+        if self._transport is None:
+            return
+        poll = select.poll()
+        poll.register(self._transport.get_extra_info("socket").fileno(), select.POLLRDHUP)
+        if poll.poll(0):
+            self.abort()
+        else:
+            self._look_timer = self._loop.call_later(_LOOK, self._look)
+
+    # The end of the connection.
+
+    def finish(self) -> asyncio.Task[None] | None:
+        """Accept no more requests. Closes at once, or after the present answer, whose task is returned."""
+        if self._body_timer is not None:
+            self.data_received(b"")  # aiohttp waits for the body of a request that has begun
+        self._finishing = True
+        if self._answering is None and self._transport is not None:
+            self._transport.close()
+        return self._answering
+
+    def abort(self) -> None:
+        if self._transport is not None:
+            self._transport.abort()
+
+    def _check_idle(self) -> None:
+        """One timer for the connection, not one for each request."""
+        now, wait = self._loop.time(), self._limits.idle_timeout
+        busy = self._answering is not None or self._body_timer is not None
+        if not busy and now >= self._idle_since + wait:
+            self.abort()
+            return
+        due = now + wait if busy else self._idle_since + wait
+        self._idle_timer = self._loop.call_at(due, self._check_idle)
+
+    def _leave(self) -> None:
+        """Drop the connection: it is closed, or aiohttp has it."""
+        self._transport = None
+        self._connections.open.discard(self)
+        for timer in (self._idle_timer, self._send_timer, self._look_timer, self._body_timer):
+            if timer is not None:
+                timer.cancel()

@@ -1,0 +1,1 @@
+"""What the node agent needs of the kernel: mounts, namespaces, processes and system calls."""

@@ -1,0 +1,85 @@
+"""Reads processes in /proc. Each may end, or close a file, at any moment."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterable
+from functools import lru_cache
+from pathlib import Path
+
+from volstore.linux import syscalls
+
+MOST_NAMED = 5
+_PF_KTHREAD = 0x200000
+_SHARED_WRITABLE = re.compile(rb"^(\w+)-(\w+) .w.s ", re.MULTILINE)
+
+
+def every() -> list[Path]:
+    return [_directory(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208  # names are enough
+
+
+@lru_cache(maxsize=4096)  # To make a Path and its text costs more than to read a link.
+def _directory(pid: str) -> Path:
+    return Path("/proc", pid)
+
+
+def named(are_meant: Callable[[Path], bool], among: Iterable[Path] | None = None) -> list[str]:
+    """Processes as "name[pid]", chosen by their directories in /proc."""
+    found = []
+    for process in every() if among is None else among:
+        try:
+            if are_meant(process):
+                found.append(f"{(process / 'comm').read_text(errors='replace').strip()}[{process.name}]")
+        except OSError:  # it has ended meanwhile
+            continue
+        if len(found) == MOST_NAMED:
+            break
+    return found
+
+
+def link(path: str) -> str:
+    """Where a link leads; "" if it is gone."""
+    try:
+        return os.readlink(path)  # noqa: PTH115  # 10,000s of these
+    except OSError:
+        return ""
+
+
+def entries(process: Path, folder: str) -> list[str]:
+    """The paths in one of its folders; none if it has ended."""
+    try:
+        return [f"{process}/{folder}/{name}" for name in os.listdir(f"{process}/{folder}")]  # noqa: PTH208  # as above
+    except OSError:
+        return []
+
+
+def handles(process: Path) -> list[str]:
+    """The links to its directory, its root and its open files."""
+    return [f"{process}/cwd", f"{process}/root", *entries(process, "fd")]
+
+
+def shared_mappings(process: Path) -> list[str]:
+    """The links to the files that it writes through memory, which needs no open file. Raises OSError."""
+    maps = os.open(f"{process}/maps", os.O_RDONLY)
+    try:
+        ranges = syscalls.shared_writable_ranges(maps)
+    except ProcessLookupError:  # it has no memory: it has ended, or is a thread of the kernel
+        ranges = []
+    except OSError:  # The kernel is too old to be asked. Its text of all mappings costs far more.
+        ranges = _shared_writable_in((process / "maps").read_bytes())
+    finally:
+        os.close(maps)
+    return [f"{process}/map_files/{start:x}-{end:x}" for start, end in ranges]
+
+
+def _shared_writable_in(maps: bytes) -> list[tuple[int, int]]:
+    found = _SHARED_WRITABLE.findall(maps) if b"w-s " in maps or b"wxs " in maps else ()  # most have none
+    return [(int(start, 16), int(end, 16)) for start, end in found]
+
+
+def is_of_the_kernel(process: Path) -> bool:
+    try:
+        return bool(int((process / "stat").read_bytes().rpartition(b")")[2].split()[6]) & _PF_KTHREAD)
+    except OSError:
+        return False

@@ -1,0 +1,179 @@
+"""System calls that Python lacks. Mounting and unmounting may hang: do them through `children.in_child`."""
+
+from __future__ import annotations
+
+import ctypes
+import fcntl
+import os
+import struct
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from volstore.linux.mountinfo import Mount
+
+_MS_RDONLY: Final = 1
+_MS_REMOUNT: Final = 32
+_MS_BIND: Final = 4096
+_MS_PRIVATE: Final = 1 << 18
+_MS_SHARED: Final = 1 << 20
+_MS_STRICTATIME: Final = 1 << 24
+_MNT_DETACH: Final = 2
+_UMOUNT_NOFOLLOW: Final = 8
+_OPEN_TREE: Final = 428
+_OPEN_TREE_CLONE: Final = 1
+_FS_IOC_GETFLAGS: Final = 0x80086601
+_FS_IOC_SETFLAGS: Final = 0x40086602
+_FS_IMMUTABLE_FL: Final = 0x10
+_CLONE_NEWNS: Final = 1 << 17
+_NS_GET_NSTYPE: Final = 0xB703
+_NS_MNT_GET_NEXT: Final = 0x8010B70B
+_NS_MNT_GET_PREV: Final = 0x8010B70C
+_PROCMAP_QUERY: Final = 0xC0686611
+_NEXT_SHARED_WRITABLE: Final = 0x1A
+_MAPPING: Final = struct.Struct("=5Q64x")
+_AT_FDCWD: Final = -100
+_AT_STATX_DONT_SYNC: Final = 0x4000
+_STATX_TYPE_INO_MNT_ID: Final = 0x1101
+_STATX: Final = struct.Struct("=28xH2xQ88xIIIIQ104x")
+# Options that a remount would otherwise remove.
+_KEPT: Final = {
+    "nosuid": 2,
+    "nodev": 4,
+    "noexec": 8,
+    "nosymfollow": 256,
+    "noatime": 1024,
+    "nodiratime": 2048,
+    "relatime": 1 << 21,
+}
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def _mount(source: str | None, target: str, flags: int) -> None:
+    from_ = os.fsencode(source) if source is not None else None
+    _checked(_libc.mount(from_, os.fsencode(target), None, ctypes.c_ulong(flags), None), target)
+
+
+def bind(source: str, target: str) -> None:
+    """Bind `source` to `target`, with the options of its mount."""
+    _mount(source, target, _MS_BIND)
+
+
+def make_private(target: str) -> None:
+    _mount(None, target, _MS_PRIVATE)
+
+
+def make_shared(target: str) -> None:
+    _mount(None, target, _MS_SHARED)
+
+
+def make_read_only(mount: Mount) -> None:
+    """Forbid writing through this mount, and keep its other options."""
+    set_options(mount.point, mount.options | {"ro"})
+
+
+def set_options(point: str, options: frozenset[str]) -> None:
+    """Give a mount exactly these options, named as in mountinfo. Its copies in other namespaces keep theirs."""
+    flags = sum(flag for name, flag in _KEPT.items() if name in options)
+    if not options & {"noatime", "relatime"}:
+        flags |= _MS_STRICTATIME
+    _mount(None, point, _MS_REMOUNT | _MS_BIND | flags | (_MS_RDONLY if "ro" in options else 0))
+
+
+def unmount(target: str, *, detach: bool = False) -> None:
+    """Remove the topmost mount. A busy one stays (EBUSY), unless `detach` removes it now and frees it later."""
+    flags = _UMOUNT_NOFOLLOW | (_MNT_DETACH if detach else 0)
+    _checked(_libc.umount2(os.fsencode(target), flags), target)
+
+
+def open_without_mounts(directory: str) -> int:
+    """A descriptor of a directory, below which paths lead to what its mounts hide."""
+    flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
+    return _checked(_libc.syscall(_OPEN_TREE, _AT_FDCWD, os.fsencode(directory), flags), directory)
+
+
+def is_immutable(descriptor: int) -> bool:
+    return bool(_inode_flags(descriptor) & _FS_IMMUTABLE_FL)
+
+
+def set_immutable(descriptor: int, *, on: bool) -> None:
+    """As `chattr +i` and `chattr -i`."""
+    others = _inode_flags(descriptor) & ~_FS_IMMUTABLE_FL
+    fcntl.ioctl(descriptor, _FS_IOC_SETFLAGS, struct.pack("L", others | (_FS_IMMUTABLE_FL if on else 0)))
+
+
+def _inode_flags(descriptor: int) -> int:
+    return int(struct.unpack("L", fcntl.ioctl(descriptor, _FS_IOC_GETFLAGS, struct.pack("L", 0)))[0])
+
+
+def enter(namespace: int) -> None:
+    """Move this process to the root of the mount namespace with this descriptor."""
+    _checked(_libc.setns(namespace, _CLONE_NEWNS))
+
+
+def is_mount_namespace(namespace: int) -> bool:
+    return fcntl.ioctl(namespace, _NS_GET_NSTYPE) == _CLONE_NEWNS
+
+
+def mount_namespaces() -> Iterator[int]:
+    """A descriptor of each other mount namespace, open until the next one. Raises OSError before Linux 6.12."""
+    for direction in (_NS_MNT_GET_NEXT, _NS_MNT_GET_PREV):
+        present = os.open("/proc/self/ns/mnt", os.O_RDONLY)
+        try:
+            while True:
+                last, present = present, fcntl.ioctl(present, direction, bytearray(16))
+                os.close(last)
+                yield present
+        except FileNotFoundError:  # the end of the list
+            continue
+        finally:
+            os.close(present)
+
+
+def shared_writable_ranges(maps: int) -> list[tuple[int, int]]:
+    """The first and the end address of each such mapping, by a descriptor of /proc/PID/maps. Raises OSError before
+    Linux 6.11."""
+    found: list[tuple[int, int]] = []
+    while True:
+        query = _MAPPING.pack(_MAPPING.size, _NEXT_SHARED_WRITABLE, found[-1][1] if found else 0, 0, 0)
+        try:
+            found.append(_MAPPING.unpack(fcntl.ioctl(maps, _PROCMAP_QUERY, query))[3:])
+        except FileNotFoundError:  # no more of them
+            return found
+
+
+def memory_file() -> int:
+    """A descriptor of a file without a name or a disk."""
+    return _checked(_libc.memfd_create(b"volstore", 1))
+
+
+class FileFacts(NamedTuple):
+    """`device` and `mount_id` are as in mountinfo. `mount_id` is 0 before Linux 5.8."""
+
+    device: str
+    inode: int
+    mode: int
+    mount_id: int
+    stands_for: int
+    """The device of a device node."""
+
+
+def has_statx() -> bool:
+    return hasattr(_libc, "statx")
+
+
+def file_facts(link: str) -> FileFacts | None:
+    """What the kernel remembers of a file, as behind a link in /proc. Unlike stat(2), this asks no server that may be
+    dead. None if the file is gone."""
+    found = ctypes.create_string_buffer(_STATX.size)
+    if _libc.statx(_AT_FDCWD, os.fsencode(link), _AT_STATX_DONT_SYNC, _STATX_TYPE_INO_MNT_ID, found) != 0:
+        return None
+    mode, inode, *node, major, minor, mount_id = _STATX.unpack(found.raw)
+    return FileFacts(f"{major}:{minor}", inode, mode, mount_id, os.makedev(*node))
+
+
+def _checked(result: int, path: str | None = None) -> int:
+    if result < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number), path)
+    return result

@@ -1,0 +1,1 @@
+"""How people and programs on the node ask for a mount."""

@@ -1,0 +1,172 @@
+"""The agent's socket for commands on this host: a request is a line of JSON; the answer is lines of JSON, the last one
+`Done` or `Failed`. Everybody who may open the socket may mount. If a client hangs up during a mount, what the
+request has made is undone."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import grp
+import json
+import os
+from collections.abc import AsyncGenerator, Callable
+from pathlib import Path
+from typing import Any
+
+from volstore.csi.sockets import make_room
+from volstore.node.frontends.allocations import Wanted
+from volstore.node.frontends.claiming import Failed, Step
+from volstore.node.frontends.mounting import Claimed, Mounting
+from volstore.node.work import READ
+
+LONGEST_LINE = 64 * 1024
+GROUP = "volstore"
+MODE = 0o660
+
+
+class Control:
+    """`status` returns the answer to a `status` request. It keeps no state."""
+
+    def __init__(self, path: Path, mounting: Mounting, status: Callable[[], dict[str, Any]]) -> None:
+        self._path = path
+        self._mounting = mounting
+        self._status = status
+
+    async def serve(self, ready: Callable[[], None]) -> None:
+        """Serve until cancelled. Raises OSError if the socket can't be made."""
+        self._path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+        make_room(self._path)
+        answering: set[asyncio.Task[None]] = set()
+
+        def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            task = asyncio.ensure_future(self._answer(reader, writer))
+            answering.add(task)
+            task.add_done_callback(answering.discard)
+
+        before = os.umask(0o177)
+        try:
+            server = await asyncio.start_unix_server(connected, self._path, limit=LONGEST_LINE)
+        finally:
+            os.umask(before)
+        with contextlib.suppress(KeyError, PermissionError):
+            os.chown(self._path, -1, grp.getgrnam(GROUP).gr_gid)
+            self._path.chmod(MODE)
+        try:
+            ready()
+            await asyncio.Event().wait()
+        finally:
+            server.close()
+            for task in answering:  # some wait for minutes, and since Python 3.12 a server waits for all of them
+                task.cancel()
+            await asyncio.gather(*answering, return_exceptions=True)
+            with contextlib.suppress(FileNotFoundError):
+                self._path.unlink()
+
+    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        try:
+            asked = json.loads(await reader.readline())
+            if not isinstance(asked, dict):
+                raise ValueError("expected an object")
+            await self._do(asked, reader, writer)
+        except (ValueError, KeyError, TypeError) as error:
+            await _say(writer, {"Failed": f"the request can't be read: {error}"})
+        except ConnectionError:
+            pass
+        finally:
+            writer.close()
+
+    async def _do(self, asked: dict[str, Any], reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        match asked.get("Do"):
+            case "mount":
+                wanted = Wanted(
+                    namespace=str(asked.get("Namespace") or "default"),
+                    volume=str(asked["Volume"]),
+                    path=str(asked.get("Path") or ""),
+                    read_only=bool(asked.get("ReadOnly")),
+                    job=str(asked.get("Job") or "mount"),
+                    wait=float(asked.get("Wait", 300)),
+                    access_mode=str(asked.get("AccessMode") or ""),
+                    attachment_mode=str(asked.get("AttachmentMode") or ""),
+                )
+                await self._tell(self._mounting.mount(wanted), reader, writer)
+            case "unmount":
+                steps = self._mounting.unmount(
+                    str(asked["What"]),
+                    str(asked.get("Namespace") or "default"),
+                    force=bool(asked.get("Force")),
+                    wait=float(asked.get("Wait", 300)),
+                )
+                await self._tell(steps, reader, writer)
+            case "adopt":
+                await self._tell(self._mounting.adopt(), reader, writer)
+            case "mounts":
+                await _say(writer, {"Done": self._mounts()})
+            case "status":
+                await _say(writer, {"Done": self._status()})
+            case other:
+                await _say(writer, {"Failed": f"this agent can't do {other!r}"})
+
+    def _mounts(self) -> list[dict[str, Any]]:
+        listed = [
+            {
+                "Volume": claim.volume_id,
+                "Namespace": claim.namespace,
+                "Path": self._mounting.shown_at(one, claim),
+                "Mode": "ro" if claim.mode == READ else "rw",
+                "State": "released" if claim.released and target is None else (target.state if target else one.state),
+                "Plugin": one.plugin_id,
+                "ExternalID": one.external_id,
+                "AllocationID": claim.allocation_id,
+                "Error": self._mounting.trouble(Claimed(one, claim, target)),
+            }
+            for one, claim, target in self._mounting.claims()
+        ]
+        return listed + [
+            {
+                "Volume": target.volume_id,
+                "Namespace": target.namespace,
+                "Path": target.path if item else "",
+                "Mode": "ro" if target.read_only else "rw",
+                "State": "unlisted" if item else "staged",
+                "Plugin": key.plugin_id,
+                "ExternalID": key.external_id,
+                "AllocationID": item,
+                "Error": why,
+            }
+            for (key, item, target), why in self._mounting.unclaimed()
+        ]
+
+    async def _tell(
+        self, steps: AsyncGenerator[Step], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        """Send each step. They are closed if the client hangs up before the end. Raises ConnectionError."""
+        hung_up = asyncio.ensure_future(reader.read(1))
+        telling = asyncio.ensure_future(_say_all(steps, writer))
+        try:
+            await asyncio.wait((hung_up, telling), return_when=asyncio.FIRST_COMPLETED)
+            if not telling.done():
+                telling.cancel()
+                await asyncio.gather(telling, return_exceptions=True)
+                return
+            await telling
+        finally:
+            hung_up.cancel()
+            telling.cancel()
+
+
+async def _say_all(steps: AsyncGenerator[Step], writer: asyncio.StreamWriter) -> None:
+    last = ""
+    try:
+        async with contextlib.aclosing(steps):
+            async for step in steps:
+                last = step.text
+                await _say(writer, {"Kind": step.kind, "Text": step.text})
+    except Failed as error:
+        await _say(writer, {"Failed": str(error)})
+    else:
+        await _say(writer, {"Done": last})
+
+
+async def _say(writer: asyncio.StreamWriter, line: dict[str, Any]) -> None:
+    writer.write(json.dumps(line).encode() + b"\n")
+    await writer.drain()

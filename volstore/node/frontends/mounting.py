@@ -1,0 +1,503 @@
+"""`volstore mount` and `unmount`: claims and releases for users, and waits for the agent's steps.
+
+This stores nothing: the registry's work and the host's mounts have all facts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
+from typing import Any, NamedTuple, TypeVar
+
+import structlog
+
+from volstore.common.text import command_line
+from volstore.linux import mountinfo
+from volstore.node.frontends.allocations import Allocations, Wanted, wanted_by
+from volstore.node.frontends.claiming import Claiming, Failed, NothingMade, Step
+from volstore.node.host import host, user_path
+from volstore.node.reconcile import orphans
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.reconcile.reconciler import Agent
+from volstore.node.reconcile.record import DONE, STARTED, Target
+from volstore.node.reconcile.reporting import COMING, PUBLISHED, UNPUBLISHING
+from volstore.node.reconcile.steps import STAGING
+from volstore.node.registry import Registry
+from volstore.node.work import ATTACHED, READ, Attachment, Claim, TargetReport
+
+T = TypeVar("T")
+
+_ADOPTED = "mount"
+"""The job of adopted mounts: that of `volstore mount`, as their own is unknown."""
+UNDO_SECONDS = 10.0
+"""Seconds for which a caller waits while its failed mount is undone. The undoing goes on in any case."""
+SLOW_SECONDS = 3.0
+"""Seconds after which a waiting caller is told of a call, and again each time its age has doubled."""
+_LOOK_SECONDS = 1.0
+_FIRST_WORK_SECONDS = 2.0
+"""The least seconds for which a mount waits until a new agent knows its claims."""
+
+log = structlog.get_logger()
+
+
+class Claimed(NamedTuple):
+    """A claim on this node, with the state of its target."""
+
+    attachment: Attachment
+    claim: Claim
+    target: TargetReport | None
+
+    @property
+    def key(self) -> VolumeKey:
+        return VolumeKey(self.attachment.plugin_id, self.attachment.external_id)
+
+
+class _Reasons:
+    """Tells a caller each reason for waiting once."""
+
+    def __init__(self, agent: Agent) -> None:
+        self._agent = agent
+        self._key: VolumeKey | None = None
+        self._said = ""
+        self._call = ("", 0.0)
+
+    def new(self, key: VolumeKey, why: str) -> Step | None:
+        self._key = key
+        if why and why != self._said:
+            self._said = why
+            return Step("waits", why)
+        call, (what, seconds) = self._agent.awaited(key), self._call
+        if call is not None and call.seconds >= (2 * seconds if call.what == what else SLOW_SECONDS):
+            self._call = call
+            return Step("waits", str(call))
+        return None
+
+    def last(self) -> str:
+        """The reason when the time is over."""
+        call = self._agent.awaited(self._key) if self._key is not None else None
+        return "; ".join(text for text in (self._said, str(call or "")) if text) or "the time is over"
+
+
+class Mounting:
+    """`problem`: why this node's registration failed, "" if it didn't."""
+
+    def __init__(self, agent: Agent, registry: Registry, problem: Callable[[], str], node_name: str) -> None:
+        self._agent = agent
+        self._problem = problem
+        self._allocations = Allocations(registry, node_name)
+        self._claiming = Claiming(registry, self._allocations, problem)
+        self._claims: dict[str, list[Claimed]] = {}
+        self._claims_of: tuple[object, object] = (None, None)
+        """The work and the report that `_claims` shows."""
+        self._asking: Counter[str] = Counter()
+        """The number of running mount requests, by allocation."""
+        self._made: set[str] = set()
+        """Allocations that running requests have made. The last one of them that fails undoes the mount."""
+        self._own: dict[str, Wanted] = {}
+        """The running allocations of mounts. Each is completed once it has neither a claim nor a target."""
+        self._undoing: dict[str, asyncio.Task[str]] = {}
+        self._completing: dict[str, asyncio.Task[None]] = {}
+        """Tasks by allocation. They go on without their caller."""
+        self._stopped = False
+
+    async def run(self) -> None:
+        """Complete the allocations of mounts that have ended without a waiting caller, as in a drain. Until
+        cancelled."""
+        try:
+            await self._read_own()
+            while True:
+                self._complete_ended()
+                await self._agent.news()
+        finally:
+            self._stopped = True
+            for task in (*self._undoing.values(), *self._completing.values()):
+                task.cancel()
+
+    async def _read_own(self) -> None:
+        """Some may have lost their claims while no agent ran."""
+        while self._agent.work is None:
+            await self._agent.news()
+        try:
+            running = await self._claiming.running()
+        except Failed as error:
+            log.warning("allocations_not_listed", reason=str(error))
+            return
+        self._own |= running
+
+    def _complete_ended(self) -> None:
+        for _, claim, _ in self.claims():
+            id = claim.allocation_id
+            if id not in self._own and id == self._allocations.id(wanted := wanted_by(claim)):
+                self._own[id] = wanted
+        for id, wanted in list(self._own.items()):
+            if self._find(id) is None and id not in self._asking and self._set_up(id) is None:
+                self._complete(id, wanted)
+
+    def _complete(self, allocation_id: str, wanted: Wanted) -> asyncio.Task[None]:
+        self._own.pop(allocation_id, None)
+        return _once(self._completing, allocation_id, lambda: self._claiming.complete(wanted, allocation_id))
+
+    # Reads.
+
+    def claims(self) -> list[Claimed]:
+        """All claims on this node."""
+        return [one for some in self._by_allocation().values() for one in some]
+
+    def _by_allocation(self) -> dict[str, list[Claimed]]:
+        """Built once for each change, as all waiting callers look at it then."""
+        work, seen = self._agent.work, self._agent.seen
+        if work is not self._claims_of[0] or seen is not self._claims_of[1]:
+            targets = {
+                (volume.plugin_id, volume.external_id, target.allocation_id): target
+                for volume in (seen.attachments if seen else ())
+                for target in volume.targets
+            }
+            self._claims, self._claims_of = {}, (work, seen)
+            for one in work.attachments if work else ():
+                for claim in one.claims:
+                    target = targets.get((one.plugin_id, one.external_id, claim.allocation_id))
+                    self._claims.setdefault(claim.allocation_id, []).append(Claimed(one, claim, target))
+        return self._claims
+
+    def _find(self, allocation_id: str, wanted: Wanted | None = None) -> Claimed | None:
+        """A claim of an allocation. A scheduler's may have several: `wanted` names the volume."""
+        for one in self._by_allocation().get(allocation_id, ()):
+            if wanted is None or (one.claim.namespace, one.claim.volume_id) == (wanted.namespace, wanted.volume):
+                return one
+        return None
+
+    def _is_held(self, allocation_id: str) -> bool:
+        found = self._find(allocation_id)
+        return found is not None and not found.claim.released
+
+    def _set_up(self, allocation_id: str) -> Target | None:
+        """The allocation's target, if it is set up, or is being set up, whatever the registry says."""
+        targets = (record.targets.get(allocation_id) for record in self._agent.records.values())
+        return next((one for one in targets if one is not None and one.progress.phase in (STARTED, DONE)), None)
+
+    def _knows(self, index: int) -> bool:
+        """Whether the agent's work includes the registry's changes up to an index."""
+        return self._agent.work is not None and self._agent.work.index >= index
+
+    def _has_seen(self, index: int) -> bool:
+        """Whether the agent's last report is from such work."""
+        return self._agent.seen is not None and self._agent.seen.work_index >= index
+
+    def unclaimed(self) -> list[tuple[orphans.Remnant, str]]:
+        """The volumes that are here without a claim, with the reasons."""
+        return [(one, self._with_call(one.key, orphans.why(self._agent, one))) for one in orphans.remains(self._agent)]
+
+    def trouble(self, found: Claimed) -> str:
+        """Why a claim isn't as it should be, with a call that takes long; "" if nothing is wrong."""
+        return self._with_call(found.key, self._why(found))
+
+    def _why(self, found: Claimed) -> str:
+        own = found.target.error if found.target else ""
+        if found.target is not None and found.target.state == PUBLISHED:
+            return own or found.attachment.error
+        return own or found.attachment.error or self._agent.waits(found.key).get(STAGING, "")
+
+    def _with_call(self, key: VolumeKey, why: str) -> str:
+        call = self._agent.awaited(key)
+        if call is None or call.seconds < SLOW_SECONDS:
+            return why
+        return f"{why}; {call}" if why else str(call)
+
+    async def _heard(self, seconds: float) -> None:
+        """An agent that has just started doesn't know the claims on this node yet. Raises Failed."""
+        try:
+            async with asyncio.timeout(seconds):
+                while self._agent.work is None:
+                    await self._agent.news()
+        except TimeoutError:
+            raise Failed(f"no server has said yet what is claimed here: {self._problem()}") from None
+
+    async def _news(self, seconds: float = _LOOK_SECONDS) -> None:
+        """Wait for a change, but not so long that a slow call goes unnoticed."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(min(seconds, _LOOK_SECONDS)):
+                await self._agent.news()
+
+    def shown_at(self, one: Attachment, claim: Claim) -> str:
+        target = self._agent.paths.target(VolumeKey(one.plugin_id, one.external_id), claim.allocation_id)
+        return claim.path or target
+
+    # Mount.
+
+    async def mount(self, wanted: Wanted) -> AsyncGenerator[Step]:
+        """Mount a volume. The last step's text is the path. Raises Failed after undoing what this request has made. If
+        this is closed early, that is undone in the background."""
+        allocation_id = self._allocations.id(wanted)
+        deadline = asyncio.get_running_loop().time() + wanted.wait
+        if (there := self._there(allocation_id)) is not None:
+            path, target = there
+            _must_agree(wanted, "mounted", read_only=target.read_only)
+            if fault := await self._agent.fault(allocation_id):
+                raise Failed(f"{wanted.volume} is mounted at {path}, but {fault}")
+            yield Step("path", path)
+            return
+        if self._agent.work is None:
+            if problem := self._problem():
+                yield Step("waits", f"the registry can't be asked: {problem}")
+            await self._heard(max(wanted.wait, _FIRST_WORK_SECONDS))
+        if self._find(allocation_id) is None:
+            await self._path_must_be_free(wanted.path, allocation_id)
+        while task := self._undoing.get(allocation_id) or self._completing.get(allocation_id):
+            await asyncio.wait((task,), timeout=max(_LOOK_SECONDS, deadline - asyncio.get_running_loop().time()))
+            if not task.done():
+                raise Failed("an earlier mount there is still being undone: volstore mounts shows how far that is")
+        found, was_mounted = self._find(allocation_id), self._set_up(allocation_id) is not None
+        held = found is not None and not found.claim.released
+        if found is not None and held:
+            _must_agree(wanted, "claimed", read_only=found.claim.mode == READ)
+            self._agent.try_again(found.key)
+        elif not was_mounted:
+            self._made.add(allocation_id)
+        self._asking[allocation_id] += 1
+        claimed, index, failure = held, 0, None
+        try:
+            if not held:
+                async for step in self._claiming.claim(wanted, allocation_id, deadline, resume=found is not None):
+                    claimed, index = step.kind == "step", step.index
+                    yield step
+            async for step in self._come_up(allocation_id, index, deadline):
+                yield step
+            self._made.discard(allocation_id)
+        except Failed as error:
+            failure = error
+        finally:
+            undoing = self._leave(wanted, allocation_id, stored=not isinstance(failure, NothingMade))
+        if failure is not None:
+            raise Failed(f"{failure}{await self._left(allocation_id, undoing, claimed=claimed)}")
+
+    def _leave(self, wanted: Wanted, allocation_id: str, *, stored: bool) -> asyncio.Task[str] | None:
+        """A request ends. Returns the task that undoes its mount, if that must be undone."""
+        self._asking[allocation_id] -= 1
+        if self._asking[allocation_id]:
+            return None
+        del self._asking[allocation_id]
+        if allocation_id not in self._made:
+            return None
+        self._made.remove(allocation_id)
+        if not stored or self._stopped:
+            return None
+
+        async def undo() -> str:
+            said = [step.text async for step in self._end(wanted, allocation_id, _Reasons(self._agent), force=False)]
+            return COMING if COMING in said else ""
+
+        return _once(self._undoing, allocation_id, undo)
+
+    async def _left(self, allocation_id: str, undoing: asyncio.Task[str] | None, *, claimed: bool) -> str:
+        """What is left of a failed mount, as the end of its error's text."""
+        if undoing is None:
+            return "; the claim stays, and the agent goes on trying" if self._is_held(allocation_id) else ""
+        await asyncio.wait((undoing,), timeout=UNDO_SECONDS)
+        if not undoing.done():
+            return "; it is still being undone: volstore mounts shows how far that is"
+        if (problem := undoing.exception()) is not None:
+            return f"; it can't be undone: {problem}"
+        if undoing.result():
+            return f"; {undoing.result()}"
+        return "; its claim is released again" if claimed else ""
+
+    def _there(self, allocation_id: str) -> tuple[str, Target] | None:
+        """The mount and its path, if an earlier request has completed it and it stays."""
+        if self._agent.work is not None and not self._is_held(allocation_id):
+            return None
+        for record in self._agent.records.values():
+            target = record.targets.get(allocation_id)
+            if target is not None and target.progress.phase == DONE:
+                path = target.path or self._agent.paths.target(record.key, allocation_id)
+                return (path, target) if mountinfo.read().at(path) else None
+        return None
+
+    async def _path_must_be_free(self, path: str, allocation_id: str) -> None:
+        for _, claim, _ in self.claims():
+            if path and claim.path == path:
+                doing = "is still being unmounted" if claim.released else "is claimed"
+                raise Failed(f"{path} is taken: volume {claim.volume_id} {doing} there")
+        # If an earlier agent mounted a volume there, it is on record, and this one joins it.
+        if path and not any(allocation_id in record.targets for record in self._agent.records.values()):
+            try:
+                await user_path.check_place(path, self._agent.paths.base)
+            except host.Refused as refusal:
+                raise Failed(str(refusal)) from None
+
+    async def _come_up(self, allocation_id: str, index: int, deadline: float) -> AsyncIterator[Step]:
+        """Follow a claim that the registry took at `index`. Nothing is awaited between a look and the wait for news."""
+        reasons, told, listed = _Reasons(self._agent), set[str](), False
+        while True:
+            found = self._find(allocation_id)
+            if found is not None and not found.claim.released:
+                listed = True
+                if name := next((name for name in self._reached(found) if name not in told), None):
+                    told.add(name)
+                    yield Step("step", name)
+                    if name == PUBLISHED:
+                        yield Step("path", self.shown_at(found.attachment, found.claim))
+                        return
+                    continue
+                if refusal := self._agent.final_error(found.key, allocation_id):
+                    raise Failed(refusal)
+                taken_back = (
+                    found.target is not None and found.target.state == UNPUBLISHING and not self._has_seen(index)
+                )
+                if not taken_back and (step := reasons.new(found.key, self._why(found))):
+                    yield step
+                    continue
+            elif listed or self._knows(index):
+                raise Failed("it was released meanwhile")
+            left = deadline - asyncio.get_running_loop().time()
+            if left <= 0:
+                raise Failed(reasons.last())
+            await self._news(left)
+
+    def _reached(self, found: Claimed) -> list[str]:
+        """The names of a mount's completed steps."""
+        record = self._agent.records.get(found.key)
+        steps = {
+            "attached": found.attachment.state == ATTACHED,
+            "staged": record is not None and record.stage.phase == DONE,
+            PUBLISHED: found.target is not None and found.target.state == PUBLISHED,
+        }
+        return [name for name, done in steps.items() if done]
+
+    # Adopt.
+
+    async def adopt(self) -> AsyncGenerator[Step]:
+        """Claim mounts again that the registry doesn't list, for example after a restore. The registry treats these
+        like any claims, so volumes of other nodes stay there. A volume that is only staged is claimed and released, so
+        that it is removed properly.
+        """
+        await self._heard(UNDO_SECONDS)
+        # Writers come first, as a reader would choose a mode without them.
+        for key, item, last in sorted(orphans.remains(self._agent), key=lambda one: one.target.read_only):
+            if item != STAGING:
+                yield await self._claim_again(last)
+            elif key in self._agent.wanted:
+                continue
+            elif not last.allocation_id:
+                yield Step("waits", f"an unknown volume is staged: {command_line('unmount -force', key.external_id)}")
+            else:
+                yield (step := await self._claim_again(last))
+                if step.kind == "step":
+                    async for step in self._end(_adopted(last), last.allocation_id, _Reasons(self._agent), force=False):
+                        if step.kind == "waits":
+                            yield step
+                    yield Step("step", f"{last.volume_id} was staged for nobody, and is released")
+        for one in self._agent.seen.unexpected if self._agent.seen is not None else ():
+            if not one.plugin_id:
+                yield Step(
+                    "waits", f"{one.path} is mounted, and nothing says which volume it shows: unmount it by hand"
+                )
+
+    async def _claim_again(self, target: Target) -> Step:
+        name = f"{target.volume_id} at {target.path or target.allocation_id}"
+        wanted = _adopted(target)
+        self._own.pop(target.allocation_id, None)
+        try:
+            async for _ in self._claiming.claim(wanted, target.allocation_id, asyncio.get_running_loop().time()):
+                pass
+        except Failed as error:
+            return Step("waits", f"{name} can't be adopted: {error}; volstore unmount -force removes it here")
+        return Step("step", f"{name} is adopted")
+
+    # Unmount.
+
+    async def unmount(self, what: str, namespace: str, *, force: bool, wait: float) -> AsyncGenerator[Step]:
+        """Unmount `what`, a path or a volume's ID. Raises Failed; an unmount that has begun goes on."""
+        await self._heard(wait)
+        found = [
+            claim
+            for one, claim, _ in self.claims()
+            if what in (claim.path, self.shown_at(one, claim))
+            or (claim.volume_id, claim.namespace) == (what, namespace)
+        ]
+        left = [] if found else orphans.named(self._agent, what, namespace)
+        places = [claim.path or claim.allocation_id for claim in found] + [one.target.path or one.item for one in left]
+        if not places:
+            raise Failed(f"nothing is mounted here by the name {what}")
+        if len(places) > 1:
+            raise Failed(f"volume {what} is mounted more than once ({', '.join(places)}): give the path")
+        reasons = _Reasons(self._agent)
+        if found:
+            steps = self._end(wanted_by(found[0]), found[0].allocation_id, reasons, force=force)
+        elif force or orphans.goes(self._agent, left[0]):
+            steps = self._remove(left[0].key, left[0].item, reasons, force=force)
+        else:
+            raise Failed(f"{what}: {orphans.why(self._agent, left[0])}")
+        released = not found
+        try:
+            async with asyncio.timeout(wait):
+                async for step in steps:
+                    released = True
+                    yield step
+        except TimeoutError:
+            if not released:
+                raise Failed("no server answers, so it isn't released and stays mounted: try again later") from None
+            back = bool(found) and self._set_up(found[0].allocation_id) is not None
+            hint = ", unless you take that back by volstore mount" if back else ""
+            raise Failed(f"{reasons.last()}; the agent goes on trying{hint}") from None
+
+    async def _remove(self, key: VolumeKey | None, item: str, reasons: _Reasons, *, force: bool) -> AsyncIterator[Step]:
+        """The end of an unmount: a claim ends with its target, and the volume is unstaged after that."""
+        if key is not None:
+            if force:
+                await self._agent.force(key, item)
+            while (why := orphans.going(self._agent, key)) is not None:
+                if step := reasons.new(key, why):
+                    yield step
+                else:
+                    await self._news()
+            if (record := self._agent.records.get(key)) is not None and record.unanswered:
+                yield Step("waits", COMING)
+        yield Step("step", "unmounted")
+
+    async def _end(self, wanted: Wanted, allocation_id: str, reasons: _Reasons, *, force: bool) -> AsyncIterator[Step]:
+        found = self._find(allocation_id, wanted)
+        key = found.key if found else None
+        index = await self._claiming.release(wanted, allocation_id, force=force)
+        yield Step("step", "released")
+        # Older work may not include the claim yet.
+        while (found := self._find(allocation_id, wanted)) is not None or not self._knows(index):
+            if found is not None:
+                key = found.key
+                if index and self._knows(index) and not found.claim.released:
+                    raise Failed("it was mounted again meanwhile")
+                if step := reasons.new(key, found.target.error if found.target else ""):
+                    yield step
+                    continue
+            await self._news()
+        if allocation_id not in self._asking:  # otherwise a mount is about to claim it again
+            await asyncio.shield(self._complete(allocation_id, wanted))
+        async for step in self._remove(key, STAGING, reasons, force=force):
+            yield step
+
+
+def _adopted(target: Target) -> Wanted:
+    return Wanted(
+        namespace=target.namespace, volume=target.volume_id, path=target.path, read_only=target.read_only, job=_ADOPTED
+    )
+
+
+def _must_agree(wanted: Wanted, state: str, *, read_only: bool) -> None:
+    if read_only != wanted.read_only:
+        mode = "read-only" if read_only else "writable"
+        raise Failed(f"{wanted.volume} is {state} there already, {mode}: unmount it first")
+
+
+def _once(tasks: dict[str, asyncio.Task[T]], id: str, do: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
+    """The allocation's task among `tasks`. It is started unless it runs, and leaves them at its end."""
+
+    def ended(task: asyncio.Task[T]) -> None:
+        del tasks[id]
+        if not task.cancelled() and (problem := task.exception()) is not None:
+            log.warning("allocation_not_ended", allocation=id, reason=str(problem))
+
+    if id not in tasks:
+        tasks[id] = asyncio.create_task(do())
+        tasks[id].add_done_callback(ended)
+    return tasks[id]

@@ -1,0 +1,1 @@
+"""The node agent's view and changes of the local system."""

@@ -1,0 +1,103 @@
+"""Watches the published targets, and remembers those that don't work: they stay in the table of mounts, and every
+access fails."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Mapping
+
+import structlog
+
+from volstore.node.host.host import Host
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.reconcile.record import DONE, Record, Target
+from volstore.node.reconcile.steps import STAGING
+
+LOOK_SECONDS = 20.0
+
+log = structlog.get_logger()
+
+
+class DeadMounts:
+    """`ended` gets the device of each FUSE file system whose process has ended, as it does with its plugin. `changed`
+    is called when the faults change."""
+
+    def __init__(
+        self,
+        host: Host,
+        records: Callable[[], Mapping[VolumeKey, Record]],
+        ended: Callable[[str], None],
+        changed: Callable[[], None],
+    ) -> None:
+        self._host = host
+        self._records = records
+        self._ended = ended
+        self._changed = changed
+        self._due = asyncio.Event()
+        self._faults: dict[VolumeKey, dict[str, str]] = {}
+
+    def plugin_changed(self) -> None:
+        self._due.set()
+
+    def about(self, key: VolumeKey) -> dict[str, str]:
+        """The faults of a volume's published targets. The first is the whole volume's, too."""
+        found = {item: text for item, text in self._faults.get(key, {}).items() if self._target(key, item)}
+        return {STAGING: next(iter(found.values())), **found} if found else {}
+
+    def forget(self, key: VolumeKey, item: str) -> None:
+        """The target is a new mount."""
+        self._faults.get(key, {}).pop(item, None)
+        if not self._faults.get(key):
+            self._faults.pop(key, None)
+
+    async def watch(self) -> None:
+        """Until cancelled."""
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(LOOK_SECONDS):
+                    await self._due.wait()
+            self._due.clear()
+            self._faults = {key: faults for key, faults in self._faults.items() if self.about(key)}
+            await self._look([(key, item) for key, record in self._records().items() for item in record.targets])
+
+    async def look_at(self, item: str) -> str:
+        """The fault of an allocation's target, as it is now; "" if it has none."""
+        keys = [key for key, record in self._records().items() if item in record.targets]
+        await self._look([(key, item) for key in keys])
+        return next(filter(None, (self.about(key).get(item) for key in keys)), "")
+
+    def _target(self, key: VolumeKey, item: str) -> Target | None:
+        """The target, if it is published."""
+        record = self._records().get(key)
+        target = record.targets.get(item) if record is not None else None
+        return target if target is not None and target.progress.phase == DONE else None
+
+    async def _look(self, items: list[tuple[VolumeKey, str]]) -> None:
+        paths = {
+            (key, item): (self._host.paths.target(key, item), target.path if target.bound else "")
+            for key, item in items
+            if (target := self._target(key, item))
+        }
+        try:
+            faults = await self._host.faults(
+                [target for target, _ in paths.values()], paths=[path for _, path in paths.values() if path]
+            )
+        except OSError as error:  # no process could be made, for example
+            log.warning("mounts_not_checked", reason=str(error))
+            return
+        for (key, item), (target_path, path) in paths.items():
+            fault = faults.get(target_path) or faults.get(path)
+            self._note(key, item, fault.text if fault else "")
+        for device in {fault.ended for fault in faults.values() if fault.ended}:
+            self._ended(device)
+
+    def _note(self, key: VolumeKey, item: str, text: str) -> None:
+        if text == self._faults.get(key, {}).get(item, ""):
+            return
+        if text:
+            log.warning("mount_dead", path=self._host.paths.target(key, item), volume=key.external_id, reason=text)
+            self._faults.setdefault(key, {})[item] = text
+        else:
+            self.forget(key, item)
+        self._changed()

@@ -1,0 +1,82 @@
+"""Finds out whether mounts still work. The table of mounts lists a dead file system like any other."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import stat
+from collections.abc import Collection
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from volstore.linux.children import TookTooLong, ask_child
+from volstore.linux.mountinfo import Mount, MountTable
+
+_ENDED = (errno.ENOTCONN, errno.ECONNABORTED)
+_DEAD = (*_ENDED, errno.EIO, errno.ESTALE, errno.EUCLEAN, errno.ESHUTDOWN, errno.EHOSTDOWN, errno.ENODEV)
+_AGAIN = "stop its users, unmount it, and mount it again"
+
+
+class Fault(NamedTuple):
+    """`ended`: the device of a FUSE file system whose process has ended."""
+
+    text: str
+    ended: str = ""
+
+
+async def faults(table: MountTable, targets: Collection[str], paths: Collection[str]) -> dict[str, Fault]:
+    """The faults by path. Users' `paths` show what their targets show, so only the table is asked about them."""
+    found = {
+        path: Fault(f"{path} is covered by a later mount above it, and doesn't lead to the volume")
+        for path in (*targets, *paths)
+        if table.at(path) and not table.shows(path)
+    }
+    mounts = [table.at(path)[-1] for path in targets if table.at(path) and path not in found]
+    for mount in mounts:
+        if mount.is_of_a_disk and mount.fs_read_only and not mount.read_only:
+            found[mount.point] = Fault(f"its file system has become read-only (see dmesg): {_AGAIN}")
+    return found | await _asked(mounts)
+
+
+async def _asked(mounts: list[Mount]) -> dict[str, Fault]:
+    """One child asks them all. If it hangs, each file system gets its own."""
+    if not mounts:
+        return {}
+    devices = {mount.device for mount in mounts}
+    try:
+        numbers = await ask_child(partial(_errors, mounts), about=f"probe {' '.join(sorted(devices))}")
+    except TookTooLong:
+        if len(devices) == 1:
+            return {mount.point: Fault("its file system doesn't answer") for mount in mounts}
+        parts = await asyncio.gather(*(_asked([one for one in mounts if one.device == device]) for device in devices))
+        return {point: fault for part in parts for point, fault in part.items()}
+    return {mount.point: _fault(mount, number) for mount, number in zip(mounts, numbers, strict=True) if number}
+
+
+def _fault(mount: Mount, number: int) -> Fault:
+    if number in _ENDED and mount.fs_type.startswith("fuse"):
+        return Fault("the program behind its file system has ended", mount.device)
+    if number == errno.ENODEV:
+        return Fault(f"its device is gone: {_AGAIN}")
+    return Fault(f"its file system is dead ({os.strerror(number)}): {_AGAIN}")
+
+
+def _errors(mounts: list[Mount]) -> bytes:
+    """Call it in a child. An error's number for each mount, or 0."""
+    return bytes(map(_error, mounts))
+
+
+def _error(mount: Mount) -> int:
+    try:
+        found = Path(mount.point).stat()
+        if stat.S_ISBLK(found.st_mode):
+            there = Path(f"/sys/dev/block/{os.major(found.st_rdev)}:{os.minor(found.st_rdev)}").exists()
+            return 0 if there else errno.ENODEV
+        os.statvfs(mount.point)
+        if mount.fs_type in ("ext2", "ext3", "ext4"):  # after a shutdown it answers both from memory, but not this
+            os.getxattr(mount.point, "user.volstore")
+    except OSError as error:
+        return error.errno if error.errno is not None and error.errno in _DEAD else 0
+    return 0

@@ -1,0 +1,338 @@
+"""Finds the processes that use a volume, in /proc."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import stat
+from functools import partial
+from pathlib import Path
+
+import structlog
+
+from volstore.linux import mountinfo, namespaces, processes, syscalls
+from volstore.linux.children import in_child
+from volstore.linux.mountinfo import Mount, MountTable
+from volstore.linux.namespaces import Namespace
+from volstore.linux.processes import named
+from volstore.node.reconcile.paths import NAMELESS, Paths, VolumeKey
+
+_LINKS_A_TURN = 256
+_NO_SUCH_FILE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
+
+log = structlog.get_logger()
+
+
+def using(path: str) -> list[str]:
+    """Processes with their directory, root or open files in a mount."""
+    return named(lambda process: any(_is_in(processes.link(one), path) for one in processes.handles(process)))
+
+
+def writing(path: str) -> list[str]:
+    """Processes and loop devices that could go on writing to a mount after a lazy unmount."""
+    return named(lambda process: _writes(process, path)) + _loops_in(path)
+
+
+async def holding(target: str) -> list[str]:
+    """Processes and loop devices that use a target in any way. Don't leave that to the kernel: it refuses neither a
+    driver's lazy unmount, nor the removal of a device node."""
+    top = syscalls.file_facts(target)
+
+    def is_inside(link: str) -> bool:
+        if not _is_in(processes.link(link), target):
+            return False
+        found = syscalls.file_facts(link)  # A FUSE program may hold the directory under its mount.
+        return top is None or found is None or found.mount_id == top.mount_id
+
+    def holds(process: Path) -> bool:
+        return any(map(is_inside, (*processes.handles(process), *processes.shared_mappings(process))))
+
+    holders = []
+    for process in processes.every():
+        await asyncio.sleep(0)
+        holders += named(holds, [process])
+    return (holders + _loops_in(target))[: processes.MOST_NAMED]
+
+
+def _loops_in(path: str) -> list[str]:
+    found = []
+    for file in Path("/sys/block").glob("loop*/loop/backing_file"):
+        try:
+            if _is_in(os.fsdecode(file.read_bytes()).removesuffix("\n"), path):
+                found.append(f"/dev/{file.parts[3]}")
+        except OSError:  # it was detached meanwhile
+            continue
+    return found
+
+
+def naming(path: str) -> list[str]:
+    """Processes with a path in their command line, as `mount` has."""
+    return named(lambda process: os.fsencode(path) in (process / "cmdline").read_bytes())
+
+
+async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool) -> str:
+    """Describes a writable mount that somebody made of a target, as a container has; "" if there is none. It would
+    outlast our unmount, and the kernel doesn't call the target busy for it. `path` is the user's. `idle`: also one in
+    which no process writes now. `last`: no other target is left, so a disk's file system must lose its readers, too.
+    """
+    target, table = paths.target(key, item), mountinfo.read()
+    if idle and (user := await _device_user(target, key)):
+        return user
+    if not table.at(target):
+        return ""
+    volume = table.at(target)[-1]
+    readers = last and volume.is_of_a_disk
+    if volume.read_only and not readers and not item.startswith(NAMELESS):
+        return ""
+    search = _Search(table, paths, key, volume, path, idle=idle, readers=readers, nameless=item.startswith(NAMELESS))
+    visible: list[tuple[list[Path], set[int]]] = []
+    async for namespace in namespaces.every():
+        visible.append((namespace.processes, {mount.id for mount in namespace.mounts(volume.device)}))
+        if found := search.through(namespace):
+            return found
+    if not idle or any(mount.origin == volume.origin for mount in table.at(path)):
+        return ""  # the costly search of all open files comes once, after the user's path is gone
+    for some, mount_ids in visible:
+        for process in some:
+            unseen = await _uses_unseen(process, mount_ids, volume, path, readers=readers)
+            if unseen and (who := named(Path.exists, [process])):
+                return f"a lazily unmounted or foreign mount of the volume is open in {who[0]}"
+    return ""
+
+
+class _Search:
+    """Judges the mounts that show the target `volume`, a namespace at a time. The rest is as for `other_mount`."""
+
+    def __init__(
+        self,
+        table: MountTable,
+        paths: Paths,
+        key: VolumeKey,
+        volume: Mount,
+        path: str,
+        *,
+        idle: bool,
+        readers: bool,
+        nameless: bool,
+    ) -> None:
+        self._table = table
+        self._hash = key.hash
+        self._volume = volume
+        self._path = path
+        self._idle = idle
+        self._readers = readers
+        self._nameless = nameless
+        here = [mount for mount in table if _shows(mount, volume)]
+        # The table is in the order of mounting: earlier mounts are the driver's sources. Its own programs may use
+        # those, but nobody may keep a disk's file system through a copy of its staging path.
+        earlier = (mount.point for mount in here[: here.index(volume)])
+        self._sources = tuple(point for point in earlier if not (readers and key.hash in point))
+        self._neighbours = {
+            one.origin for one in here if one.point.startswith(paths.base + "/") and key.hash not in one.point
+        }
+        self._end = volume.point.removeprefix(paths.base)
+        self._all_ends = tuple(point.removeprefix(paths.base) for point in table.below(paths.volume(key)))
+
+    def through(self, namespace: Namespace) -> str:
+        mounts = [mount for mount in namespace.mounts(self._volume.device) if _shows(mount, self._volume)]
+        # A namespace with the target is the host's, a copy of it, or the driver's.
+        start = next((at for at, mount in enumerate(mounts) if mount.point.endswith(self._end)), None)
+        if start is None and any(map(self._is_another_agents, mounts)):
+            return ""
+        if self._idle and (point := _overlay_on(namespace, self._volume.point, self._path)):
+            return f"an overlay at {point} writes to the volume, for {', '.join(_users(namespace))}"
+        for at, mount in enumerate(mounts):
+            # The driver's source: only a namespace that shares the target can have mounted it.
+            is_source = start is not None and at < start and mounts[start].shared and not self._is_ours(mount)
+            if is_source or self._is_harmless(mount, namespace):
+                continue
+            if who := self._holders(mount, namespace, has_target=start is not None):
+                return f"the volume is also mounted at {mount.point}, for {', '.join(who)}"
+        return ""
+
+    def _is_another_agents(self, mount: Mount) -> bool:
+        """Whether it is the target of another agent on this kernel. A staging path alone may be a copy of ours."""
+        return f"/p/{self._hash}/" in mount.point and not mount.point.endswith(self._all_ends)
+
+    def _is_ours(self, mount: Mount) -> bool:
+        return self._hash in mount.point or bool(self._path and mount.point.endswith(self._path))
+
+    def _is_harmless(self, mount: Mount, namespace: Namespace) -> bool:
+        if mount.origin in self._neighbours or mount.point.endswith(self._sources):
+            return True
+        if namespace.is_home and self._is_ours(mount):
+            return True  # the kernel refuses to unmount it while it is used
+        # Without a record, any bind on this host may be the user's path.
+        return mount.read_only and not self._readers and not (namespace.is_home and self._nameless)
+
+    def _holders(self, mount: Mount, namespace: Namespace, *, has_target: bool) -> list[str]:
+        if self._idle and not self._ends_with_ours(mount, namespace, has_target=has_target):
+            return _users(namespace)
+        uses = _has_open if self._idle and self._readers else _writes
+        return named(lambda process: uses(process, mount.point), namespace.processes)
+
+    def _ends_with_ours(self, mount: Mount, namespace: Namespace, *, has_target: bool) -> bool:
+        """A copy of our mount ends with it. One that has outlasted it counts as any other mount."""
+        if self._hash in mount.point:
+            return True
+        if not self._table.at(self._path):
+            return False
+        return (has_target and self._is_ours(mount)) or _is_propagated(self._table, self._path, namespace, mount.point)
+
+
+async def of_disk(device: str, file_system: str) -> str:
+    """Names what holds a device or the file system on it, as "for ..."; "" if nothing is visible."""
+    number = os.makedev(*map(int, device.split(":")))
+
+    def is_on_it(link: str) -> bool:
+        found = syscalls.file_facts(link) if processes.link(link).startswith("/") else None
+        if found is None:
+            return False
+        return found.device == file_system or (stat.S_ISBLK(found.mode) and found.stands_for == number)
+
+    def holds(process: Path) -> bool:
+        mapped = processes.entries(process, "map_files")
+        return any(map(is_on_it, (*processes.handles(process), *mapped)))
+
+    who = ["/dev/" + one.rpartition("/")[2] for one in processes.entries(Path("/sys/dev/block", device), "holders")]
+    for process in processes.every():
+        await asyncio.sleep(0)
+        who += named(holds, [process])
+    try:
+        async for namespace in namespaces.every():
+            for mount in namespace.mounts(file_system or device)[:1]:
+                who.append(f"a mount at {mount.point} of {', '.join(_users(namespace))}")
+    except OSError as error:
+        log.warning("holders_not_found", device=device, reason=error.strerror)
+    return f"for {', '.join(who[: processes.MOST_NAMED])}" if who else ""
+
+
+async def _device_user(target: str, key: VolumeKey) -> str:
+    """Describes a use of a block volume that doesn't go through its target; "" if there is none."""
+    device = syscalls.file_facts(target)
+    if device is None or not stat.S_ISBLK(device.mode):
+        return ""
+    try:
+        await in_child(lambda: os.open(target, os.O_RDONLY | os.O_EXCL | os.O_NONBLOCK))
+    except OSError as error:
+        if error.errno == errno.EBUSY:
+            return "a mounted file system, a device mapper or a program holds the device (see lsblk)"
+        log.warning("device_not_checked", path=target, reason=error.strerror)  # a dead one must be able to leave
+
+    def writes(link: str) -> bool:
+        found = syscalls.file_facts(link)
+        same = found is not None and stat.S_ISBLK(found.mode) and found.stands_for == device.stands_for
+        return same and _may_write_in(link)
+
+    async for namespace in namespaces.every():
+        # A driver's own program may have the device open, as those for NBD do.
+        others = () if namespace.is_home or key.hash.encode() in namespace.table else namespace.processes
+        if who := named(lambda process: any(map(writes, processes.handles(process))), others):
+            return f"the device is open in {', '.join(who)}"
+    return ""
+
+
+def _is_propagated(table: MountTable, path: str, namespace: Namespace, point: str) -> bool:
+    """Whether the kernel copies mounts and unmounts from our path to a point. Services that began before the agent,
+    like logind, get users' paths in this way, although they get no targets."""
+    ours, theirs = table.under(path), mountinfo.parse(namespace.table).under(point)
+    if namespace.is_home or ours is None or theirs is None:
+        return False
+    (sender, here), (receiver, there) = ours, theirs
+    return sender.shared and (receiver.slave or receiver.shared) and (sender.device, here) == (receiver.device, there)
+
+
+def _users(namespace: Namespace) -> list[str]:
+    return ["this host"] if namespace.is_home else named(Path.exists, namespace.processes) or [namespace.name]
+
+
+def _overlay_on(namespace: Namespace, *paths: str) -> str:
+    """The mount point of an overlay whose upper directory is in one of the paths. It has a hidden mount of that."""
+    for line in namespace.lines("overlay"):
+        upper = mountinfo.plain(line.partition(b",upperdir=")[2].partition(b",")[0])
+        if any(path and _is_in(upper, path) for path in paths):
+            return mountinfo.plain(line.split(b" ")[4])
+    return ""
+
+
+async def _uses_unseen(process: Path, mount_ids: set[int], volume: Mount, path: str, *, readers: bool) -> bool:
+    """Whether it can write to the volume through a mount that its namespace lacks, as after `umount -l`. `readers`:
+    reading counts, too."""
+    try:
+        links = [*processes.handles(process), *processes.shared_mappings(process)]
+    except OSError:  # it has ended meanwhile
+        return False
+    others: set[int] = set()
+    for count, link in enumerate(links):
+        if count % _LINKS_A_TURN == 0:
+            await asyncio.sleep(0)
+        name = processes.link(link)
+        found = syscalls.file_facts(link) if name.startswith("/") else None
+        if found is None or found.device != volume.device or not found.mount_id or found.mount_id in mount_ids:
+            continue
+        if found.inode in others or stat.S_ISCHR(found.mode) or not (readers or _may_write_in(link)):
+            continue
+        if volume.root == "/" or _is_in(name, volume.point) or (path and _is_in(name, path)):
+            return True
+        # The volume is a part of its file system. The name begins at the mount's root, which may be the volume's.
+        try:
+            await in_child(partial(_find, volume.point + name.rstrip("/"), found.inode))
+        except OSError as error:
+            if error.errno not in _NO_SUCH_FILE:
+                raise
+            others.add(found.inode)
+        else:
+            return True
+    return False
+
+
+def _find(path: str, inode: int) -> None:
+    if os.lstat(path).st_ino != inode:
+        raise OSError(errno.ENOENT, "another file has this name")
+
+
+async def copies(paths: Paths, target: str, path: str, origin: tuple[str, str]) -> list[tuple[Namespace, str]]:
+    """Copies of our mount at a user's path, in namespaces that began as copies of the host's, with their mount points.
+    Copies that another mount covers are left out."""
+    own_end, found = target.removeprefix(paths.base), []
+    async for namespace in namespaces.every():
+        if not namespace.is_home and any(mount.point.endswith(own_end) for mount in namespace.mounts(origin[0])):
+            visible = {mount.point: mount.origin for mount in namespace.mounts() if mount.point.endswith(path)}
+            found += [(namespace, point) for point, shown in visible.items() if shown == origin]
+    return found
+
+
+def _shows(mount: Mount, volume: Mount) -> bool:
+    return mount.device == volume.device and _is_in(mount.root, volume.root)
+
+
+def _is_in(path: str, directory: str) -> bool:
+    return path == directory or path.startswith(directory.rstrip("/") + "/")
+
+
+def _has_open(process: Path, path: str) -> bool:
+    links = (*processes.handles(process), *processes.shared_mappings(process))
+    return any(_is_in(processes.link(link), path) for link in links)
+
+
+def _writes(process: Path, path: str) -> bool:
+    links = (*processes.handles(process), *processes.shared_mappings(process))
+    return any(_is_in(processes.link(link), path) and _may_write_in(link) for link in links)
+
+
+def _may_write_in(link: str) -> bool:
+    """An open directory is enough to create files in it."""
+    parent, _, name = link.rpartition("/")
+    if not parent.endswith("/fd"):
+        return True
+    if (found := syscalls.file_facts(link)) is None:
+        return os.path.lexists(link)
+    if stat.S_ISDIR(found.mode):
+        return True
+    try:
+        with open(f"{parent}info/{name}") as file:  # noqa: PTH123
+            flags = next(line.split()[1] for line in file if line.startswith("flags:"))
+    except (OSError, StopIteration):  # The file was closed meanwhile, or its storage is gone.
+        return os.path.lexists(link)
+    return int(flags, 8) & os.O_ACCMODE != os.O_RDONLY

@@ -1,0 +1,1 @@
+"""The node's CSI plugins and host volume plugins."""

@@ -1,0 +1,434 @@
+"""This node's host volumes: makes and removes them for the registry, and reports the existing ones.
+
+It stores nothing: the registry's work lists them all, and making one twice is harmless. Programs rely on that: as
+in Nomad, each start of the agent calls `create` again, so that they can mount what a reboot has unmounted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import shutil
+import stat
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from volstore.csi.codes import Backoff
+from volstore.linux import children as programs
+from volstore.linux import mountinfo
+from volstore.linux.children import in_child
+from volstore.node.registry import Refused
+from volstore.node.work import HostVolume, RegistryUnavailable, Work, WorkSource
+
+# The plugins that make host volumes: the built-in mkdir, and programs as in Nomad's clients.
+#
+# A program is called with `fingerprint`, `create` or `delete`, which is also in DHV_OPERATION. Other DHV_ variables
+# describe the volume. It answers in JSON: its version, or the volume's path and size. `create` may be called again for
+# an existing volume, which may have grown.
+
+
+FINGERPRINT_SECONDS = 5.0
+CALL_SECONDS = 60.0
+"""The time limit for a program to make or remove a volume."""
+REMOVE_SECONDS = 600.0
+"""The time limit for removing a directory."""
+MKDIR, MKDIR_VERSION = "mkdir", "0.1.0"
+_SHOWN = 500
+_NAME = re.compile(r"[a-zA-Z0-9_-]{1,64}")
+_ID = re.compile(r"[0-9a-f-]{36}")
+_NEW, _TRASH = ".new-", ".deleted-"
+T = TypeVar("T")
+
+
+class CannotDo(Exception):
+    """A volume can't be made or removed; the text says why."""
+
+
+class Made(msgspec.Struct, frozen=True):
+    """The result of `create`."""
+
+    path: str
+    bytes: int = 0
+
+
+class _Version(msgspec.Struct, frozen=True):
+    version: str
+
+
+class _ErrorAnswer(msgspec.Struct, frozen=True):
+    """The answer of a failing program."""
+
+    error: str
+
+
+class HostVolumePlugins:
+    """`volumes`: the directory for new volumes. `programs`: the directory of the programs. `node_id`: this node's
+    ID."""
+
+    def __init__(self, volumes: Path, programs: Path, node_id: str) -> None:
+        self._volumes = volumes
+        self._programs = programs
+        self._node_id = node_id
+
+    async def versions(self) -> tuple[dict[str, str], dict[str, str]]:
+        """The plugins with their versions, and the errors of unusable ones."""
+        found, refused = {MKDIR: MKDIR_VERSION}, {}
+        for path in sorted(self._programs.iterdir()) if self._programs.is_dir() else ():
+            try:
+                if not _NAME.fullmatch(path.name) or path.name == MKDIR:
+                    raise CannotDo("its name must be another than mkdir, of letters, digits, - and _")
+                self._program(path.name)
+                said = await self._call(path.name, "fingerprint", {}, FINGERPRINT_SECONDS)
+                found[path.name] = _decoded(said, _Version).version
+            except CannotDo as error:
+                refused[path.name] = str(error)
+        return found, refused
+
+    async def create(self, volume: HostVolume) -> Made:
+        """Raises CannotDo."""
+        if not _ID.fullmatch(volume.id):
+            raise CannotDo(f"{volume.id!r} is no volume's ID")
+        if volume.plugin_id == MKDIR:
+            return await self._make_directory(volume)
+        made = _decoded(await self._call(volume.plugin_id, "create", _about(volume), CALL_SECONDS), Made)
+        if not made.path.startswith("/") or made.bytes < 0:
+            raise CannotDo(f"{volume.plugin_id} answered no absolute path, or a size below 0")
+        return made
+
+    async def delete(self, volume: HostVolume) -> None:
+        """Delete a volume, if it exists. Raises CannotDo."""
+        if not _ID.fullmatch(volume.id):
+            raise CannotDo(f"{volume.id!r} is no volume's ID")
+        if volume.plugin_id == MKDIR:
+            await self._remove_directory(volume)
+        else:
+            await self._call(volume.plugin_id, "delete", _about(volume), CALL_SECONDS)
+
+    async def _make_directory(self, volume: HostVolume) -> Made:
+        try:
+            mode = int(volume.parameters.get("mode") or "0700", 8)
+            owner = [int(volume.parameters.get(name) or 0) for name in ("uid", "gid")]
+            if not 0 <= mode <= 0o7777 or min(owner) < 0 or not volume.parameters.keys() <= {"mode", "uid", "gid"}:
+                raise ValueError
+        except ValueError:
+            raise CannotDo('mkdir takes "mode" (octal), "uid" and "gid", as numbers from 0') from None
+        path, new = self._volumes / volume.id, self._volumes / f"{_NEW}{volume.id}"
+
+        def make() -> None:
+            """Make the directory. An existing one stays unchanged. It gets its name only once it is complete."""
+            self._prepare()
+            if path.is_dir():
+                return
+            new.mkdir(exist_ok=True)
+            os.chown(new, *owner, follow_symlinks=False)
+            new.chmod(mode)
+            new.rename(path)
+
+        try:
+            await in_child(make)
+        except OSError as error:
+            raise CannotDo(f"{path} can't be made: {error.strerror}") from None
+        return Made(str(path))
+
+    def _prepare(self) -> None:
+        """Make the parent directory accessible for the volumes' users, regardless of the agent's umask. Raises
+        OSError."""
+        if not self._volumes.is_dir():
+            self._volumes.mkdir(parents=True, exist_ok=True)
+            self._volumes.chmod(0o711)
+
+    async def _remove_directory(self, volume: HostVolume) -> None:
+        path, trash = self._volumes / volume.id, self._volumes / f"{_TRASH}{volume.id}"
+        table = mountinfo.read()
+        if table.at(str(path)) or table.below(str(path)):
+            raise CannotDo(f"something is mounted at or in {path}")
+
+        def remove() -> None:
+            # Rename it first, so that a crash doesn't leave half a volume. rmtree doesn't follow symbolic links.
+            if path.is_dir() and not path.is_symlink() and not trash.exists():
+                path.rename(trash)
+            if trash.exists():
+                shutil.rmtree(trash)
+
+        try:
+            await in_child(remove, timeout_seconds=REMOVE_SECONDS)
+        except OSError as error:
+            raise CannotDo(f"{path} can't be removed: {error.strerror}") from None
+
+    def _program(self, name: str) -> Path:
+        """The program's path. Raises CannotDo if others could have written it: it runs as root."""
+        if not _NAME.fullmatch(name):
+            raise CannotDo(f"there is no host volume plugin {name!r}")
+        path = self._programs / name
+        try:
+            for one in (self._programs, path):
+                found = one.stat()
+                if found.st_uid not in (0, os.geteuid()) or found.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+                    raise CannotDo(f"{one} must be root's, and writable by nobody else")
+        except OSError as error:
+            raise CannotDo(f"{path} can't be run: {error.strerror}") from None
+        return path
+
+    async def _call(self, name: str, operation: str, about: Mapping[str, str], seconds: float) -> str:
+        path = self._program(name)
+        environment = {
+            "PATH": os.environ.get("PATH", os.defpath),
+            "DHV_OPERATION": operation,
+            "DHV_VOLUMES_DIR": str(self._volumes),
+            "DHV_PLUGIN_DIR": str(self._programs),
+            "DHV_NODE_ID": self._node_id,
+            **about,
+        }
+        try:
+            await in_child(self._prepare, about=str(self._volumes))
+        except OSError as error:
+            raise CannotDo(f"{self._volumes} can't be made: {error.strerror}") from None
+        try:
+            ended = await programs.run([str(path), operation], environment, seconds=seconds)
+        except TimeoutError:
+            raise CannotDo(f"{name} {operation} didn't end within {seconds:g} s") from None
+        except OSError as error:
+            raise CannotDo(f"{path} can't be run: {error.strerror}") from None
+        if ended.code != 0:
+            said = (_error(ended.out) or ended.err.strip() or ended.out.strip())[-_SHOWN:]
+            raise CannotDo(f"{name} {operation} ended with {ended.code}: {said}")
+        return ended.out
+
+
+def _about(volume: HostVolume) -> dict[str, str]:
+    return {
+        "DHV_CREATED_PATH": volume.host_path,
+        "DHV_NAMESPACE": volume.namespace,
+        "DHV_VOLUME_NAME": volume.name,
+        "DHV_VOLUME_ID": volume.id,
+        "DHV_NODE_POOL": volume.node_pool,
+        "DHV_CAPACITY_MIN_BYTES": str(volume.capacity_min_bytes),
+        "DHV_CAPACITY_MAX_BYTES": str(volume.capacity_max_bytes),
+        "DHV_PARAMETERS": msgspec.json.encode(volume.parameters).decode(),
+    }
+
+
+def _error(said: str) -> str:
+    try:
+        return _decoded(said, _ErrorAnswer).error
+    except CannotDo:
+        return ""
+
+
+def _decoded(said: str, kind: type[T]) -> T:
+    try:
+        return msgspec.json.decode(said, type=kind)
+    except (msgspec.DecodeError, UnicodeEncodeError) as error:
+        raise CannotDo(f"its answer can't be read: {error}") from None
+
+
+# This node's host volumes: makes and removes them for the registry, and reports the existing ones.
+
+
+LOOK_SECONDS = 60.0
+"""Seconds between two checks whether volumes still exist."""
+_LOOKS_AT_ONCE = 8
+_RETRY = Backoff(1, 300)
+
+log = structlog.get_logger()
+
+
+class Outcomes(Protocol):
+    async def host_volume(self, id: str, **outcome: Any) -> None:
+        """Report the result for a volume. Raises Refused and RegistryUnavailable."""
+
+
+class _Failure(NamedTuple):
+    """A volume couldn't be made again, `times` in a row. The next try is `due` by the loop's clock."""
+
+    reason: str
+    times: int
+    due: float
+
+
+class HostVolumes:
+    """A WorkSource decorator that handles the host volumes in the work. `changed` is called when the existing volumes
+    change."""
+
+    def __init__(
+        self, source: WorkSource, outcomes: Outcomes, plugins: HostVolumePlugins, changed: Callable[[], None]
+    ) -> None:
+        self._source = source
+        self._outcomes = outcomes
+        self._plugins = plugins
+        self._changed = changed
+        self._wanted: dict[str, HostVolume] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._news = asyncio.Event()
+        self._there: dict[str, HostVolume] = {}
+        self._made: set[str] = set()
+        """The volumes for which `create` has succeeded since the agent started."""
+        self._failed: dict[str, _Failure] = {}
+        self.versions: dict[str, str] = {}
+
+    async def poll(self, index: int) -> Work:
+        work = await self._source.poll(index)
+        self._wanted = {volume.id: volume for volume in work.host_volumes}
+        self._news.set()
+        return work
+
+    def attributes(self) -> dict[str, str]:
+        """The plugins as node attributes, for the placement of volumes."""
+        return {f"plugins.host_volume.{name}.version": version for name, version in self.versions.items()}
+
+    def report(self) -> dict[str, Any]:
+        """The existing volumes, for the node's report."""
+        return {
+            volume.name: {"ID": volume.id, "Name": volume.name, "Path": volume.host_path, "ReadOnly": False}
+            for volume in self._there.values()
+        }
+
+    def missing(self) -> list[str]:
+        """Says which of the volumes that were made here aren't back."""
+        return [
+            f"host volume {volume.name}: {self._failed[id].reason if id in self._failed else 'it is not there yet'}"
+            for id, volume in self._wanted.items()
+            if _should_exist(volume) and id not in self._there
+        ]
+
+    async def fingerprint(self) -> None:
+        """Ask the plugins for their versions."""
+        self.versions, refused = await self._plugins.versions()
+        for name, why in refused.items():
+            log.warning("host_volume_plugin_refused", plugin=name, reason=why)
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        try:
+            while True:
+                self._news.clear()
+                due = self._start_tasks()
+                await self._look()
+                try:
+                    async with asyncio.timeout_at(due):
+                        await self._news.wait()
+                except TimeoutError:
+                    continue
+        finally:
+            tasks = list(self._tasks.values())
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _start_tasks(self) -> float:
+        """Returns when to look again, by the loop's clock."""
+        now = asyncio.get_running_loop().time()
+        self._made &= self._wanted.keys()
+        self._failed = {id: one for id, one in self._failed.items() if id in self._wanted and id not in self._made}
+        for id, volume in self._wanted.items():
+            if id in self._tasks:
+                continue
+            if volume.todo or volume.leaving:
+                self._tasks[id] = asyncio.create_task(self._do(id))
+            elif self._lacks_create(volume) and (id not in self._failed or self._failed[id].due <= now):
+                self._tasks[id] = asyncio.create_task(self._make_again(volume))
+        return min([now + LOOK_SECONDS, *(one.due for one in self._failed.values() if one.due > now)])
+
+    def _lacks_create(self, volume: HostVolume) -> bool:
+        """mkdir has nothing to mount, and a directory that is lost must not come back as an empty one."""
+        by_program = volume.plugin_id not in (MKDIR, "") and not volume.registered
+        return by_program and _should_exist(volume) and volume.id not in self._made
+
+    async def _make_again(self, volume: HostVolume) -> None:
+        """The registry hears only whether the volume is there: it would remove one that couldn't be made."""
+        try:
+            made = await self._plugins.create(volume)
+            if made.path != volume.host_path:
+                raise CannotDo(f"{volume.plugin_id} answered {made.path}, but the volume is at {volume.host_path}")
+            self._made.add(volume.id)
+            log.info("host_volume_done", doing="restore", volume=volume.id, name=volume.name)
+        except CannotDo as error:
+            log.warning("host_volume_failed", doing="restore", volume=volume.id, name=volume.name, reason=str(error))
+            times = self._failed[volume.id].times + 1 if volume.id in self._failed else 1
+            self._failed[volume.id] = _Failure(
+                str(error), times, asyncio.get_running_loop().time() + _RETRY.after(times)
+            )
+        finally:
+            del self._tasks[volume.id]
+            self._news.set()
+
+    async def _look(self) -> None:
+        volumes = [one for one in self._wanted.values() if _should_exist(one) and not self._lacks_create(one)]
+        at_once = asyncio.Semaphore(_LOOKS_AT_ONCE)
+
+        async def exists(path: str) -> bool:
+            async with at_once:
+                return await _exists(path)
+
+        found = await asyncio.gather(*(exists(volume.host_path) for volume in volumes))
+        there = {volume.id: volume for volume, is_there in zip(volumes, found, strict=True) if is_there}
+        if there != self._there:
+            self._there = there
+            self._changed()
+
+    async def _do(self, id: str) -> None:
+        """Make, change or remove one volume; repeat until it is done or no longer wanted."""
+        failures = 0
+        try:
+            while (volume := self._wanted.get(id)) is not None and (volume.todo or volume.leaving):
+                outcome = await self._outcome(volume)
+                try:
+                    await self._outcomes.host_volume(id, **outcome)
+                except Refused as error:
+                    log.info("host_volume_superseded", volume=id, reason=str(error))
+                    return
+                except RegistryUnavailable:
+                    pass  # the step can be repeated
+                else:
+                    if not outcome.get("Error"):
+                        self._done(volume, outcome.get("Path", ""))
+                        return
+                failures += 1
+                if volume.todo and outcome.get("Error"):
+                    return  # the registry removes a volume that couldn't be made
+                await asyncio.sleep(_RETRY.after(failures))
+        finally:
+            del self._tasks[id]
+            self._news.set()
+
+    def _done(self, volume: HostVolume, path: str) -> None:
+        """Remember it until newer work includes the result: otherwise it would be done again."""
+        if volume.leaving:
+            self._wanted.pop(volume.id, None)
+        else:
+            self._made.add(volume.id)
+            self._wanted[volume.id] = replace(volume, host_path=path, todo=False)
+
+    async def _outcome(self, volume: HostVolume) -> dict[str, Any]:
+        doing = "remove" if volume.leaving else "make"
+        try:
+            if volume.leaving:
+                await self._plugins.delete(volume)
+                outcome: dict[str, Any] = {"Removed": True}
+            else:
+                made = await self._plugins.create(volume)
+                outcome = {"Path": made.path, "CapacityBytes": made.bytes}
+        except CannotDo as error:
+            log.warning("host_volume_failed", doing=doing, volume=volume.id, name=volume.name, reason=str(error))
+            return {"Error": str(error)}
+        log.info("host_volume_done", doing=doing, volume=volume.id, name=volume.name)
+        return outcome
+
+
+def _should_exist(volume: HostVolume) -> bool:
+    return bool(volume.host_path) and not volume.todo and not volume.leaving
+
+
+async def _exists(path: str) -> bool:
+    """Check in a child process: a dead server's mount never answers."""
+    try:
+        await in_child(Path(path).stat, about=path)
+    except OSError:
+        return False
+    return True

@@ -1,0 +1,184 @@
+"""Controller calls that the registry assigned to this node: attach and detach, each within its lease."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+import structlog
+
+from volstore.csi.calls import CallFailed
+from volstore.csi.codes import NOT_SENT, Backoff, classify
+from volstore.node.plugins.plugins import Plugin, Plugins
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.reconcile.requests import known_mode
+from volstore.node.reconcile.steps import NO_EXTERNAL_ID
+from volstore.node.work import Operation, Outcome, RegistryUnavailable, Reports
+
+ATTACH, DETACH = "attach", "detach"
+CALLS = {ATTACH: "ControllerPublishVolume", DETACH: "ControllerUnpublishVolume"}
+GATE = "PUBLISH_UNPUBLISH_VOLUME"
+RETRY = Backoff(0.5, 10)
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class _Lease:
+    """Seconds on the monotonic clock."""
+
+    until: float
+
+    def left(self, now: float) -> float:
+        return self.until - now
+
+
+class _Calling(NamedTuple):
+    """An operation with a running call: the index of its work, and its end."""
+
+    began: int
+    over: asyncio.Event
+
+
+class Operations:
+    """Runs each attempt once, and reports its result until the registry has it. `lock` returns a volume's lock: its
+    node and controller calls run one at a time.
+    """
+
+    def __init__(
+        self,
+        plugins: Plugins,
+        reports: Reports,
+        lock: Callable[[VolumeKey], contextlib.AbstractAsyncContextManager[Any]],
+        *,
+        call_seconds: float,
+        clock: Callable[[], float],
+    ) -> None:
+        self._plugins = plugins
+        self._reports = reports
+        self._lock = lock
+        self._call_seconds = call_seconds
+        self._clock = clock
+        self._running: dict[tuple[str, int], asyncio.Task[None]] = {}
+        self._calling: dict[tuple[str, int], _Calling] = {}
+        self._listed: Collection[tuple[str, int]] = ()
+
+    def take(self, operations: Iterable[Operation], sent_at: float, held_ns: int, index: int) -> None:
+        """Start the operations that aren't running. `sent_at`: when the poll that brought them was sent, on the clock
+        given; `held_ns`: how long the registry held it before it answered; `index`: the work's."""
+        listed = {(operation.id, operation.attempt): operation for operation in operations}
+        self._listed = frozenset(listed)
+        for key, operation in listed.items():
+            if key not in self._running:
+                lease = _Lease(sent_at + (held_ns + operation.lease_ns) / 1e9)
+                self._calling[key] = _Calling(index, asyncio.Event())
+                self._running[key] = asyncio.create_task(self._run(operation, lease))
+        for key in [key for key, task in self._running.items() if task.done() and key not in listed]:
+            del self._running[key]
+
+    def disown(self, operations: Iterable[Operation]) -> None:
+        """Report an unknown outcome for operations that were assigned before this process started. An earlier process
+        may have made the call. Repeating it and reporting OK would hide that the first one may still take effect, after
+        the volume was detached.
+        """
+        for operation in operations:
+            text = "this node's agent was started again, and may have made the call before"
+            outcome = Outcome(attempt=operation.attempt, code="UNKNOWN", message=text, unanswered=True)
+            key = (operation.id, operation.attempt)
+            self._running[key] = asyncio.create_task(self._tell(operation, outcome))
+
+    async def close(self) -> None:
+        for task in self._running.values():
+            task.cancel()
+        await asyncio.gather(*self._running.values(), return_exceptions=True)
+
+    async def over(self, index: int) -> None:
+        """Wait until all calls from work before `index` have ended."""
+        while calling := [one for one in self._calling.values() if one.began < index]:
+            await calling[0].over.wait()
+
+    async def _run(self, operation: Operation, lease: _Lease) -> None:
+        try:
+            outcome = await self._outcome(operation, lease)
+        finally:
+            self._calling.pop((operation.id, operation.attempt)).over.set()
+        if outcome is None:
+            log.warning("operation_lease_over", operation=operation.id, attempt=operation.attempt, kind=operation.kind)
+            return
+        await self._tell(operation, outcome)
+
+    async def _tell(self, operation: Operation, outcome: Outcome) -> None:
+        log.info("operation_ended", operation=operation.id, attempt=operation.attempt, code=outcome.code)
+        failures = 0
+        while True:
+            try:
+                await self._reports.outcome(operation.id, outcome)
+            except RegistryUnavailable:
+                failures += 1
+                await asyncio.sleep(RETRY.after(failures))
+            else:
+                return
+
+    async def _outcome(self, operation: Operation, lease: _Lease) -> Outcome | None:
+        """The call's outcome; None if its lease or a fence ended it before the call: another node may have it."""
+        plugin = self._plugins.get(operation.plugin_id)
+        failed = _unfit(operation, plugin)
+        if failed is not None:
+            return Outcome(attempt=operation.attempt, code=failed[0], message=failed[1])
+        assert plugin is not None
+        assert plugin.fingerprint is not None
+        name = CALLS[operation.kind]
+        request = _request(operation, plugin.fingerprint.controller_rpcs)
+        failures = 0
+        while True:
+            # Take the plugin's slot first: waiting for it must not block the volume's other calls.
+            async with plugin.controller_calls, self._lock(_key(operation)):
+                left = lease.left(self._clock())
+                if left <= 0 or (operation.id, operation.attempt) not in self._listed:
+                    return None
+                try:
+                    answer = await plugin.driver.call(name, request, timeout_seconds=min(self._call_seconds, left))
+                except CallFailed as error:
+                    code, message = error.code, error.text
+                    gone = code == "UNAVAILABLE" and await plugin.driver.ended()
+                    unanswered = not error.answered and not gone
+                else:
+                    return Outcome(attempt=operation.attempt, code="OK", result=answer)
+            failures += 1
+            pause = RETRY.after(failures)
+            if classify(name, code) != NOT_SENT or lease.left(self._clock()) <= pause:
+                return Outcome(attempt=operation.attempt, code=code, message=message, unanswered=unanswered)
+            await asyncio.sleep(pause)
+
+
+def _unfit(operation: Operation, plugin: Plugin | None) -> tuple[str, str] | None:
+    """A code and a text if the operation is impossible here with any arguments."""
+    if plugin is None:
+        return NOT_SENT, f"this node has no plugin {operation.plugin_id}"
+    if operation.kind not in CALLS:
+        return "UNIMPLEMENTED", f"this agent doesn't know operations of the kind {operation.kind!r}"
+    if operation.kind == ATTACH and not operation.args.get("volume_id"):
+        return "INVALID_ARGUMENT", NO_EXTERNAL_ID
+    if plugin.fingerprint is None:
+        return NOT_SENT, plugin.why_not
+    if GATE not in plugin.fingerprint.controller_rpcs:
+        return "UNIMPLEMENTED", f"plugin {operation.plugin_id} doesn't attach volumes (it lacks {GATE})"
+    return None
+
+
+def _request(operation: Operation, rpcs: frozenset[str]) -> dict[str, Any]:
+    """The CSI request, with an access mode that the controller knows."""
+    request = {**operation.args, "secrets": operation.secrets}
+    if capability := operation.args.get("volume_capability"):
+        mode = {"mode": known_mode(capability["access_mode"]["mode"], rpcs)}
+        request["volume_capability"] = {**capability, "access_mode": mode}
+        if "PUBLISH_READONLY" in rpcs and mode["mode"].endswith("READER_ONLY"):
+            request["readonly"] = True  # some storage attaches a disk to several nodes only so
+    return request
+
+
+def _key(operation: Operation) -> VolumeKey:
+    return VolumeKey(operation.plugin_id, str(operation.args.get("volume_id", "")))

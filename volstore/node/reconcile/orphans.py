@@ -1,0 +1,76 @@
+"""Unclaimed volumes on a host: mounts that the registry doesn't list, and volumes that are only staged."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.reconcile.reconciler import Agent
+from volstore.node.reconcile.record import ABSENT, UNDOING, Record, Target
+from volstore.node.reconcile.steps import STAGING
+
+
+class Remnant(NamedTuple):
+    """`item` is a target's, or STAGING. Then `target` is a former one, or stands for one if there was none."""
+
+    key: VolumeKey
+    item: str
+    target: Target
+
+
+def remains(agent: Agent) -> list[Remnant]:
+    return [one for record in agent.records.values() for one in _of(agent, record)]
+
+
+def _of(agent: Agent, record: Record) -> list[Remnant]:
+    desired = agent.wanted.get(record.key)
+    listed = {claim.allocation_id for claim in desired.claims} if desired else set()
+    found = [
+        Remnant(record.key, item, target)
+        for item, target in record.targets.items()
+        if target.progress.phase != ABSENT and item not in listed
+    ]
+    if found or listed or (record.stage.phase == ABSENT and not record.lingers):
+        return found
+    namespace, name = (desired.namespace, desired.volume_id) if desired else ("", "")
+    nameless = Target(allocation_id="", namespace=namespace, volume_id=name or record.external_id, read_only=False)
+    return [Remnant(record.key, STAGING, next(reversed(record.targets.values()), nameless))]
+
+
+def named(agent: Agent, what: str, namespace: str) -> list[Remnant]:
+    """Those at a path, or of a volume."""
+    return [
+        one
+        for one in remains(agent)
+        if what in (one.target.path, agent.paths.target(one.key, one.target.allocation_id))
+        or (what == one.target.volume_id and one.target.namespace in ("", namespace))
+        or (what == one.key.external_id and not one.target.allocation_id)
+    ]
+
+
+def goes(agent: Agent, one: Remnant) -> bool:
+    """Whether the agent removes it on its own."""
+    progress = agent.records[one.key].progress(one.item)
+    undoing = progress is not None and (progress.phase == UNDOING or progress.force)
+    undoing = undoing or agent.records[one.key].lingers
+    return undoing or one.key in agent.revoked or (one.item == STAGING and one.key in agent.wanted)
+
+
+def why(agent: Agent, one: Remnant) -> str:
+    """Why it is still here, and what helps."""
+    if agent.work is None:
+        return "no server has said yet whether it is claimed"
+    reason = agent.waits(one.key).get(one.item, "it is being unmounted")
+    if goes(agent, one):
+        return reason
+    return f"{reason} (volstore node adopt has it listed again, volstore unmount -force removes it)"
+
+
+def going(agent: Agent, key: VolumeKey) -> str | None:
+    """The reason for waiting while the agent removes remains of a volume, "" without one; None once they are gone."""
+    record = agent.records.get(key)
+    left = [one for one in _of(agent, record) if goes(agent, one)] if record is not None else []
+    if not left:
+        return None
+    reason = agent.waits(key).get(left[0].item, "")
+    return f"it is still staged: {reason}" if reason and left[0].item == STAGING else reason

@@ -1,0 +1,626 @@
+"""The agent: compares the registry's work with the host, and executes each volume's next step.
+
+One event loop; a volume has at most one step at a time. Nothing here depends on having seen a particular message: any
+change (work, mounts, a plugin's health, the end of a pause) leads to a new comparison.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import math
+import time
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+import structlog
+from msgspec.structs import replace
+
+from volstore.csi.codes import BACKOFFS, FINAL, UNKNOWN, WAITS, Backoff, classify
+from volstore.csi.codes import DONE as CERTAIN
+from volstore.linux.mountinfo import MountTable, MountWatch
+from volstore.node.host.dead_mounts import DeadMounts
+from volstore.node.host.host import Host
+from volstore.node.plugins.plugins import Plugins
+from volstore.node.reconcile import reporting
+from volstore.node.reconcile.nesting import Nesting
+from volstore.node.reconcile.observe import look
+from volstore.node.reconcile.operations import Operations
+from volstore.node.reconcile.paths import Paths, VolumeKey
+from volstore.node.reconcile.record import ABSENT, Record, Seen
+from volstore.node.reconcile.record_store import Journal
+from volstore.node.reconcile.steps import (
+    BIND,
+    FINAL_REASONS,
+    FORGET,
+    PUBLISH,
+    STAGE,
+    STAGING,
+    TELL,
+    UNBIND,
+    UNSTAGE,
+    Step,
+    is_hurried,
+    next_step,
+    wanted,
+)
+from volstore.node.reconcile.transitions import (
+    NOT_MOUNTED,
+    Outcome,
+    calls_over,
+    died,
+    doubts_over,
+    forced,
+    given_up,
+    loaded,
+    rebuilt,
+)
+from volstore.node.reconcile.worker import CALL_SECONDS, NotWritten, Worker
+from volstore.node.work import (
+    ATTACHING,
+    BLOCK_DEVICE,
+    LEAVING,
+    Attachment,
+    HostReport,
+    RegistryUnavailable,
+    Reports,
+    Work,
+    WorkSource,
+)
+
+# The agent's state of a volume in memory, besides its record: running steps and pauses.
+
+
+HURRIED_SECONDS = 3.0
+"""The time limit of a driver's call that holds up a forced unmount."""
+
+
+class Awaited(NamedTuple):
+    """A call that a volume waits for, in words, and its age."""
+
+    what: str
+    seconds: float
+
+    def __str__(self) -> str:
+        return f"it has waited {self.seconds:.0f} s for {self.what}"
+
+
+class _Call(NamedTuple):
+    what: str
+    began: float
+    limit: asyncio.Timeout
+
+
+@dataclass
+class Pause:
+    """An item (see `steps.STAGING`) that rests until this time of the agent's clock. `final`: as in `Outcome`."""
+
+    until: float
+    reason: str
+    failures: int
+    final: bool = False
+
+
+@dataclass
+class Volume:
+    """`waits`: the reasons why items aren't in their desired state. `doubts_end`: when a failed call can no longer take
+    effect. `calls_end`: when an unanswered call has certainly ended. `forgotten`: the epoch of the attachment whose
+    record was removed; until the registry has processed the report, its work still lists the volume here.
+    `secrets` and `options`: what its set-up told the driver in confidence. The work lacks the secrets once the volume
+    leaves, but the driver's errors may still quote them. `step`: the kind of the running step; `hurried`: a user
+    waits for its end. `controller`: the controller's call that it waits for, and since when, on the event loop's clock.
+    """
+
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    task: asyncio.Task[None] | None = None
+    pauses: dict[str, Pause] = field(default_factory=dict)
+    waits: dict[str, str] = field(default_factory=dict)
+    timer: asyncio.TimerHandle | None = None
+    doubts_end: float | None = None
+    calls_end: float | None = None
+    forgotten: int | None = None
+    secrets: tuple[str, ...] = field(default=(), repr=False)
+    options: tuple[str, ...] = field(default=(), repr=False)
+    step: str = ""
+    hurried: bool = False
+    controller: tuple[str, float] = ("", 0.0)
+    _call: _Call | None = None
+    _forced: frozenset[str] = frozenset()
+
+    def is_wanted_as(self, desired: Attachment) -> None:
+        """Its work has changed, for example by new secrets or another claim: try again at once."""
+        self.pauses.clear()
+        self.secrets = tuple(desired.secrets.values()) or self.secrets
+        self.options = (*desired.mount_flags, *desired.publish_context.values())
+        if desired.awaits != self.controller[0]:
+            self.controller = desired.awaits, asyncio.get_running_loop().time()
+        before, self._forced = self._forced, frozenset(claim.allocation_id for claim in desired.claims if claim.force)
+        if self._forced - before:
+            self.hurry()
+
+    @contextlib.asynccontextmanager
+    async def calling(self, what: str) -> AsyncIterator[None]:
+        """Surrounds a call to the node's driver. Raises TimeoutError if it is hurried and takes too long."""
+        try:
+            async with asyncio.timeout(HURRIED_SECONDS if self.hurried else None) as limit:
+                self._call = _Call(what, asyncio.get_running_loop().time(), limit)
+                yield
+        finally:
+            self._call = None
+
+    def hurry(self) -> None:
+        """Cut the time of the running step's call short."""
+        self.hurried = True
+        if self._call is not None and not self._call.limit.expired():
+            self._call.limit.reschedule(self._call.began + HURRIED_SECONDS)
+
+    def awaited(self) -> Awaited | None:
+        what, since = self._call[:2] if self._call is not None else self.controller
+        return Awaited(what, asyncio.get_running_loop().time() - since) if what else None
+
+    def resting(self, now: float) -> dict[str, str]:
+        """The resting items with their reasons. Failures are counted until a success."""
+        self.pauses = {item: pause for item, pause in self.pauses.items() if pause.until > now or pause.failures}
+        return {item: pause.reason for item, pause in self.pauses.items() if pause.until > now}
+
+    def rest(self, item: str, until: float, reason: str) -> None:
+        self.pauses[item] = Pause(until, reason, 0)
+
+    def pause(self, item: str, outcome: Outcome, now: float) -> None:
+        """Let an item rest after a failure: longer each time. CSI forbids repeating a call that the driver doesn't
+        have, so that rests until the plugin or the work changes."""
+        failures = self.pauses[item].failures + 1 if item in self.pauses else 1
+        backoff = BACKOFFS[WAITS if outcome.kind == NOT_MOUNTED else outcome.kind]
+        until = math.inf if outcome.code == "UNIMPLEMENTED" else now + backoff.after(failures)
+        self.pauses[item] = Pause(until, outcome.text, failures, outcome.is_final)
+
+    def reasons(self) -> dict[str, str]:
+        """The reasons why items aren't in their desired state. The last failure counts until there is a newer
+        reason."""
+        return {item: pause.reason for item, pause in self.pauses.items()} | self.waits
+
+
+# The agent: compares the registry's work with the host, and executes each volume's next step.
+
+
+CLEAN_APART_SECONDS = 5.0
+"""Seconds between the two negations that settle a call with an unknown outcome."""
+LATE_SECONDS = 600.0
+"""Seconds after its negation for which a failed call may still take effect. The end of the driver's process doesn't end
+it: a child, such as `mount`, may outlive the driver."""
+REPORT_APART_SECONDS = 0.05
+REGISTRY_RETRY = Backoff(0.2, 10)
+
+log = structlog.get_logger()
+
+
+class Agent:
+    """`clock` is monotonic, in seconds. `on_report` gets each report before anybody else does."""
+
+    def __init__(
+        self,
+        host: Host,
+        journal: Journal,
+        plugins: Callable[[Callable[[str], None]], Plugins],
+        source: WorkSource,
+        reports: Reports,
+        *,
+        boot_id: str,
+        call_seconds: float = CALL_SECONDS,
+        clean_apart_seconds: float = CLEAN_APART_SECONDS,
+        late_seconds: float = LATE_SECONDS,
+        clock: Callable[[], float] = time.monotonic,
+        on_report: Callable[[HostReport, Mapping[VolumeKey, Record]], None] = lambda report, records: None,
+    ) -> None:
+        self._on_report = on_report
+        self._host = host
+        self._journal = journal
+        self.plugins = plugins(self._plugin_changed)
+        self._source = source
+        self._reports = reports
+        self._boot_id = boot_id
+        self._clock = clock
+        self._clean_apart = clean_apart_seconds
+        self._late_seconds = late_seconds
+        self._worker = functools.partial(Worker, host, journal, call_seconds)
+        self._dead_mounts = DeadMounts(host, lambda: self.records, self._mount_again, lambda: self._to_report.set())
+        self._nesting = Nesting({}, {}, ())
+        self._operations = Operations(
+            self.plugins, reports, self._lock_for_controller, call_seconds=call_seconds, clock=clock
+        )
+        self.records: dict[VolumeKey, Record] = {}
+        self.work: Work | None = None
+        self.seen: HostReport | None = None
+        """The host's last observed state."""
+        self._news = asyncio.Event()
+        self._desired: dict[VolumeKey, Attachment] = {}
+        self._revoked: dict[VolumeKey, bool] = {}
+        """Whether this agent has had a record of the volume since the fence."""
+        self._volumes: dict[VolumeKey, Volume] = {}
+        self._forgotten: set[VolumeKey] = set()
+        """Volumes whose records stay on the disk until the registry has a report without them. Otherwise the next agent
+        would have to assume that calls for them may still run."""
+        self._to_report = asyncio.Event()
+        self._awaited = asyncio.Event()
+        """A user waits for the next report, and no other step is under way that it could include."""
+
+    async def run(self) -> None:
+        """Until cancelled. Raises JournalError and Refused if the host can't be used."""
+        await self._host.prepare_base()
+        self.records = {key: loaded(record, self._boot_id) for key, record in self._journal.load().items()}
+        for name in self._journal.damaged:
+            log.error("record_damaged", file=name)
+        self.plugins.start()
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._poll())
+                group.create_task(self._report())
+                group.create_task(self._dead_mounts.watch())
+                with MountWatch(lambda: self.reconcile()):
+                    await asyncio.Event().wait()
+        finally:
+            await self._stop()
+
+    async def _stop(self) -> None:
+        tasks = [volume.task for volume in self._volumes.values() if volume.task]
+        for volume in self._volumes.values():
+            if volume.timer:
+                volume.timer.cancel()
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        await self._operations.close()
+        await self.plugins.close()
+
+    async def _poll(self) -> None:
+        index, failures = 0, 0
+        while True:
+            sent_at = self._clock()
+            try:
+                work = await self._source.poll(index)
+            except RegistryUnavailable as error:
+                failures += 1
+                if failures == 1:
+                    log.warning("registry_unavailable", reason=str(error))
+                await asyncio.sleep(REGISTRY_RETRY.after(failures))
+                continue
+            self.take(work)
+            if not index:
+                self._operations.disown(work.operations)
+            self._operations.take(work.operations, sent_at, work.held_ns, work.index)
+            failures, index = 0, work.index
+
+    def take(self, work: Work) -> None:
+        """Take new work from the registry."""
+        desired = {VolumeKey(one.plugin_id, one.external_id): one for one in work.attachments}
+        for key, one in desired.items():
+            if self._desired.get(key) != one:
+                self._volume(key).is_wanted_as(one)
+        for key in self._desired.keys() - desired.keys():
+            volume = self._volume(key)
+            volume.forgotten, volume.controller = None, ("", 0.0)
+        self._desired = desired
+        taken = (VolumeKey(one.plugin_id, one.external_id) for one in work.revoked)
+        self._revoked = {key: self._revoked.get(key, False) for key in taken}
+        self._nesting = Nesting(desired, self.records, self._revoked)
+        self.work = work
+        self._tell()
+        self.reconcile()
+        self._to_report.set()
+
+    def _volume(self, key: VolumeKey) -> Volume:
+        return self._volumes.setdefault(key, Volume())
+
+    def _lock_for_controller(self, key: VolumeKey) -> asyncio.Lock:
+        """After a forced unmount, a call that the node's driver is still owed mustn't hold up the detach."""
+        if (volume := self._volume(key)).step == TELL:
+            volume.hurry()
+        return volume.lock
+
+    def _plugin_changed(self, plugin_id: str) -> None:
+        plugin = self.plugins.get(plugin_id)
+        reason = plugin.why_not if plugin is not None else "it isn't configured any more"
+        log.info("plugin_changed", plugin=plugin_id, healthy=not reason, **({"reason": reason} if reason else {}))
+        for key, volume in self._volumes.items():
+            if key.plugin_id == plugin_id:
+                volume.pauses.clear()
+        self._dead_mounts.plugin_changed()
+        self.reconcile()
+
+    async def force(self, key: VolumeKey, item: str) -> None:
+        """Remove an item without a claim, even without its plugin."""
+        if key not in self.records or forced(self.records[key], item) == self.records[key]:
+            self.try_again(key)
+            return
+        (volume := self._volume(key)).hurry()
+        async with volume.lock:
+            if key in self.records:
+                self.records[key] = forced(self.records[key], item)
+                volume.pauses, volume.waits = {}, {}
+        self.reconcile()
+
+    def try_again(self, key: VolumeKey) -> None:
+        """A user asks for the volume: repeat its failed steps at once."""
+        volume = self._volumes.get(key)
+        if volume is not None and any(pause.failures for pause in volume.pauses.values()):
+            volume.pauses = {item: pause for item, pause in volume.pauses.items() if not pause.failures}
+            self.reconcile()
+
+    def _mount_again(self, device: str) -> None:
+        """Only while the plugin can do so: until then the dead mount keeps users from the directory below it."""
+        table = self._host.table()
+        for key, record in self.records.items():
+            desired = self._desired.get(key)
+            if wanted(desired) and self._volume(key).task is None and not self.plugins.view(key.plugin_id).why_not:
+                seen = look(table, self._host.paths, key, record, desired, self._host.shows_block_device)
+                self.records[key] = died(record, seen, device)
+        self.reconcile()
+
+    def reconcile(self) -> None:
+        """Compare every volume with its desired state, and start all possible steps."""
+        if self.work is None:
+            return
+        table = self._host.table()
+        for key in self._desired | self.records | self._revoked:
+            volume = self._volume(key)
+            if volume.task is None and isinstance(self._next(key, volume, table)[0], Step):
+                volume.task = asyncio.create_task(self._drive(key, volume))
+        for key in [key for key, volume in self._volumes.items() if self._is_idle(key, volume)]:
+            del self._volumes[key]
+
+    def _is_idle(self, key: VolumeKey, volume: Volume) -> bool:
+        known = key in self._desired or key in self.records
+        return not known and volume.task is None and not volume.lock.locked()
+
+    def _next(self, key: VolumeKey, volume: Volume, table: MountTable) -> tuple[Step | None, Record | None, Seen]:
+        """The volume's next step, if there is one now, with the facts that it is based on."""
+        desired, record = self._desired.get(key), self.records.get(key)
+        if record is not None and desired is not None and record.nothing_left:
+            record = replace(record, block=desired.attachment_mode == BLOCK_DEVICE)  # it may be from an earlier use
+        # After a restore, a target without a claim may belong to a claim that the backup lacks.
+        if key in self._revoked or (
+            desired and desired.state == LEAVING and self.work and not self.work.restored_index
+        ):
+            record = self._leaving_record(key, table)
+        seen = look(table, self._host.paths, key, record, desired, self._host.shows_block_device)
+        if record is None:
+            if desired is None or (volume.forgotten == desired.epoch and not wanted(desired)):
+                return None, None, seen
+            record = rebuilt(desired, seen, self._boot_id)
+            if not record.nothing_left:
+                self.records[key] = record  # report it from now on, even if its plugin stays down for long
+        now = self._clock()
+        record = self._without_ended_calls(key, volume, record)
+        record = self._without_old_doubts(volume, record, seen)
+        resting = volume.resting(now) | self._nesting.waits(key, self.records, table)
+        view = self.plugins.view(key.plugin_id)
+        step = next_step(desired, record, seen, view, revoked=key in self._revoked, resting=resting)
+        if isinstance(step, Step):
+            if step.kind == FORGET and key not in self.records:
+                return None, None, seen
+            return step, record, seen
+        if step.reasons != volume.waits:
+            volume.waits = dict(step.reasons)
+            self._to_report.set()
+        self._wake_at_end_of_pauses(volume, now)
+        return None, record, seen
+
+    def _leaving_record(self, key: VolumeKey, table: MountTable) -> Record | None:
+        """The record may have been lost. Without one, the next report would say that the volume was given up."""
+        desired, record = self._desired.get(key), self.records.get(key)
+        seen = look(table, self._host.paths, key, record, desired, self._host.shows_block_device)
+        nameless = self._host.paths.nameless(key, seen.foreign)
+        unchecked = not self._revoked.get(key) and self.plugins.get(key.plugin_id) is not None
+        if nameless or (record is None and key in self._revoked and (unchecked or seen.staging or seen.foreign)):
+            taken = desired or Attachment(plugin_id=key.plugin_id, external_id=key.external_id, state=LEAVING)
+            record = self.records[key] = given_up(record or rebuilt(taken, seen, self._boot_id), nameless)
+        if record is not None and key in self._revoked:
+            self._revoked[key] = True
+        return record
+
+    def _without_ended_calls(self, key: VolumeKey, volume: Volume, record: Record) -> Record:
+        """The record, without unanswered calls that have ended. Until then a driver may still mount the volume, so it
+        is reported."""
+        if not record.unanswered:
+            volume.calls_end = None
+            return record
+        if volume.calls_end is None:
+            volume.calls_end = self._clock() + self._late_seconds
+        if self._clock() < volume.calls_end:
+            return record
+        record = calls_over(record)
+        if key in self.records:
+            self.records[key] = record
+            self._to_report.set()
+        return record
+
+    def _without_old_doubts(self, volume: Volume, record: Record, seen: Seen) -> Record:
+        parts = [record.stage, *(target.progress for target in record.targets.values())]
+        # There is a late mount. Keep the doubt, which is the only reason to remove the mount.
+        came = any(target.progress.doubt and seen.shows(item) for item, target in record.targets.items())
+        if came or not any(part.doubt for part in parts) or any(part.phase != ABSENT for part in parts):
+            volume.doubts_end = None
+            return record
+        now = self._clock()
+        if volume.doubts_end is None:
+            volume.doubts_end = now + self._late_seconds
+        return doubts_over(record) if now >= volume.doubts_end else record
+
+    def _wake_at_end_of_pauses(self, volume: Volume, now: float) -> None:
+        ends = [pause.until for pause in volume.pauses.values() if now < pause.until < math.inf]
+        ends += [end for end in (volume.doubts_end, volume.calls_end) if end is not None and end > now]
+        if volume.timer:
+            volume.timer.cancel()
+            volume.timer = None
+        if ends:
+            loop = asyncio.get_running_loop()
+            volume.timer = loop.call_later(max(0.001, min(ends) - now), self.reconcile)
+
+    async def _drive(self, key: VolumeKey, volume: Volume) -> None:
+        """Execute steps until none is possible now."""
+        try:
+            while True:
+                async with volume.lock:
+                    step, record, seen = self._next(key, volume, self._host.table())
+                    if step is None or record is None:
+                        return
+                    if step.kind == FORGET:
+                        self._forget(key, volume)
+                        return
+                    volume.waits.pop(step.item, None)
+                    desired, plugin = self._desired.get(key), self.plugins.get(key.plugin_id)
+                    begun = functools.partial(self._begun, key, record)
+                    worker = self._worker(volume.secrets + volume.options, volume.calling)
+                    volume.step, volume.hurried = step.kind, is_hurried(step, desired, record)
+                    try:
+                        record, outcome = await worker.do(step, record, seen, desired, plugin, on_begin=begun)
+                    except NotWritten as failed:
+                        record, outcome = failed.record, Outcome(UNKNOWN, str(failed))
+                self.records[key] = record
+                self._note(key, volume, step, record, outcome)
+        finally:
+            volume.task, volume.step = None, ""
+            self._to_report.set()
+
+    def _begun(self, key: VolumeKey, before: Record, record: Record) -> None:
+        self.records[key] = record
+        if record != before:
+            self._to_report.set()
+
+    def _forget(self, key: VolumeKey, volume: Volume) -> None:
+        self._forgotten.add(key)
+        del self.records[key]
+        volume.pauses, volume.waits = {}, {}
+        desired = self._desired.get(key)
+        # Until the registry has processed the report, its work still lists the volume here.
+        volume.forgotten = desired.epoch if desired else None
+
+    def _note(self, key: VolumeKey, volume: Volume, step: Step, record: Record, outcome: Outcome) -> None:
+        self._to_report.set()
+        now = self._clock()
+        if outcome.kind == CERTAIN:
+            log.info("step_done", step=step.kind, plugin=key.plugin_id, volume=key.external_id, allocation=step.item)
+            volume.pauses.pop(step.item, None)
+            if step.kind == PUBLISH:
+                self._dead_mounts.forget(key, step.item)
+            if step.kind in (BIND, UNBIND) and key in self._nesting:
+                self.reconcile()
+            if step.kind == BIND and all(one is volume or one.task is None for one in self._volumes.values()):
+                self._awaited.set()
+            if (progress := record.progress(step.item)) is not None and progress.clean:
+                volume.rest(step.item, now + self._clean_apart, "an earlier call may still be carried out")
+            return
+        if step.kind in (STAGE, PUBLISH):
+            volume.calls_end = None
+        log.warning("step_failed", step=step.kind, plugin=key.plugin_id, volume=key.external_id, reason=outcome.text)
+        if step.kind != UNSTAGE or not record.stage.force:  # otherwise the agent does it without the driver
+            volume.pause(step.item, outcome, now)
+
+    async def _report(self) -> None:
+        failures = 0
+        while True:
+            await self._to_report.wait()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(REPORT_APART_SECONDS):
+                    await self._awaited.wait()
+            self._awaited.clear()
+            self._to_report.clear()
+            if self.work is None:
+                continue
+            # After this report, a restored registry may let other nodes make calls for the same disks.
+            await self._operations.over(self.work.restored_index)
+            waits: dict[VolumeKey, dict[str, str]] = {key: self._reasons(key) for key in self._volumes}
+            report = reporting.report(
+                self._host.table(),
+                self._host.paths,
+                self.records,
+                self._desired,
+                waits,
+                boot_id=self._boot_id,
+                work_index=self.work.index,
+                is_device=self._host.shows_block_device,
+            )
+            self._on_report(report, self.records)
+            self.seen = report
+            self._tell()
+            forgotten, self._forgotten = self._forgotten, set()
+            try:
+                await self._reports.attachments(report)
+                failures = 0
+                self._remove_records(forgotten - self._forgotten - self.records.keys())
+            except RegistryUnavailable as error:
+                self._forgotten |= forgotten
+                failures += 1
+                if failures == 1:
+                    log.warning("report_not_taken", reason=str(error))
+                await asyncio.sleep(REGISTRY_RETRY.after(failures))
+                self._to_report.set()
+
+    def _remove_records(self, keys: Collection[VolumeKey]) -> None:
+        for key in keys:
+            try:
+                self._journal.remove(key)
+            except OSError as error:  # it says that nothing is left, and the next agent removes it
+                log.warning("record_not_removed", plugin=key.plugin_id, volume=key.external_id, reason=error.strerror)
+
+    def _tell(self) -> None:
+        self._news.set()
+        self._news = asyncio.Event()
+
+    async def news(self) -> None:
+        """Wait until `work` or `seen` changes."""
+        await self._news.wait()
+
+    @property
+    def wanted(self) -> Mapping[VolumeKey, Attachment]:
+        """The volume that the registry lists for this node."""
+        return self._desired
+
+    @property
+    def revoked(self) -> Collection[VolumeKey]:
+        """The volumes that must be removed here, as this node was fenced."""
+        return self._revoked
+
+    @property
+    def paths(self) -> Paths:
+        return self._host.paths
+
+    def waits(self, key: VolumeKey) -> Mapping[str, str]:
+        """The reasons why a volume isn't in its desired state yet, in words."""
+        return self._reasons(key)
+
+    def _reasons(self, key: VolumeKey) -> dict[str, str]:
+        volume = self._volumes.get(key)
+        return self._dead_mounts.about(key) | (volume.reasons() if volume is not None else {})
+
+    async def fault(self, allocation_id: str) -> str:
+        """Look now whether a published target can be used. Returns why not, or ""."""
+        return await self._dead_mounts.look_at(allocation_id)
+
+    def awaited(self, key: VolumeKey) -> Awaited | None:
+        """The call to a driver that a volume waits for."""
+        volume = self._volumes.get(key)
+        return volume.awaited() if volume is not None else None
+
+    def final_error(self, key: VolumeKey, item: str) -> str:
+        """Why a target can't be set up until somebody changes something; "" if waiting may help."""
+        desired, volume = self._desired.get(key), self._volumes.get(key)
+        if desired is None or volume is None:
+            return ""
+        if desired.state == ATTACHING and desired.code and classify("ControllerPublishVolume", desired.code) == FINAL:
+            return desired.error
+        for one in (item, STAGING):
+            if (pause := volume.pauses.get(one)) is not None and pause.final:
+                return pause.reason
+            if volume.waits.get(one) in FINAL_REASONS:
+                return volume.waits[one]
+        return ""
+
+    def status(self) -> dict[str, Any]:
+        """For tests and the status socket: the number of volumes, and the reasons for waiting."""
+        return {
+            "records": len(self.records),
+            "waits": {key.external_id: volume.waits for key, volume in self._volumes.items() if volume.waits},
+        }

@@ -1,0 +1,61 @@
+"""Makes the CSI requests for drivers from the registry's work. Pure."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from volstore.node.reconcile.paths import Paths
+from volstore.node.reconcile.record import Record
+from volstore.node.work import BLOCK_DEVICE, Attachment
+
+_OF_TODAY = ("SINGLE_NODE_SINGLE_WRITER", "SINGLE_NODE_MULTI_WRITER")
+
+
+def known_mode(mode: str, rpcs: frozenset[str]) -> str:
+    """CSI's name of an access mode, for a service with these capabilities. Many drivers don't know the modes of CSI
+    1.5. They get SINGLE_NODE_WRITER, and volstore enforces the difference.
+    """
+    name = mode.upper().replace("-", "_")
+    return "SINGLE_NODE_WRITER" if name in _OF_TODAY and "SINGLE_NODE_MULTI_WRITER" not in rpcs else name
+
+
+def capability(desired: Attachment, rpcs: frozenset[str]) -> dict[str, Any]:
+    """CSI's VolumeCapability, for a node service with these capabilities."""
+    mode = {"mode": known_mode(desired.access_mode, rpcs)}
+    if desired.attachment_mode == BLOCK_DEVICE:
+        return {"block": {}, "access_mode": mode}
+    mount: dict[str, Any] = {}
+    if desired.fs_type:
+        mount["fs_type"] = desired.fs_type
+    if desired.mount_flags:
+        mount["mount_flags"] = list(desired.mount_flags)
+    return {"mount": mount, "access_mode": mode}
+
+
+def stage(desired: Attachment, record: Record, paths: Paths, rpcs: frozenset[str]) -> dict[str, Any]:
+    return {
+        "volume_id": desired.external_id,
+        "publish_context": desired.publish_context,
+        "staging_target_path": paths.staging(record.key),
+        "volume_capability": capability(desired, rpcs),
+        "secrets": desired.secrets,
+        "volume_context": desired.volume_context,
+    }
+
+
+def publish(desired: Attachment, record: Record, paths: Paths, item: str, rpcs: frozenset[str]) -> dict[str, Any]:
+    request = stage(desired, record, paths, rpcs) | {
+        "target_path": paths.target(record.key, item),
+        "readonly": record.targets[item].read_only,
+    }
+    if "STAGE_UNSTAGE_VOLUME" not in rpcs:
+        del request["staging_target_path"]
+    return request
+
+
+def unpublish(record: Record, paths: Paths, item: str) -> dict[str, Any]:
+    return {"volume_id": record.external_id, "target_path": paths.target(record.key, item)}
+
+
+def unstage(record: Record, paths: Paths) -> dict[str, Any]:
+    return {"volume_id": record.external_id, "staging_target_path": paths.staging(record.key)}

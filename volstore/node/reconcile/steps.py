@@ -1,0 +1,249 @@
+"""`next_step`: decides the next step of a volume from its desired and actual state. No clock, no I/O.
+
+Level-triggered: each step follows from the present state alone, so there is no sequence to resume. Rules:
+- nothing is torn down without a reason: a released claim, a revocation, or a set-up that is being undone;
+- nothing is unstaged while there is a target, and nothing is staged or published before its undo is finished;
+- the agent unpublishes only a target with at most one mount and nothing mounted inside it, as some drivers
+  delete what they find below a target;
+- a user's path gets a volume only after its target was seen, read-only if requested.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from volstore.node.reconcile.record import ABSENT, DONE, STARTED, UNDOING, PluginView, Progress, Record, Seen, Target
+from volstore.node.work import ATTACHED, LEAVING, READ, Attachment, Claim
+
+STAGE, UNSTAGE = "stage", "unstage"
+PUBLISH, UNPUBLISH = "publish", "unpublish"
+BIND, UNBIND = "bind", "unbind"
+HIDE, SEAL = "hide", "seal"
+UNSTACK = "unstack"
+MAKE_READ_ONLY = "make_read_only"
+CLEAN_UP = "clean_up"
+TELL = "tell"
+CHECK_FREE = "check_free"
+FORGET = "forget"
+
+STAGING = ""
+"""The item of steps that concern the whole volume; those of a target have its allocation's ID."""
+ONE_WRITER = frozenset({"single-node-writer", "single-node-single-writer", "multi-node-single-writer"})
+NO_EXTERNAL_ID = (
+    "the volume has no external ID, by which its plugin would know it: deregister it, and register it with one (Nomad "
+    "uses the volume's ID for that)"
+)
+_NOT_READ_ONLY = (
+    "drivers let read-only block devices be written: claim it for writing, or let the agent trust this plugin "
+    "(trust_read_only)"
+)
+_NOTHING_TO_BIND = (
+    "the plugin answered OK but mounted nothing, so no path can show the volume: mount it with the path -"
+)
+FINAL_REASONS = frozenset({NO_EXTERNAL_ID, _NOT_READ_ONLY, _NOTHING_TO_BIND})
+"""Reasons that waiting doesn't end."""
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """The kinds of steps. `CLEAN_UP` is `UNPUBLISH` or `UNSTAGE` without the driver, at the user's request. `TELL`
+    makes that call later, so that the driver frees what only it knows of. `CHECK_FREE` asks the kernel again
+    whether a disk without mounts is free. `HIDE` is `UNBIND` for a volume that will be back: its mount point stays
+    sealed. `SEAL` seals the mount point under a volume, if the record doesn't say that `BIND` did."""
+
+    kind: str
+    item: str = STAGING
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """Nothing can be done now. `reasons` by item; empty if everything is in its desired state."""
+
+    reasons: Mapping[str, str]
+
+
+def next_step(
+    desired: Attachment | None,
+    record: Record,
+    seen: Seen,
+    plugin: PluginView,
+    *,
+    revoked: bool = False,
+    resting: Mapping[str, str] | None = None,
+) -> Step | Wait:
+    """The next step for a volume, or the reasons why there is none. Items in `resting` are left alone, for the given
+    reason."""
+    resting = resting or {}
+    reasons: dict[str, str] = dict(resting)
+    for item, found in _candidates(desired, record, seen, plugin, revoked):
+        if item in resting:
+            continue
+        if isinstance(found, Step):
+            return found
+        reasons.setdefault(item, found)
+    if not reasons and record.nothing_left and not wanted(desired, revoked=revoked):
+        return Step(FORGET)
+    return Wait(reasons)
+
+
+def wanted(desired: Attachment | None, *, revoked: bool = False) -> list[Claim]:
+    """The claims that should have a target here now."""
+    if desired is None or revoked or desired.state != ATTACHED:
+        return []
+    return [claim for claim in desired.claims if not claim.released]
+
+
+def _candidates(
+    desired: Attachment | None, record: Record, seen: Seen, plugin: PluginView, revoked: bool
+) -> Iterator[tuple[str, Step | str]]:
+    """Each item's next step, or its reason for waiting, most urgent first."""
+    claims = {claim.allocation_id: claim for claim in desired.claims} if desired else {}
+    claimed = wanted(desired, revoked=revoked)
+    unstaging = record.stage.phase == UNDOING
+    there = False
+    no_calls = plugin.why_not or (record.stage.force and record.stage.owed)
+    for target in record.targets.values():
+        claim = claims.get(target.allocation_id)
+        mounted = seen.shows(target.allocation_id)
+        returns = claim is not None and claim in claimed and claim.path == target.path
+        if target.progress.phase == ABSENT and not mounted and (returns or not target.bound):
+            if target.progress.owed and claim not in claimed and not no_calls and not seen.below:
+                yield target.allocation_id, Step(TELL, target.allocation_id)
+            continue
+        if _must_go(target, claim, mounted=mounted, all_of_it=revoked or unstaging, claimed=claimed):
+            there = True
+            force = is_forced(desired, record, target.allocation_id) or record.stage.force
+            yield target.allocation_id, _tear_down(target, seen, plugin, force=force, returns=returns)
+        elif claim is None:
+            there = True
+            yield target.allocation_id, "the registry lists no such claim: nothing is unmounted for that"
+        elif claim not in claimed and desired is not None:
+            there = True
+            yield target.allocation_id, f"the volume is {desired.state}"
+    if desired is None or unstaging or not claimed:
+        if not there and (found := _unstage(desired, record, seen, plugin, must=revoked or unstaging)):
+            yield STAGING, found
+        return
+    if not desired.external_id:
+        yield STAGING, NO_EXTERNAL_ID
+        return
+    if plugin.stages and (record.stage.phase != DONE or (record.stage_mounts and not seen.staging)):
+        yield STAGING, plugin.why_not or Step(STAGE)
+        return
+    for claim in claimed:
+        yield from _set_up(claim, desired, record, seen, plugin)
+
+
+def is_forced(desired: Attachment | None, record: Record, item: str) -> bool:
+    """Whether a user wants a target gone without its driver."""
+    claims = desired.claims if desired else ()
+    return record.targets[item].progress.force or any(one.force and one.allocation_id == item for one in claims)
+
+
+def is_hurried(step: Step, desired: Attachment | None, record: Record) -> bool:
+    """Whether a forced unmount waits for a step's call. A set-up gets its time: cut short, it may take effect late."""
+    if step.kind in (STAGE, PUBLISH):
+        return False
+    parts = [record.stage, *(target.progress for target in record.targets.values())]
+    claims = desired.claims if desired else ()
+    return any(part.force for part in parts) or any(claim.force for claim in claims) or record.lingers
+
+
+def _must_go(target: Target, claim: Claim | None, *, mounted: bool, all_of_it: bool, claimed: list[Claim]) -> bool:
+    phase, doubt = target.progress.phase, target.progress.doubt
+    if all_of_it or phase == UNDOING:
+        return True
+    if claim is None:
+        # An abandoned call may take effect late; undo that, regardless of the registry's list. If nothing is mounted,
+        # as after a reboot, the agent can safely ask the driver to undo it.
+        return phase == ABSENT and doubt if mounted else target.bound is None
+    if claim.released:
+        return True
+    begun = phase != ABSENT or target.bound is not None
+    return claim in claimed and begun and (target.read_only, target.path) != (claim.mode == READ, claim.path)
+
+
+def _tear_down(target: Target, seen: Seen, plugin: PluginView, *, force: bool, returns: bool) -> Step | str:
+    item = target.allocation_id
+    mounts = seen.targets.get(item, ())
+    if target.bound is not None:
+        shown = seen.paths.get(item, ())
+        if shown and shown[-1].origin != target.bound and any(mount.origin == target.bound for mount in shown):
+            return f"something else is mounted over {target.path}: unmount that first"
+        if not returns:
+            return Step(UNBIND, item)
+        if shown and shown[-1].origin == target.bound:
+            return Step(HIDE, item)
+    if inside := seen.below.get(item):
+        return f"mounted inside the volume: {', '.join(inside[:3])}; unmount that first"
+    if len(mounts) > 1:
+        return Step(UNSTACK, item)
+    if force:
+        return Step(CLEAN_UP, item)
+    return plugin.why_not or Step(UNPUBLISH, item)
+
+
+def _unstage(desired: Attachment | None, record: Record, seen: Seen, plugin: PluginView, *, must: bool) -> Step | str:
+    """The step for a volume without targets, its reason for waiting, or "" if there is nothing to do."""
+    stage = record.stage
+    if stage.phase == ABSENT:
+        waits = plugin.why_not or seen.foreign or any(one.progress.owed for one in record.targets.values())
+        if stage.owed and not waits:
+            return Step(TELL)
+        return Step(CHECK_FREE) if record.lingers else ""
+    if not (must or stage.force or (desired is not None and desired.state == LEAVING)):
+        return "" if desired else "staged here, and the registry lists no attachment: nothing is unstaged for that"
+    left = [item for item in (*seen.targets, *seen.devices) if seen.shows(item)]
+    if left or seen.foreign:
+        by_hand = "; no record says for whom, so unmount it and its binds by hand" if seen.foreign else ""
+        return f"still published: {', '.join([*left, *seen.foreign][:3])}{by_hand}"
+    if stage.force and (plugin.why_not or stage.owed):
+        return Step(CLEAN_UP)
+    return plugin.why_not or Step(UNSTAGE)
+
+
+def _set_up(
+    claim: Claim, desired: Attachment, record: Record, seen: Seen, plugin: PluginView
+) -> Iterator[tuple[str, Step | str]]:
+    item = claim.allocation_id
+    target = record.targets.get(item)
+    progress = target.progress if target else Progress()
+    if progress.phase == UNDOING:
+        return
+    mounts = seen.targets.get(item, ())
+    read_only = claim.mode == READ
+    if read_only and record.block and not plugin.trusts_read_only:
+        yield item, _NOT_READ_ONLY
+    elif other := _other_writer(claim, desired, record):
+        place = f" at {path}" if (path := record.targets[other].path) else ""
+        yield item, f"allocation {other} still writes it here{place}, and its access mode allows one writer"
+    elif progress.phase in (ABSENT, STARTED) or (plugin.verifies and not seen.shows(item)):
+        yield item, plugin.why_not or Step(PUBLISH, item)
+    elif len(mounts) > 1 and not seen.below.get(item):
+        yield item, Step(UNSTACK, item)
+    elif read_only and mounts and not record.block and not mounts[-1].read_only:
+        yield item, Step(MAKE_READ_ONLY, item)
+    elif claim.path and not (target and shows_at_path(target, seen)):
+        yield item, Step(BIND, item) if seen.shows(item) else _NOTHING_TO_BIND
+    elif target and not target.sealed and shows_at_path(target, seen):
+        yield item, Step(SEAL, item)
+
+
+def _other_writer(claim: Claim, desired: Attachment, record: Record) -> str | None:
+    """The allocation that must end before this one may write: drivers don't enforce that."""
+    if claim.mode == READ or desired.access_mode not in ONE_WRITER:
+        return None
+    for other in record.targets.values():
+        if other.allocation_id != claim.allocation_id and not other.read_only and other.progress.phase != ABSENT:
+            return other.allocation_id
+    return None
+
+
+def shows_at_path(target: Target, seen: Seen) -> bool:
+    """Whether the user's path shows what is at the target."""
+    if target.bound is None:
+        return False
+    mounts = seen.targets.get(target.allocation_id)
+    origin = mounts[-1].origin if mounts else target.bound
+    return any(mount.origin == origin for mount in seen.paths.get(target.allocation_id, ()))

@@ -1,0 +1,344 @@
+"""Executes one step of a volume: writes the record, calls the driver or the host, checks the result, writes again."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import dataclass, field, replace
+
+import structlog
+
+from volstore.csi.calls import CallFailed
+from volstore.csi.codes import DONE, NOT_SENT, UNKNOWN, WAITS, classify
+from volstore.node.host import user_path
+from volstore.node.host.host import Host, NotEmpty, Refused
+from volstore.node.plugins.plugins import Plugin
+from volstore.node.reconcile import requests, transitions
+from volstore.node.reconcile.paths import NAMELESS
+from volstore.node.reconcile.record import ABSENT, Progress, Record, Seen
+from volstore.node.reconcile.record_store import Journal
+from volstore.node.reconcile.steps import (
+    BIND,
+    CHECK_FREE,
+    CLEAN_UP,
+    HIDE,
+    MAKE_READ_ONLY,
+    PUBLISH,
+    SEAL,
+    STAGE,
+    STAGING,
+    TELL,
+    UNBIND,
+    UNPUBLISH,
+    UNSTACK,
+    UNSTAGE,
+    Step,
+    is_forced,
+    wanted,
+)
+from volstore.node.reconcile.transitions import NOT_MOUNTED, Outcome
+from volstore.node.work import DETACHING, Attachment
+
+CALL_SECONDS = 120.0
+"""The time limit of a call, in seconds, as in Nomad and kubelet."""
+SLOT_SECONDS = 10.0
+"""Seconds for which a call counts among a plugin's parallel ones. Calls that hang mustn't hold up other volumes."""
+
+log = structlog.get_logger()
+
+
+class NotWritten(Exception):
+    """A record couldn't be written. `record` includes everything that may exist now."""
+
+    def __init__(self, record: Record, reason: OSError) -> None:
+        super().__init__(f"the agent's record can't be written: {reason.strerror or reason}")
+        self.record = record
+
+
+@dataclass(frozen=True, slots=True)
+class Worker:
+    """Executes steps of a volume, whose `secrets` no text shows. The caller must run one step of it at a time.
+    `calling` surrounds each call, and may end it by TimeoutError."""
+
+    host: Host
+    journal: Journal
+    call_seconds: float
+    secrets: tuple[str, ...] = field(repr=False)
+    calling: Callable[[str], AbstractAsyncContextManager[None]]
+
+    async def do(
+        self,
+        step: Step,
+        record: Record,
+        seen: Seen,
+        desired: Attachment | None,
+        plugin: Plugin | None,
+        *,
+        on_begin: Callable[[Record], None],
+    ) -> tuple[Record, Outcome]:
+        """Execute a step. Returns the new record, already written, and the outcome. Raises NotWritten. `on_begin` gets
+        the record before the call: from then on the node must report that the call may have been made. This record is
+        on disk already, in case this is cancelled or the process dies.
+        """
+        begun = self._with_disks(transitions.begin(record, step, desired, seen), step)
+        if step.kind == BIND:
+            return await self._bind(step, begun)
+        try:
+            await self._must_be_unused(step, begun, desired)
+        except Refused as refusal:
+            return record, Outcome(UNKNOWN, str(refusal))  # nothing has begun, so the unmount can be taken back
+        except OSError as error:
+            return record, Outcome(UNKNOWN, f"{error.strerror or error}")
+        self._write(begun, record)
+        on_begin(begun)
+        try:
+            outcome = await self._perform(step, begun, desired, plugin)
+        except Refused as refusal:
+            outcome = Outcome(UNKNOWN, str(refusal))
+        except OSError as error:
+            outcome = Outcome(UNKNOWN, f"{error.strerror or error}")
+        finished = transitions.finish(self._with_disks(begun, step), step, outcome)
+        if finished.lingers:
+            if not (held := await self._why_held(finished)):
+                finished = transitions.freed(finished)
+            elif step.kind == CHECK_FREE:
+                outcome = Outcome(UNKNOWN, held)
+            elif step == Step(TELL) and outcome.kind != DONE:  # it takes the place of the check, and its pace
+                outcome = Outcome(UNKNOWN, f"{held}; {outcome.text}")
+        self._write(finished, finished)
+        return finished, outcome
+
+    def _with_disks(self, record: Record, step: Step) -> Record:
+        return transitions.with_disks(record, step, self.host.disks(record))
+
+    async def _why_held(self, record: Record) -> str:
+        for disk in record.disks:
+            if why := await self.host.why_held(record, disk):
+                return why
+        return ""
+
+    def _write(self, record: Record, otherwise: Record) -> None:
+        try:
+            self.journal.write(record)
+        except OSError as error:
+            raise NotWritten(otherwise, error) from error
+
+    async def _must_be_unused(self, step: Step, record: Record, desired: Attachment | None) -> None:
+        """Raises Refused if the step would take a target from its users."""
+        if step.kind not in (UNBIND, HIDE, UNPUBLISH, CLEAN_UP) or step.item == STAGING:
+            return
+        await self._must_be_last_mount(step.item, record, desired)
+        target = self.host.paths.target(record.key, step.item)
+        if step.kind == UNPUBLISH and self._is_there(target, record):
+            await self.host.must_be_idle(target)
+        elif step.kind == CLEAN_UP:
+            self.host.may_detach(target)
+
+    async def _perform(self, step: Step, record: Record, desired: Attachment | None, plugin: Plugin | None) -> Outcome:
+        paths, key = self.host.paths, record.key
+        if step.kind == CHECK_FREE:
+            return Outcome()  # each step ends with that check
+        if step.kind == STAGE:
+            assert desired is not None
+            assert plugin is not None
+            self.host.make_directory(paths.staging(key))
+            outcome = await self._call(plugin, "NodeStageVolume", requests.stage(desired, record, paths, _rpcs(plugin)))
+            return replace(outcome, staging_mounted=bool(self.host.table().within(paths.staging(key))))
+        if step.kind == PUBLISH:
+            assert desired is not None
+            assert plugin is not None
+            return await self._publish(step.item, record, desired, plugin)
+        if step.kind in (UNSTAGE, TELL) and step.item == STAGING:
+            return await self._unstage(record, plugin)
+        if step == Step(CLEAN_UP):
+            return await self._clear_staging(record)
+        if step.kind in (UNBIND, HIDE):
+            return await self._unbind(step, record, force=is_forced(desired, record, step.item))
+        target = paths.target(key, step.item)
+        if step.kind in (UNPUBLISH, TELL):
+            assert plugin is not None
+            return await self._unpublish(step.item, record, plugin)
+        if step.kind == CLEAN_UP:
+            detach = self.host.may_detach(target)
+            return await self._remove(target, record.targets[step.item].progress, detach=detach)
+        if step.kind == UNSTACK:
+            await self.host.unmount_to(target, 1)
+        elif step.kind == MAKE_READ_ONLY:
+            await self.host.make_read_only(target)
+        elif step.kind == SEAL:
+            await user_path.seal(record.targets[step.item].path)
+        return Outcome()
+
+    async def _publish(self, item: str, record: Record, desired: Attachment, plugin: Plugin) -> Outcome:
+        target = self.host.paths.target(record.key, item)
+        parent = target.rpartition("/")[0]
+        try:
+            self.host.make_directory(parent)
+            if not self.host.table().at(target):
+                # The driver makes the target. Leftovers of an earlier try would be in its way, or end up below its
+                # mount.
+                self.host.remove_mount_point(target, parent)
+        except (OSError, Refused) as error:
+            return Outcome(WAITS, str(error))
+        request = requests.publish(desired, record, self.host.paths, item, _rpcs(plugin))
+        outcome = await self._call(plugin, "NodePublishVolume", request)
+        if outcome.code == "FAILED_PRECONDITION" and (why := _has_its_one_target(item, record, desired)):
+            return replace(outcome, text=f"{outcome.text}; {why}", hopeless=True)
+        if outcome.kind == DONE and (table := self.host.table()).at(target) and not table.shows(target):
+            return Outcome(
+                NOT_MOUNTED,
+                f"the plugin's mount at {target} is covered by a later mount above it: start the plugin again, so that "
+                f"it shares {self.host.paths.base} as it is now",
+            )
+        if outcome.kind == DONE and plugin.settings.verify_mounts and not self._is_there(target, record):
+            return Outcome(
+                NOT_MOUNTED,
+                f"the plugin answered OK but nothing is mounted at {target}: does it share {self.host.paths.base} "
+                "(rshared)?",
+            )
+        return outcome
+
+    def _is_there(self, target: str, record: Record) -> bool:
+        return bool(self.host.table().at(target)) or (record.block and self.host.shows_block_device(target))
+
+    async def _unpublish(self, item: str, record: Record, plugin: Plugin) -> Outcome:
+        target = self.host.paths.target(record.key, item)
+        outcome = await self._call(plugin, "NodeUnpublishVolume", requests.unpublish(record, self.host.paths, item))
+        if outcome.kind != DONE:
+            if self.host.table().at(target) and (who := self.host.why_busy(target)):
+                return replace(outcome, text=f"{outcome.text}; {target} is busy: {who}")
+            return outcome
+        return await self._remove(target, record.targets[item].progress)
+
+    async def _unstage(self, record: Record, plugin: Plugin | None) -> Outcome:
+        outcome = Outcome()
+        if plugin is not None and plugin.fingerprint is not None and plugin.fingerprint.stages:
+            outcome = await self._call(plugin, "NodeUnstageVolume", requests.unstage(record, self.host.paths))
+        return await self._clear_staging(record) if outcome.kind == DONE else outcome
+
+    async def _clear_staging(self, record: Record) -> Outcome:
+        """Drivers keep files of their own there. Those stay, and don't hold the volume on this host."""
+        staging = self.host.paths.staging(record.key)
+        mounting = self.host.named_by(staging) if record.stage.doubt else ""
+        await self.host.unmount_tree(staging, force=record.stage.force)
+        try:
+            self.host.remove_mount_point(staging, f"{self.host.paths.base}/s")
+        except NotEmpty:
+            log.warning("staging_not_empty", path=staging, plugin=record.plugin_id, volume=record.external_id)
+        return _unless(mounting, staging)
+
+    async def _must_be_last_mount(self, item: str, record: Record, desired: Attachment | None) -> None:
+        """Raises Refused if somebody could write through another mount after the last writer's target is gone, and the
+        next host has the volume. A fence has given it away already, but must not end while this host can write."""
+        taken = desired is None or desired.state == DETACHING
+        idle = not (taken and self._is_with_another_agent(record))  # its mounts look like a container's
+        if not idle and not is_forced(desired, record, item):
+            return
+        if desired is not None and desired.access_mode == "multi-node-multi-writer" and not item.startswith(NAMELESS):
+            return
+        there = [id for id, one in record.targets.items() if one.progress.phase != ABSENT]
+        last = there == [item] and not (desired is not None and desired.access_mode.endswith("reader-only"))
+        if not last and [id for id in there if not record.targets[id].read_only] != [item]:
+            return
+        if other := await self.host.other_mount(record.key, item, record.targets[item].path, idle=idle, last=last):
+            remedy = "unmount or close that first" if record.block else "stop that container, or unmount it there"
+            raise Refused(f"{other}: {remedy}")
+
+    def _is_with_another_agent(self, record: Record) -> bool:
+        """Whether a second agent on this kernel has a target of the volume."""
+        paths = self.host.paths
+        inside = paths.volume(record.key).removeprefix(paths.base) + "/"
+        own = tuple(paths.target(record.key, item).removeprefix(paths.base) for item in record.targets)
+        return any(inside in mount.point and not mount.point.endswith(own) for mount in self.host.table())
+
+    async def _remove(self, path: str, progress: Progress, *, detach: bool = False) -> Outcome:
+        """Remove a mount point, with a mount that the driver left (measured after a volume was deleted).
+
+        After a failed call, a child of a dead driver may still mount there, even if a later call succeeded: then this
+        isn't done.
+        """
+        mounting = self.host.named_by(path) if progress.doubt else ""
+        await self.host.unmount_all(path, detach=detach)
+        self.host.remove_mount_point(path, f"{self.host.paths.base}/p")
+        return _unless(mounting, path)
+
+    async def _bind(self, step: Step, record: Record) -> tuple[Record, Outcome]:
+        target = record.targets[step.item]
+        source = self.host.paths.target(record.key, step.item)
+        try:
+            user_path.check_path(target.path, self.host.paths.base)
+            if self.host.table().at(target.path):
+                raise Refused(f"something else is mounted at {target.path} already")
+            made = await user_path.is_missing(target.path)
+            record = transitions.bound(record, step.item, self.host.origin(source), made=made)
+            self._write(record, record)
+            await user_path.show(self.host, source, target.path, block=record.block, read_only=target.read_only)
+        except Refused as refusal:
+            return record, Outcome(WAITS, str(refusal))
+        return record, Outcome()
+
+    async def _unbind(self, step: Step, record: Record, *, force: bool) -> Outcome:
+        target = record.targets[step.item]
+        source, path = self.host.paths.target(record.key, step.item), target.path
+        assert target.bound is not None
+        if self.host.table().at(path):
+            await user_path.hide(self.host, path, target.bound, detach=force and self.host.may_detach(path))
+        await user_path.hide_copies(self.host, source, path, target.bound)
+        if step.kind == UNBIND:
+            await user_path.give_back(path, made=target.made)
+        return Outcome()
+
+    async def _call(self, plugin: Plugin, name: str, request: dict[str, object]) -> Outcome:
+        sent = False
+        try:
+            async with self.calling(f"{name} of plugin {plugin.id}"), _slot(plugin.node_calls):
+                sent = True
+                await plugin.driver.call(name, request, timeout_seconds=self.call_seconds, known=self.secrets)
+        except CallFailed as error:
+            return Outcome(classify(name, error.code), str(error), answered=error.answered, code=error.code)
+        except TimeoutError:
+            text = f"{name}: no answer in time for a forced unmount"
+            return Outcome(UNKNOWN if sent else NOT_SENT, text, answered=not sent)
+        return Outcome()
+
+
+@asynccontextmanager
+async def _slot(slots: asyncio.Semaphore) -> AsyncIterator[None]:
+    """Hold one of the slots, for SLOT_SECONDS at most."""
+    await slots.acquire()
+    held = True
+
+    def release() -> None:
+        nonlocal held
+        if held:
+            held = False
+            slots.release()
+
+    timer = asyncio.get_running_loop().call_later(SLOT_SECONDS, release)
+    try:
+        yield
+    finally:
+        timer.cancel()
+        release()
+
+
+def _has_its_one_target(item: str, record: Record, desired: Attachment) -> str:
+    """Why a driver may refuse a further target, as CSI lets it in modes for one user; "" if that isn't the case. Many
+    drivers accept it, so they are asked."""
+    others = {claim.allocation_id for claim in wanted(desired)} - {item}
+    first = next((one for id, one in record.targets.items() if id in others and one.progress.phase != ABSENT), None)
+    if first is None or desired.access_mode.startswith("multi-node"):
+        return ""
+    return (
+        f"it is mounted here already ({first.path or f'allocation {first.allocation_id}'}), and a plugin may allow "
+        f"only one mount in the mode {desired.access_mode}: use that one"
+    )
+
+
+def _unless(mounting: str, path: str) -> Outcome:
+    return Outcome(UNKNOWN, f"{mounting} may still mount it at {path}") if mounting else Outcome()
+
+
+def _rpcs(plugin: Plugin) -> frozenset[str]:
+    return plugin.fingerprint.node_rpcs if plugin.fingerprint is not None else frozenset()

@@ -1,1 +1,0 @@
-"""Where backups are kept: folders, and buckets of S3-compatible storage."""

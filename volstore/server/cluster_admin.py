@@ -1,0 +1,360 @@
+"""Administration of a running log: its members, its figures, and changes of the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import time as clock
+from collections.abc import Callable, Coroutine
+from dataclasses import replace
+from typing import Any, TypeVar
+
+import structlog
+
+from cluster.api import LogError, Member, MemberStatus, Role, Status
+from cluster.log import ReplicatedLog
+from cluster.storage import identity
+from cluster.storage.disk import RealDisk, Room
+from cluster.storage.sealing import Keyring
+from volstore.api.operator.cluster_admin import LeadershipMoved, NewPeer, NodeView, Past, PeerView, Reach
+from volstore.api.operator.endpoints import Compacted
+from volstore.common.quorum import majority
+from volstore.core.store.errors import ApiError
+from volstore.core.store.levels import LEVEL
+from volstore.http.server.members import MembersClient
+from volstore.http.server.registry import ClusterView, ServerView
+from volstore.server import joining, logs
+from volstore.server.config.config import AgentConfig
+from volstore.server.config.tls import Tls
+from volstore.server.leader.autopilot import follow_moves, remove_the_dead
+from volstore.server.leader.scheduled_backups import ScheduledBackups
+from volstore.server.retention import Retention
+
+T = TypeVar("T")
+
+_REPLAY_SECONDS = 600.0
+
+_log = structlog.get_logger("volstore.agent")
+
+
+async def cluster_to_serve(config: AgentConfig, members: MembersClient) -> str:
+    """The id of the data directory's cluster. A new node that joins asks its members, any other computes it.
+
+    The directory's takes precedence over an id computed from `servers`, because that list may change later. The log
+    compares a configured `cluster_id` with it when it starts. Raises LogError, OSError.
+    """
+    held = _held(config)
+    if held is None:
+        _check_first_start(config)
+    if config.cluster_id_given:
+        return config.cluster_id
+    if held is not None:
+        if held.cluster_id != config.cluster_id and not config.join:
+            _log.warning("servers_differ_from_first_start", cluster=held.cluster_id)
+        return held.cluster_id
+    return await joining.learn_cluster(config.join, members) if config.join else config.cluster_id
+
+
+def _held(config: AgentConfig) -> identity.DataIdentity | None:
+    """The data directory's identity; None if it is empty."""
+    if not config.data_dir.is_dir():
+        return None
+    disk = RealDisk(config.data_dir, create=False)
+    try:
+        return identity.held(disk)
+    finally:
+        disk.close()
+
+
+def _check_first_start(config: AgentConfig) -> None:
+    """Checked only at the first start: later the log has the members' addresses, and `servers` may be outdated."""
+    listed = next(server.address for server in config.servers if server.name == config.name)
+    if listed != config.raft_advertise:
+        raise LogError(
+            f"raft_advertise is {config.raft_advertise}, and this node's address in servers is {listed}: at its first "
+            "start they must be the same"
+        )
+
+
+class LogAdmin:
+    """The `volstore.api.operator.cluster_admin.ClusterAdmin` of a replicated log.
+
+    `state_of` returns the FSM's index and digest, `used_level` the feature level that a new member needs. `keys` are
+    those of this node's files, and of backups.
+    """
+
+    def __init__(
+        self,
+        config: AgentConfig,
+        log: ReplicatedLog,
+        disk: RealDisk,
+        version: str,
+        state_of: Callable[[], tuple[int, bytes]],
+        used_level: Callable[[], int],
+        retention: Retention,
+        tls: Tls | None,
+        keys: tuple[Keyring, Keyring],
+    ) -> None:
+        self._config = config
+        self._log = log
+        self._disk = disk
+        self._version = version
+        self._state_of = state_of
+        self._used_level = used_level
+        self._retention = retention
+        self.tls = tls
+        self._keys = keys
+        self._started = clock.time()
+        self._last_backup: float | None = None
+        self.scheduled: ScheduledBackups | None = None
+        self._joining = joining.Obstacles()
+        self._tasks: list[asyncio.Task[None]] = []
+
+    def node(self) -> NodeView:
+        status = self._log.status()
+        fsm_index, digest = self._state_of()
+        data_key, backup_key = (ring.name(ring.current) if ring.current else "" for ring in self._keys)
+        room, fault = Room(0, 0, 0, 0), ""
+        try:
+            room = self._disk.room()
+        except OSError as error:
+            fault = f"the data directory can't be looked at: {error}"
+        return NodeView(
+            name=status.name,
+            cluster_id=status.cluster_id,
+            version=self._version,
+            role=status.role.value,
+            term=status.term,
+            leader=status.leader or "",
+            first_index=status.first_index,
+            last_index=status.last_index,
+            commit_index=status.commit_index,
+            applied_index=status.applied_index,
+            snapshot_index=status.snapshot_index,
+            fsm_index=fsm_index,
+            digest=digest.hex(),
+            last_contact=status.last_contact,
+            last_sync_seconds=status.last_sync_seconds,
+            last_sync_age=status.last_sync_age,
+            disk_free_bytes=room.free_bytes,
+            fault=status.fault or fault,
+            peers=tuple(_peer(member, status.leader) for member in status.members),
+            log_fault=logs.fault(),
+            log_dropped=logs.dropped(),
+            caught_up=status.caught_up,
+            disk_bytes=room.bytes,
+            disk_free_inodes=room.free_inodes,
+            disk_inodes=room.inodes,
+            has_reserve=status.has_reserve,
+            advertised=self._config.raft_advertise,
+            listens=self._config.raft_addr,
+            snapshot_fault=status.snapshot_fault,
+            join_waits="" if status.members else self._joining.reason,
+            certificate_days=None if self.tls is None else (self.tls.expires.timestamp() - clock.time()) / 86_400,
+            expiring_authority="" if self.tls is None else self.tls.expiring_authority,
+            revoked_callers=() if self.tls is None else self.tls.revocations.refused(),
+            data_key=data_key,
+            backup_key=backup_key,
+            started=self._started,
+            last_backup=self._last_backup,
+            schedule=None if self.scheduled is None else self.scheduled.view(),
+        )
+
+    def backup_made(self) -> None:
+        self._last_backup = clock.time()
+
+    @property
+    def failure(self) -> str:
+        failed = self._log.failed
+        return str(failed.exception()) if failed.done() and not failed.cancelled() else ""
+
+    async def replayed(self) -> None:
+        try:
+            async with asyncio.timeout(_REPLAY_SECONDS):
+                await self._log.replayed()
+        except TimeoutError:
+            raise ApiError(503, "this node is still replaying its log: try again") from None
+
+    async def as_of(self, index: int | None, time: int | None) -> Past:
+        status = self._log.status()
+        if index is not None and index > self._state_of()[0]:
+            raise ApiError(400, f"Invalid as_of: index {index} is still to come; the newest is {self._state_of()[0]}")
+        return await self._retention.as_of(index, time, status.applied_index)
+
+    async def reach(self) -> Reach:
+        return await self._retention.reach()
+
+    async def compact(self, forget_past: bool) -> Compacted:
+        """Write a new snapshot and log, and remove older data. Raises ApiError."""
+        try:
+            index = await self._log.compact(trailing=not forget_past)
+            if forget_past:
+                await asyncio.to_thread(self._retention.forget)
+        except (LogError, OSError) as error:
+            raise ApiError(503, f"this node's disk can't be tidied: {error}") from None
+        first, stayed = self._log.status().first_index, []
+        if forget_past and first <= index:
+            stayed.append(f"the log's entries {first} to {index}, which a member still lacks")
+        if forget_past and self._log.older_snapshots:
+            stayed.append("an older snapshot, which a member has just been reading")
+        return Compacted(first_log_index=first, index=index, stayed=stayed)
+
+    async def transfer_leadership(self, to: str | None, deadline: float) -> str:
+        if to == self._config.name:
+            self._must_lead()
+            return to
+        return await self._changed(self._log.transfer_leadership(to, deadline))
+
+    async def add_peer(self, peer: NewPeer, deadline: float) -> None:
+        self._must_lead()
+        seen = next((m for m in self._members() if m.member.name == peer.name), None)
+        present = seen.member if seen is not None else None
+        if present is not None and present.voter and present.incarnation == peer.incarnation:
+            if present.address != peer.address:
+                await self._move_peer(peer.name, peer.address, deadline)
+            return
+        if peer.level < (used := self._used_level()):
+            raise ApiError(
+                409,
+                f"{peer.name!r} is at feature level {peer.level}, and this cluster uses commands of level "
+                f"{used}, which it couldn't apply: upgrade {peer.name!r} first",
+            )
+        if seen is not None and seen.refused and seen.member.incarnation != peer.incarnation:
+            # The old disk went back in time, so it counts for nothing already.
+            await self.remove_peer(peer.name, deadline)
+            _log.warning("refused_member_removed", name=peer.name)
+        elif present is not None and (present.incarnation, present.address) != (peer.incarnation, peer.address):
+            what = "disk" if present.incarnation != peer.incarnation else "address"
+            raise ApiError(
+                409,
+                f"{peer.name!r} is a member of this cluster already, with another {what}: remove the old one first, "
+                f"with `volstore operator raft remove-peer -peer-id {peer.name}`; this one is added then",
+            )
+        await self._changed(self._log.add_member(Member(peer.name, peer.address, peer.incarnation), deadline))
+
+    async def remove_peer(self, name: str, deadline: float) -> None:
+        self._must_lead()
+        rest = [m for m in self._log.status().members if m.member.voter and m.member.name != name]
+        connected = sum(m.connected for m in rest)
+        if rest and connected < majority(len(rest)):
+            raise ApiError(
+                409,
+                f"without {name!r} there would be {len(rest)} voters, of which {connected} can be reached: that is no "
+                "majority; bring another one back first",
+            )
+        if await self._changed(self._log.remove_member(name, deadline)) is not None:
+            raise LeadershipMoved
+
+    async def _move_peer(self, name: str, address: str, deadline: float) -> None:
+        await self._changed(self._log.move_member(name, address, deadline))
+
+    def _must_lead(self) -> None:
+        if self._log.status().role is not Role.LEADER:
+            raise LeadershipMoved
+
+    async def _changed(self, change: Coroutine[Any, Any, T]) -> T:
+        """The result of `change`. Raises LeadershipMoved, or ApiError 409 with the log's reason."""
+        try:
+            self._must_lead()
+            return await change
+        except LogError as error:
+            self._must_lead()
+            raise ApiError(409, str(error)) from None
+        finally:
+            change.close()
+
+    # Work in the background.
+
+    def begin_joining(self, members: MembersClient) -> None:
+        """Unless this node is a voter at its address: ask the configured members to add or move it, in the
+        background."""
+        if self._config.join and not self._has_its_vote():
+            peer = NewPeer(self._config.name, self._config.raft_advertise, self._log.incarnation, LEVEL)
+            asking = joining.ask_to_be_added(
+                self._config.join, peer, self._has_its_vote, members, self._log.introduce, self._joining
+            )
+            self._begin(asking, "joining")
+
+    def begin_autopilot(self) -> None:
+        """While this node leads: remove dead members and follow moved ones, as far as the settings say so."""
+        if self._config.remove_dead_after:
+            self._begin(remove_the_dead(self._members, self.remove_peer, self._config.remove_dead_after), "removals")
+        if self._config.follow_moves:
+            self._begin(follow_moves(self._members, self._move_peer), "moves")
+
+    def _members(self) -> tuple[MemberStatus, ...]:
+        return self._log.status().members
+
+    def _begin(self, work: Coroutine[Any, Any, None], name: str) -> None:
+        task = asyncio.create_task(work, name=name)
+        task.add_done_callback(self._ended)
+        self._tasks.append(task)
+
+    @property
+    def removes_the_dead(self) -> bool:
+        return self._config.remove_dead_after > 0
+
+    def _ended(self, work: asyncio.Task[None]) -> None:
+        if not work.cancelled() and (error := work.exception()) is not None:
+            self._log.fail(error)  # Otherwise a new node would wait for ever to be added.
+
+    async def stop(self) -> None:
+        """End the background tasks."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _has_its_vote(self) -> bool:
+        mine = (self._config.name, self._config.raft_advertise, self._log.incarnation, True)
+        members = [one.member for one in self._log.status().members]
+        return any((member.name, member.address, member.incarnation, member.voter) == mine for member in members)
+
+
+def cluster_view(config: AgentConfig, status: Status, fsm_index: int) -> ClusterView:
+    """The cluster as this node sees it. `fsm_index` is the index of its state machine."""
+    servers = tuple(_server_view(member, status.leader) for member in status.members)
+    raft = {
+        "applied_index": status.applied_index,
+        "commit_index": status.commit_index,
+        "fsm_index": fsm_index,
+        "last_contact": f"{status.last_contact * 1000:.0f}ms",
+        "last_log_index": status.last_index,
+        "last_snapshot_index": status.snapshot_index,
+        "num_peers": len(servers) - 1,
+        "state": status.role.value.capitalize(),
+        "term": status.term,
+    }
+    figures = {
+        "raft": {key: str(value) for key, value in raft.items()},
+        "volstore": {"known_leader": str(status.leader is not None).lower(), "server": "true"},
+    }
+    leader = next((server for server in servers if server.leader), None)
+    seen_at = frozenset(member.last_meta.get("http", "") for member in status.members)
+    return ClusterView(config.name, config.region, config.datacenter, leader, servers, figures, seen_at)
+
+
+def _peer(status: MemberStatus, leader: str | None) -> PeerView:
+    # Also of a member without a connection: it may answer over HTTP, and say what is wrong.
+    last_address = status.last_meta.get("http", "")
+    return PeerView(
+        replace(_server_view(status, leader), http_address=last_address),
+        status.match_index,
+        status.lag,
+        status.last_contact,
+        status.snapshot_progress,
+        status.refused,
+        status.obstacle,
+    )
+
+
+def _server_view(status: MemberStatus, leader: str | None) -> ServerView:
+    member = status.member
+    return ServerView(
+        name=member.name,
+        incarnation=member.incarnation.hex(),
+        raft_address=member.address,
+        http_address=member.meta.get("http", ""),
+        version=member.meta.get("version", ""),
+        leader=member.name == leader,
+        voter=member.voter,
+        status="alive" if status.connected else "failed",
+    )

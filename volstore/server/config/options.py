@@ -1,0 +1,69 @@
+"""Translates a node's configuration into the options of its log and the settings of its HTTP server."""
+
+from __future__ import annotations
+
+from functools import partial
+from importlib.metadata import version
+
+from cluster.api import Member as LogMember
+from cluster.options import Options
+from cluster.raft.engine import Timing
+from cluster.storage.sealing import Keyring
+from volstore.backup.token_secrets import TokenSecrets
+from volstore.common.text import host_and_port
+from volstore.core.store.levels import LEVEL, META, too_old
+from volstore.http.server.members import MembersClient
+from volstore.http.server.settings import HttpSettings
+from volstore.server.config.config import AgentConfig, Server
+from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, reset_text
+
+VERSION = version("volstore")
+
+
+def log_options(config: AgentConfig, cluster_id: str, keys: Keyring) -> Options:
+    """A joining node has no first members: it waits until the cluster's log reaches it."""
+    first: tuple[Server, ...] = () if config.join else config.servers
+    return Options(
+        cluster_id=cluster_id,
+        name=config.name,
+        bind=config.raft_addr,
+        advertise=config.raft_advertise,
+        members=tuple(LogMember(server.name, server.address) for server in first),
+        meta={"http": config.http_advertise, "version": VERSION, META: str(LEVEL)},
+        timing=Timing(config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max),
+        snapshot_entries=config.snapshot_threshold,
+        trailing_entries=config.snapshot_trailing_entries,
+        keys=keys,
+        refuses=too_old,
+    )
+
+
+def http_settings(config: AgentConfig, members: MembersClient, secrets: TokenSecrets, keys: Keyring) -> HttpSettings:
+    return HttpSettings(
+        region=config.region,
+        datacenter=config.datacenter,
+        version=VERSION,
+        ui=config.ui,
+        strict_register=config.strict_register,
+        names=frozenset(name.lower() for name in (*config.http_names, host_and_port(config.http_advertise)[0])),
+        max_body_bytes=config.max_body_bytes,
+        max_bodies_bytes=config.max_bodies_bytes,
+        max_url_bytes=config.max_url_bytes,
+        max_header_bytes=config.max_header_bytes,
+        max_connections=config.max_connections,
+        max_connections_per_client=config.max_connections_per_client,
+        head_deadline=config.http_head_timeout,
+        body_deadline=config.http_body_timeout,
+        send_deadline=config.http_send_timeout,
+        idle_timeout=config.http_idle_timeout,
+        members=members,
+        acl_enabled=config.acl_enabled,
+        token_secrets=secrets if config.acl_readable_secrets else None,
+        metrics_require_token=config.metrics_require_token,
+        bootstrap_reset=config.data_dir / BOOTSTRAP_RESET_FILE,
+        reset_text=partial(reset_text, keys),
+        data_dir=config.data_dir.absolute(),
+        requests_per_second=config.limits_requests_per_second,
+        namespace_bytes=config.limits_namespace_bytes,
+        waiters_per_token=config.limits_waiters_per_token,
+    )

@@ -1,0 +1,248 @@
+"""A node's TLS contexts, made from its files: for the log, for HTTPS, and for requests to other members."""
+
+from __future__ import annotations
+
+import datetime
+import ssl
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import structlog
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
+from msgspec import Struct
+
+from cluster.net.tcp import TlsContexts
+from volstore.http.server.members import MembersClient
+from volstore.server.config.config import AgentConfig
+from volstore.tls.certificates import (
+    ROLES,
+    CertificateError,
+    Role,
+    identifies,
+    issued_by,
+    names_of,
+    paths_of,
+    read_certificates,
+    role_name,
+)
+from volstore.tls.revocation import CertificateId, id_of, read_revoked
+from volstore.tls.revoked_peers import Revocations
+
+if TYPE_CHECKING:
+    from volstore.tls.revocation import CertificateId
+    from volstore.tls.revoked_peers import Revocations
+
+
+_EXPIRES_SOON = datetime.timedelta(days=30)
+
+_log = structlog.get_logger("volstore.tls")
+
+
+class TlsError(Exception):
+    """A file can't be used; the text names it and says what would be right."""
+
+
+class TlsFiles(Struct, frozen=True):
+    """PEM files: the trusted authorities (two while one is replaced), our certificate with its chain, our key, and
+    their lists of revoked certificates, if there are any."""
+
+    authorities: Path
+    certificate: Path
+    key: Path
+    revoked: Path | None = None
+
+
+class Tls(Struct, frozen=True):
+    """Contexts for new connections. They refuse the certificates in `revocations`, which all contexts of a node
+    share. `revoked`: its next content, set by `enforce`.
+
+    `expires` is the earliest end of our certificate and its authorities, the root included. `expiring_authority` names
+    the authority that ends then; it is "" if all outlast our certificate.
+
+    `members_host` is the DNS name in every member's certificate. HTTPS requests to members check it, not the host.
+    """
+
+    raft: TlsContexts
+    https: ssl.SSLContext
+    client: ssl.SSLContext
+    members_host: str
+    expires: datetime.datetime
+    revocations: Revocations
+    revoked: frozenset[CertificateId]
+    expiring_authority: str = ""
+
+    def enforce(self) -> None:
+        """Refuse revoked certificates from now on, also on open connections."""
+        self.revocations.revoked = self.revoked
+
+
+def tls_of(config: AgentConfig, before: Tls | None = None) -> Tls | None:
+    """Read the files in `config`; None if it has none. `before`: the node's previous contexts. Raises TlsError."""
+    authorities, certificate, key = config.tls_ca_file, config.tls_cert_file, config.tls_key_file
+    if authorities is None or certificate is None or key is None:
+        return None
+    # Here: X.509 takes a twentieth of a start, and a node without TLS never needs it.
+    from volstore.tls.revoked_peers import Revocations
+
+    now = datetime.datetime.now(datetime.UTC)
+    verify, files = config.tls_verify_https_client, TlsFiles(authorities, certificate, key, config.tls_crl_file)
+    revocations = before.revocations if before is not None else Revocations()
+    return load_tls(files, revocations, name=config.name, region=config.region, verify_https_client=verify, now=now)
+
+
+def warn_of_expiry(tls: Tls, config: AgentConfig) -> None:
+    """Log a warning from thirty days before our certificate, or one of its authorities, expires."""
+    left = tls.expires - datetime.datetime.now(datetime.UTC)
+    if left < _EXPIRES_SOON:
+        file, expires = str(config.tls_cert_file), f"{tls.expires:%Y-%m-%d}"
+        authority = {"authority": tls.expiring_authority} if tls.expiring_authority else {}
+        _log.warning("certificate_expires_soon", file=file, expires=expires, days_left=left.days, **authority)
+
+
+def members_client(config: AgentConfig, tls: Tls | None) -> MembersClient:
+    """The client for requests to other members: HTTPS if `config` serves it, otherwise HTTP."""
+    return MembersClient(tls.client, tls.members_host) if tls is not None and config.tls_http else MembersClient()
+
+
+# Checks a node's certificates, and makes its TLS contexts of them.
+
+
+# For TLS 1.2: only forward secrecy and authenticated encryption. All ciphers of TLS 1.3 have both.
+_CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
+_USES = {"serverAuth": ExtendedKeyUsageOID.SERVER_AUTH, "clientAuth": ExtendedKeyUsageOID.CLIENT_AUTH}
+"""A member both accepts and opens connections."""
+
+
+def load_tls(
+    files: TlsFiles,
+    revocations: Revocations,
+    *,
+    name: str,
+    region: str,
+    verify_https_client: bool,
+    now: datetime.datetime,
+) -> Tls:
+    """Read the files of the member `name`. Raises TlsError, also for files that other members would refuse."""
+    member = role_name(Role.SERVER, region)
+    path, revoked = _check(files, name, region, member, now)
+    contexts = [_context(files, server=server) for server in (True, False, True, False)]
+    serving, dialling, https, client = contexts
+    _rehearse(files, serving, dialling, member)
+    for context in contexts:
+        revocations.guard(context)
+    raft = TlsContexts(serving, dialling, member, ROLES)
+    # The certificates name members, not hosts. The handshake of the log compares the names.
+    raft.client.check_hostname = False
+    https.verify_mode = ssl.CERT_REQUIRED if verify_https_client else ssl.CERT_NONE
+    https.set_alpn_protocols(["http/1.1"])
+    expires = _end(path)
+    first = next(one for one in reversed(path) if one.not_valid_after_utc == expires)
+    authority = "" if first == path[0] else first.subject.rfc4514_string()
+    return Tls(raft, https, client, member, expires, revocations, revoked, authority)
+
+
+def _check(
+    files: TlsFiles, name: str, region: str, member: str, now: datetime.datetime
+) -> tuple[list[x509.Certificate], frozenset[CertificateId]]:
+    """Check the files. Returns the path from our certificate to its root, and the revoked certificates."""
+    try:
+        authorities = read_certificates(files.authorities)
+        chain = read_certificates(files.certificate)
+        issuers = [*authorities, *chain[1:]]  # intermediate authorities have lists, too
+        revoked = read_revoked(files.revoked, issuers) if files.revoked is not None else frozenset()
+    except CertificateError as error:
+        raise TlsError(str(error)) from None
+    proven = names_of(chain[0])
+    if not identifies(name):
+        raise TlsError(f"a node with TLS can't be called {name!r}: every server's certificate has that name")
+    how = f"make one with `volstore tls cert create --server --name {name} --region {region}`"
+    for wanted, why in ((name, "this node's name"), (member, "the role of a server")):
+        if wanted not in proven:
+            shown = ", ".join(sorted(proven)) or "no name at all"
+            raise TlsError(f"{files.certificate} proves {shown}, but not {wanted!r}, {why}: {how}")
+    if not issued_by(chain, authorities):
+        raise TlsError(f"{files.certificate} is not signed by an authority in {files.authorities}: {how}")
+    paths = list(paths_of(chain[0], chain[1:], authorities))
+    if not paths:
+        raise TlsError(f"{files.authorities} lacks the root authority of {files.certificate}: add its certificate")
+    path = max(paths, key=lambda path: (not any(_out_of_date(one, now) for one in path), _end(path)))
+    for authority in path[1:]:
+        if why := _out_of_date(authority, now):
+            raise TlsError(
+                f"the authority {authority.subject.rfc4514_string()} in "
+                f"{files.authorities if authority in authorities else files.certificate} {why}, so members refuse "
+                f"{files.certificate}: use a valid authority"
+            )
+    if why := _out_of_date(chain[0], now):
+        raise TlsError(f"{files.certificate} {why}: {how}")
+    if lacking := _lacking_uses(chain[0]):
+        raise TlsError(
+            f"{files.certificate} lacks the extended key usage {' and '.join(lacking)}; a server needs both "
+            f"{' and '.join(_USES)}: {how}"
+        )
+    if id_of(chain[0]) in revoked:
+        raise TlsError(f"{files.certificate} was revoked: {how}")
+    return path, revoked
+
+
+def _end(path: Sequence[x509.Certificate]) -> datetime.datetime:
+    return min(one.not_valid_after_utc for one in path)
+
+
+def _out_of_date(certificate: x509.Certificate, now: datetime.datetime) -> str:
+    """Why the certificate isn't valid now; "" if it is."""
+    if certificate.not_valid_after_utc <= now:
+        return f"expired on {certificate.not_valid_after_utc:%Y-%m-%d}"
+    if now < certificate.not_valid_before_utc:
+        return f"is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%M:%S} UTC"
+    return ""
+
+
+def _lacking_uses(certificate: x509.Certificate) -> list[str]:
+    try:
+        uses = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    except x509.ExtensionNotFound:  # it is good for every use
+        return []
+    return [name for name, use in _USES.items() if use not in uses]
+
+
+def _rehearse(files: TlsFiles, serving: ssl.SSLContext, dialling: ssl.SSLContext, member: str) -> None:
+    """Shake hands with ourselves, in memory, so that OpenSSL makes every check that it makes at another member."""
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    waiting = [dialling.wrap_bio(back, there, server_hostname=member), serving.wrap_bio(there, back, server_side=True)]
+    while waiting:
+        side = waiting.pop(0)
+        try:
+            side.do_handshake()
+        except ssl.SSLWantReadError:
+            waiting.append(side)
+        except ssl.SSLError as error:
+            why = error.verify_message if isinstance(error, ssl.SSLCertVerificationError) else error.reason
+            raise TlsError(f"members that trust {files.authorities} would refuse {files.certificate}: {why}") from None
+
+
+def _context(files: TlsFiles, *, server: bool) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_COMPRESSION
+    context.verify_mode = ssl.CERT_REQUIRED
+    try:
+        context.set_ciphers(_CIPHERS)
+        context.load_verify_locations(files.authorities)
+        context.load_cert_chain(files.certificate, files.key, _no_password)
+    except ssl.SSLError as error:
+        raise TlsError(
+            f"{files.key} isn't the key of {files.certificate}, or can't be read as a key ({error.reason or error})"
+        ) from None
+    except OSError as error:
+        raise TlsError(f"can't read {files.key}: {error.strerror}") from None
+    return context
+
+
+def _no_password() -> str:
+    """Without this callback OpenSSL would prompt at the terminal, and the start would hang."""
+    raise TlsError(
+        "the key is encrypted with a password: give the node a key without one, in a file that only it can read"
+    )

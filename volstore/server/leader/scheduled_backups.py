@@ -1,0 +1,141 @@
+"""Backups that the leader makes by itself, where the settings want them (`backup_to`)."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+import time
+from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime
+from typing import Any
+
+import structlog
+
+from volstore.api.operator.cluster_admin import BackupSchedule
+from volstore.backup.destinations import PlaceError, new_name
+from volstore.backup.pruning import Owner
+from volstore.core.store.errors import ApiError, NoLeader
+
+LOOK_EVERY = 1.0
+"""Seconds between two looks at whether this node leads, and whether a backup is due."""
+PATIENCE = 1800.0
+"""Seconds that the place may take for one backup."""
+TRY_AGAIN = 300.0
+"""Seconds after a failure, if the schedule itself isn't faster; and between two looks at a place with problems."""
+
+_log = structlog.get_logger("volstore.backups")
+
+
+class ScheduledBackups:
+    """`make` makes a backup; `saved` is called once it is in its place. `owner` describes this cluster.
+
+    The place is asked when the newest one was written, so another leader goes on.
+    """
+
+    def __init__(
+        self,
+        to: str,
+        every: float,
+        keep: float,
+        *,
+        leads: Callable[[], bool],
+        make: Callable[[], Awaitable[bytes]],
+        saved: Callable[[], None],
+        owner: Callable[[], Owner],
+    ) -> None:
+        self._to, self._every, self._keep = to, every, keep
+        self._leads = leads
+        self._make = make
+        self._saved = saved
+        self._owner = owner
+        self._problems: tuple[str, ...] = ()
+        self._looked = 0.0
+        self._last: float | None = None
+        self._fault = ""
+
+    def view(self) -> BackupSchedule:
+        return BackupSchedule(self._to, self._every, self._keep, self._last, self._fault, self._problems)
+
+    async def run(self) -> None:
+        """Until it is cancelled."""
+        due: float | None = None
+        now = asyncio.get_running_loop().time
+        while True:
+            if not self._leads():
+                due, self._last, self._fault, self._problems = None, None, "", ()
+            elif due is None or now() >= due:
+                try:
+                    if due is None:
+                        self._last, self._fault = float((await self._deposit())["newest"]), ""
+                        # A wrong clock, here or there, makes one backup too many, or one late by a turn.
+                        due = now() + min(max(self._last + self._every - time.time(), 0.0), self._every)
+                    else:
+                        await self._save()
+                        due = now() + self._every
+                except (PlaceError, ApiError, NoLeader) as error:
+                    self._fault = str(error)
+                    _log.error("backup_failed", to=self._to, reason=self._fault)
+                    due = now() + min(self._every, TRY_AGAIN)
+            elif self._problems and now() >= self._looked + TRY_AGAIN:
+                await self._look_again()
+            await asyncio.sleep(LOOK_EVERY)
+
+    async def _look_again(self) -> None:
+        """Somebody may have moved the backups that were a problem."""
+        try:
+            await self._deposit()
+        except PlaceError as error:
+            _log.warning("backups_not_listed", to=self._to, reason=str(error))
+
+    async def _save(self) -> None:
+        """Save a backup now. Raises PlaceError, ApiError, NoLeader. Older ones that can't be removed are a fault, too,
+        but no reason to save another one soon."""
+        stay = (await self._deposit(await self._make())).get("stay")
+        self._last = time.time()
+        self._saved()
+        _log.info("backup_saved", to=self._to)
+        self._fault = f"older ones can't be removed: {stay}" if stay else ""
+        if stay:
+            _log.error("backups_not_removed", to=self._to, reason=stay)
+
+    async def _deposit(self, content: bytes = b"") -> dict[str, Any]:
+        """Run `volstore.backup.deposit`, log what it removed and found, and return what it said. Raises PlaceError."""
+        self._looked = asyncio.get_running_loop().time()
+        said: dict[str, Any] = {}
+        for line in (await self._run(content)).splitlines():
+            said |= (facts := json.loads(line))
+            if "removed" in facts:
+                _log.info("backup_removed", backup=facts["removed"])
+        problems = tuple(said.get("problems", self._problems))
+        for problem in problems:
+            if problem not in self._problems:
+                _log.warning("backups_need_attention", to=self._to, reason=problem)
+        self._problems = problems
+        return said
+
+    async def _run(self, content: bytes) -> str:
+        owner = self._owner()
+        command = [sys.executable, "-P", "-m", "volstore.backup.deposit", self._to]
+        command += [f"--cluster={owner.cluster_id}", f"--origin={owner.origin}", f"--index={owner.reached}"]
+        if content:
+            name, size = new_name(datetime.now(UTC)), len(content)
+            command += [f"--name={name}", f"--size={size}", f"--keep={self._keep}"]
+        pipe = asyncio.subprocess.PIPE
+        try:
+            process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, stderr=pipe)
+        except OSError as error:  # no more processes, descriptors or memory
+            raise PlaceError(f"{self._to}: no process can be started for it: {error.strerror}") from None
+        try:
+            async with asyncio.timeout(PATIENCE):
+                out, told = await process.communicate(content)
+        except TimeoutError:
+            raise PlaceError(f"{self._to}: it took longer than {PATIENCE:g} s") from None
+        finally:
+            if process.returncode is None:
+                process.kill()
+                await process.wait()
+        if process.returncode != 0:
+            lines = told.decode(errors="replace").strip().splitlines()
+            raise PlaceError(lines[-1] if lines else f"its process ended with exit code {process.returncode}")
+        return out.decode()

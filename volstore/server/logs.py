@@ -1,0 +1,418 @@
+"""Sets up structlog for the agent: one event per line, for people or for programs, never a secret.
+
+Logging never raises and never blocks: a line that can't be formatted counts as dropped, and `LogWriter` writes the
+others to stderr.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import io
+import logging
+import os
+import re
+import select
+import sys
+import threading
+import time
+from base64 import b64encode
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+import structlog
+
+from cluster.net.rate_limit import RateLimit
+from volstore.common.text import with_commas
+from volstore.core.store.errors import Overloaded
+
+# Writes log lines to stderr in its own thread: a logging call never waits for stderr, and never fails with it.
+#
+# The standard library's QueueHandler and QueueListener also use a queue, but at the end they wait for the stream
+# without bound, and they don't count dropped lines. Here both are bounded: a stalled reader neither holds up the node
+# nor the end of its process.
+
+
+MOST_BYTES = 4 << 20
+"""The most bytes of waiting lines; beyond it lines are dropped."""
+LARGEST_LINE = 256 << 10
+"""The most bytes of one line; longer lines are truncated."""
+STALLED_AFTER = 2.0
+"""Seconds after which an unfinished write counts as a fault."""
+REMEMBERED = 3600.0
+"""Seconds after the last dropped line during which `fault` still mentions it."""
+_RETRY_AFTER = 0.5
+
+
+class LogWriter:
+    """Writes to the file `descriptor`. All methods may be called from any thread."""
+
+    def __init__(self, descriptor: int, *, most_bytes: int = MOST_BYTES) -> None:
+        self.dropped = 0
+        """The number of dropped lines since the start."""
+        self.written_again: Callable[[int, str], None] = lambda dropped, reason: None
+        """Callback in the writer's thread when writing works again, with the number of dropped lines and the reason."""
+        self.descriptor = descriptor
+        self._most_bytes = most_bytes
+        self._lines: deque[bytes] = deque()
+        self._bytes = 0
+        self._changed = threading.Condition()
+        self._thread: threading.Thread | None = None
+        self._writing_since: float | None = None
+        self._error = ""
+        self._dropped_at = 0.0
+        self._unreported, self._unreported_error = 0, ""
+
+    def write(self, text: str) -> None:
+        """Queue `text`, which ends with a newline. Never waits for the stream, and raises nothing."""
+        data = text.encode("utf-8", "backslashreplace")
+        if len(data) > LARGEST_LINE:
+            data = data[:LARGEST_LINE] + b"... (cut)\n"
+        with self._changed:
+            if self._bytes + len(data) > self._most_bytes or not self._started():
+                self._drop()
+                return
+            self._lines.append(data)
+            self._bytes += len(data)
+            self._changed.notify_all()
+
+    def lost(self) -> None:
+        """Count a line that could not be formatted."""
+        with self._changed:
+            self._drop()
+            self._unreported_error = self._unreported_error or "a line could not be formatted"
+
+    @property
+    def fault(self) -> str:
+        """Why lines can't be written, or that some were dropped recently; "" otherwise."""
+        with self._changed:
+            now, since = time.monotonic(), self._writing_since
+            dropped = f", {self.dropped} lines were dropped" if self.dropped else ""
+            if self._error:
+                return f"{self._error}{dropped}"
+            if since is not None and now - since > STALLED_AFTER:
+                return f"nobody reads it for {now - since:.0f} s{dropped}"
+            if self.dropped and now - self._dropped_at < REMEMBERED:
+                return f"{self.dropped} lines were dropped, the last one {now - self._dropped_at:.0f} s ago"
+            return ""
+
+    def flush(self, seconds: float) -> bool:
+        """Wait at most `seconds` until everything is written, but not for a failing stream. Returns whether it is."""
+        with self._changed:
+            self._changed.wait_for(lambda: not self._bytes or bool(self._error), seconds)
+            return not self._bytes
+
+    def _drop(self) -> None:
+        self.dropped += 1
+        self._unreported += 1
+        self._dropped_at = time.monotonic()
+
+    def _started(self) -> bool:
+        if self._thread is None:
+            # A daemon: a write that never returns must not prevent the end of the process.
+            thread = threading.Thread(target=self._run, name="log", daemon=True)
+            try:
+                thread.start()
+            except RuntimeError:  # The system has no thread left.
+                return False
+            self._thread = thread
+        return True
+
+    # The writer's thread.
+
+    def _run(self) -> None:
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: bool(self._lines))
+                line = self._lines[0]
+                self._writing_since = time.monotonic()
+            error = self._write_all(line)
+            with self._changed:
+                self._lines.popleft()
+                self._bytes -= len(line)
+                self._writing_since = None
+                self._unreported_error = error or self._unreported_error
+                unreported, reason = self._unreported, self._unreported_error
+                report = self._bytes < self._most_bytes // 2
+                if report:
+                    self._unreported, self._unreported_error = 0, ""
+                self._changed.notify_all()
+            if report and (unreported or reason):
+                self.written_again(unreported, reason or "its reader was too slow")
+
+    def _write_all(self, line: bytes) -> str:
+        """Write the line, however long it takes. Returns the last error on the way, "" if there was none."""
+        left, problem = memoryview(line), ""
+        while left:
+            try:
+                left = left[os.write(self.descriptor, left) :]
+            except BlockingIOError:
+                # Another process that shares the stream made it non-blocking.
+                select.select([], [self.descriptor], [], _RETRY_AFTER)
+            except OSError as error:
+                problem = error.strerror or str(error)
+                with self._changed:
+                    self._error = problem
+                    self._changed.notify_all()
+                time.sleep(_RETRY_AFTER)
+        with self._changed:
+            self._error = ""
+        return problem
+
+
+class QueuedStream(io.TextIOBase):
+    """Replaces sys.stderr, so that tracebacks and warnings go through the writer too, line by line."""
+
+    def __init__(self, writer: LogWriter) -> None:
+        self._writer = writer
+        self._begun = threading.local()
+
+    def write(self, text: str) -> int:
+        whole, end, rest = (getattr(self._begun, "line", "") + text).rpartition("\n")
+        self._begun.line = rest
+        if end:
+            self._writer.write(whole + end)
+        return len(text)
+
+    def writable(self) -> bool:
+        return True
+
+    def fileno(self) -> int:
+        return self._writer.descriptor
+
+    def isatty(self) -> bool:
+        return os.isatty(self._writer.descriptor)
+
+
+# Followers of this process's log: each gets every line as it is logged.
+#
+# A follower never delays a logging call: lines that it doesn't read in time are dropped, and it learns their number.
+
+
+MOST_TAILS = 16
+MOST_LINES = 1000
+"""The most lines waiting for one follower."""
+ALIVE_EVERY = 10.0
+"""Seconds without a line after which a framed tail sends a heartbeat. That also detects followers that have gone."""
+LEVELS = {"debug": 10, "info": 20, "warning": 30, "error": 40, "exception": 40, "critical": 50}
+_COLOURS = re.compile(r"\x1b\[[0-9;]*m")
+
+
+class LogTails:
+    """All followers. `publish` may be called from any thread, the rest belongs to the loop's."""
+
+    def __init__(self) -> None:
+        self._tails: list[LogTail] = []
+
+    def tee(self, logger: Any, method: str, rendered: Any) -> Any:
+        """A structlog processor. It must be the last one, so that it gets the final line."""
+        if self._tails and isinstance(rendered, str):
+            level, text = LEVELS.get(method, LEVELS["info"]), _COLOURS.sub("", rendered)
+            for tail in tuple(self._tails):
+                if level >= tail.level:
+                    tail.add(text)
+        return rendered
+
+    def open(self, level: str, *, framed: bool) -> LogTail:
+        """Follow lines of this level and above, from now on. `framed`: in the format of Nomad's client. Raises
+        Overloaded."""
+        if len(self._tails) >= MOST_TAILS:
+            raise Overloaded(f"{MOST_TAILS} follow this log already: end one of them")
+        tail = LogTail(self, LEVELS[level], framed=framed)
+        self._tails.append(tail)
+        return tail
+
+    def left(self, tail: LogTail) -> None:
+        if tail in self._tails:
+            self._tails.remove(tail)
+
+    def end(self) -> None:
+        """End all followers after their last line, as the process stops."""
+        for tail in tuple(self._tails):
+            tail.end()
+
+
+class LogTail:
+    """One follower's lines; a `volstore.http.json.replies.Stream`."""
+
+    def __init__(self, tails: LogTails, level: int, *, framed: bool) -> None:
+        self.level = level
+        self._tails = tails
+        self._framed = framed
+        self._lines: deque[str] = deque()
+        self._dropped = 0
+        self._ended = False
+        self._loop = asyncio.get_running_loop()
+        self._changed = asyncio.Event()
+
+    def add(self, text: str) -> None:
+        """Add a line. May be called from any thread."""
+        if len(self._lines) >= MOST_LINES:
+            self._dropped += 1
+            return
+        self._lines.append(text)
+        self._loop.call_soon_threadsafe(self._changed.set)
+
+    def end(self) -> None:
+        self._ended = True
+        self._changed.set()
+
+    async def read(self) -> bytes:
+        while not self._lines and not self._ended:
+            self._changed.clear()
+            try:
+                async with asyncio.timeout(ALIVE_EVERY if self._framed else None):
+                    await self._changed.wait()
+            except TimeoutError:
+                return b"{}\n"
+        lines = [self._lines.popleft() for _ in range(len(self._lines))]
+        if self._dropped:
+            lines.append(f"# {self._dropped} lines were dropped: this follower reads too slowly")
+            self._dropped = 0
+        data = "".join(f"{line}\n" for line in lines).encode(errors="backslashreplace")
+        return b'{"Data":"%b"}\n' % b64encode(data) if self._framed and data else data
+
+    def close(self) -> None:
+        self._tails.left(self)
+
+
+# Sets up structlog for the agent: one event per line, for people or for programs, never a secret.
+
+
+FLUSH_SECONDS = 2.0
+"""How long the process's end waits for lines that aren't written yet."""
+_STDERR = 2
+_METHODS = ("debug", "info", "warning", "error", "exception", "critical")
+
+
+class _Levelled(structlog.make_filtering_bound_logger(logging.DEBUG)):  # type: ignore[misc]  # made at run time
+    """The logger of every module. Loggers are created once and cached, so `set_level` changes this class."""
+
+    def _proxy_to_logger(self, method_name: str, event: str | None = None, **event_kw: Any) -> Any:
+        try:
+            return super()._proxy_to_logger(method_name, event, **event_kw)
+        except Exception:
+            _writer.lost()
+
+
+least = "debug"
+"""The lowest level written."""
+
+
+def set_level(level: str) -> None:
+    """Change the level of all loggers."""
+    global least
+    least = level.lower()
+    filtering = structlog.make_filtering_bound_logger(logging.getLevelNamesMapping()[level.upper()])
+    for name in _METHODS:
+        setattr(_Levelled, name, getattr(filtering, name))
+
+
+class LibraryLog(logging.Handler):
+    """Passes on the messages of libraries, each at most once in ten seconds: asyncio logs each piece of data that
+    arrives after the end of a connection."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._log = structlog.get_logger("volstore.agent.logs")
+        self._limit = RateLimit()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            self._pass_on(record)
+        except Exception:  # The library's text and values may not fit.
+            _writer.lost()
+
+    def _pass_on(self, record: logging.LogRecord) -> None:
+        suppressed = self._limit.admit((record.name, record.msg), time.monotonic())
+        if suppressed is None:
+            return
+        fields: dict[str, Any] = {"library": record.name, "text": record.getMessage()}
+        if suppressed:
+            fields["suppressed"] = suppressed
+        if record.exc_info:
+            fields["exc_info"] = record.exc_info
+        (self._log.error if record.levelno >= logging.ERROR else self._log.warning)("library_message", **fields)
+
+
+class CountedLog:
+    """Logger decorator that counts events by name, for metrics."""
+
+    def __init__(self, log: Any) -> None:
+        self.counts: dict[str, int] = {}
+        self._log = log
+
+    def info(self, event: str, /, **fields: Any) -> None:
+        self._count(event)
+        self._log.info(event, **fields)
+
+    def warning(self, event: str, /, **fields: Any) -> None:
+        self._count(event)
+        self._log.warning(event, **fields)
+
+    def error(self, event: str, /, **fields: Any) -> None:
+        self._count(event)
+        self._log.error(event, **fields)
+
+    def _count(self, event: str) -> None:
+        self.counts[event] = self.counts.get(event, 0) + 1
+
+
+_writer = LogWriter(_STDERR)
+tails = LogTails()
+"""The followers of the log."""
+
+
+def dropped() -> int:
+    """The number of lines dropped since the start."""
+    return _writer.dropped
+
+
+def fault() -> str:
+    """Why this process can't write its log, or couldn't recently; "" if it can."""
+    return _writer.fault
+
+
+def flush(seconds: float = FLUSH_SECONDS) -> bool:
+    """Wait at most `seconds` until everything logged is written. Returns whether it is."""
+    return _writer.flush(seconds)
+
+
+def configure(level: str, format_: str) -> None:
+    """Log to stderr, which then belongs to the writer's thread. `format_` is "console" or "json".
+
+    Tracebacks show no local variables: those may hold secrets.
+    """
+    log = structlog.get_logger("volstore.agent.logs")
+    _writer.written_again = lambda count, reason: log.warning("log_written_again", dropped=count, reason=reason)
+    if sys.stderr is None:
+        # stderr was closed when the process began: its number may now belong to a file of the registry.
+        _writer.descriptor = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
+    stream: Any = QueuedStream(_writer)
+    if not isinstance(sys.stderr, QueuedStream):
+        atexit.register(flush)
+        sys.stderr = stream
+    shared: list[Callable[..., Any]] = [
+        structlog.contextvars.merge_contextvars,
+        structlog.processors.add_log_level,
+        structlog.processors.TimeStamper(fmt="iso", utc=True),
+    ]
+    if format_ == "json":
+        rendering: list[Callable[..., Any]] = [
+            structlog.processors.format_exc_info,
+            structlog.processors.JSONRenderer(),
+        ]
+    else:
+        rendering = [
+            with_commas,
+            structlog.dev.ConsoleRenderer(colors=stream.isatty(), exception_formatter=structlog.dev.plain_traceback),
+        ]
+    set_level(level)
+    structlog.configure(
+        processors=[*shared, *rendering, tails.tee],
+        wrapper_class=_Levelled,
+        logger_factory=structlog.WriteLoggerFactory(stream),
+        cache_logger_on_first_use=True,
+    )
+    logging.root.handlers = [LibraryLog()]

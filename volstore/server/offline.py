@@ -1,0 +1,230 @@
+"""Commands on an agent's data directory: verify, dump, encrypt, recover, reset; and that of a --dev agent."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import os
+import random
+import shutil
+import stat
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from cluster.api import LogError
+from cluster.member.sessions import lone_batch
+from cluster.storage import identity, kept
+from cluster.storage.disk import RealDisk
+from cluster.storage.first_sealing import seal_directory
+from cluster.storage.records import JournalError
+from cluster.storage.replay import list_segments, read_header
+from cluster.storage.sealing import Keyring
+from cluster.tools import inspect
+from cluster.tools import recover as disaster
+from volstore.common.private_files import replace_private
+from volstore.core import log_format
+from volstore.core.attachments.commands import NoteRecoveryV2
+from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, KeysError, node_keyring, reset_text
+
+DEV_MARKER = "volstore-dev"
+_LOCK = "lock"
+"""The lock file of cluster.storage.disk. It stays: otherwise two agents could lock different files of this name."""
+
+
+class OfflineError(Exception):
+    """The directory can't be used for this; the text says why."""
+
+
+def verify_journal(directory: Path, key_file: Path | None = None) -> dict[str, Any]:
+    """The report of `cluster.tools.inspect.verify`, ready for JSON, with `ok`. Raises OfflineError."""
+    keys, disk = _keyring(key_file), _open(directory)
+    try:
+        report = inspect.verify(disk, keys, identity.owner(disk) if keys.current else b"")
+    except LogError as error:
+        raise OfflineError(f"{directory}: {error}") from None
+    except OSError as error:
+        raise _explained(directory, error) from None
+    finally:
+        disk.close()
+    if not report.segments:
+        raise _no_journal(directory)
+    return {"ok": report.ok, **_lists(dataclasses.asdict(report))}
+
+
+def _lists(report: dict[str, Any]) -> dict[str, Any]:
+    return {key: list(value) if isinstance(value, tuple) else value for key, value in report.items()}
+
+
+def dump_journal(directory: Path) -> Iterator[dict[str, Any]]:
+    """The log's records in order; an unreadable one is a `problem`. Raises OfflineError."""
+    disk = _open(directory)
+    empty = True
+    try:
+        for record in inspect.dump(disk):
+            empty = False
+            yield record
+    except OSError as error:
+        raise _explained(directory, error) from None
+    finally:
+        disk.close()
+    if empty:
+        raise _no_journal(directory)
+
+
+def _no_journal(directory: Path) -> OfflineError:
+    return OfflineError(f"{directory} holds no journal; is it a node's data directory?")
+
+
+def encrypt(directory: Path, key_file: Path | None) -> str:
+    """Encrypt a directory that had no key yet, and say what was done. Raises OfflineError."""
+    keys = _keyring(key_file)
+    if not keys.current:
+        raise OfflineError("there is no key: name the node's with --encryption-key-file")
+    with contextlib.closing(_open_to_write(directory)) as disk:
+        try:
+            if (who := identity.held(disk)) is None:
+                raise _no_journal(directory)
+            disk.lock()
+            if not seal_directory(disk, keys, who.incarnation):
+                return f"{directory} has no clear log; nothing was changed."
+            with contextlib.suppress(FileNotFoundError):
+                shutil.rmtree(directory / kept.FOLDER)
+        except (JournalError, LogError) as error:
+            raise OfflineError(f"{directory}: {error}") from None
+        except OSError as error:
+            raise _explained(directory, error) from None
+    return f"{directory} is encrypted under key {keys.name(keys.current)}. Start {who.name} with that key."
+
+
+def reset_bootstrap(directory: Path, key_file: Path | None, index: int) -> str:
+    """Allow one more bootstrap at the node of this directory, which may run. Raises OfflineError."""
+    keys = _keyring(key_file)
+    with contextlib.closing(_open_to_write(directory)) as disk:
+        try:
+            numbers, _ = list_segments(disk)
+            if not numbers:
+                raise _no_journal(directory)
+            if (needed := read_header(disk, numbers[-1])[1].key_id) != keys.current:
+                raise OfflineError(f"the node of {directory} has {_other_key(keys, needed)}")
+            replace_private(directory / BOOTSTRAP_RESET_FILE, f"{reset_text(keys, index)}\n".encode())
+        except JournalError as error:
+            raise OfflineError(f"{directory}: {error}") from None
+        except OSError as error:
+            raise _explained(directory, error) from None
+    return "Now run `volstore acl bootstrap` against this node at once: its next caller gets a management token."
+
+
+def _other_key(keys: Keyring, needed: int) -> str:
+    if needed in keys.ids:
+        return f"key {keys.name(needed)}, which you have rotated since: send it SIGHUP or restart it first"
+    return f"key {keys.name(needed)}: name its file with --encryption-key-file" if needed else "no key"
+
+
+def _keyring(key_file: Path | None) -> Keyring:
+    try:
+        return node_keyring(key_file, os.environ)
+    except KeysError as error:
+        raise OfflineError(str(error)) from None
+
+
+def _open_to_write(directory: Path) -> RealDisk:
+    _open(directory).close()  # check that it exists and can be read
+    if not os.geteuid() and (user := directory.stat().st_uid):
+        raise OfflineError(
+            f"{directory} belongs to user {user}, and the node couldn't read root's files there: "
+            f"run this with sudo -u '#{user}'"
+        )
+    return RealDisk(directory)
+
+
+def plan_recovery(directory: Path, key_file: Path | None = None) -> str:
+    """Explain what a cluster of one from this directory would hold, and what may be lost. Raises OfflineError."""
+    plan = _plan(directory, key_file, for_real=False)
+    lost = ", ".join(plan.lost) or "none"
+    return (
+        f"{directory} belongs to member {plan.name} of cluster {plan.cluster_id}. Its log ends with entry "
+        f"{plan.last_index} of term {plan.last_term}; its newest snapshot holds entry {plan.snapshot_index}.\n"
+        f"The other members ({lost}) would no longer be members. Writes that they acknowledged may be lost, if this "
+        "disk never got them. Writes that were never acknowledged may be kept.\n"
+        "If another member's disk can be read too, compare first: the greater term wins, then the greater entry.\n"
+        "The other members must never run again on their present data directories."
+    )
+
+
+def recover(directory: Path, key_file: Path | None = None, address: str = "") -> str:
+    """Make a cluster of one, at `address` if one is given, and say what was done. Raises OfflineError."""
+    plan = _plan(directory, key_file, for_real=True, address=address)
+    how = f"with --raft-advertise {address}" if address else "as before"
+    return (
+        f"{plan.name} is a cluster of one now, with the new cluster id {plan.cluster_id}. Start it {how} (if its "
+        "configuration has a cluster_id, put the new one there), check its state, then start new nodes with empty "
+        "data directories and --join.\n"
+        "With node agents: mounted volumes stay, but hosts get no others until you run `volstore node hosts-checked`. "
+        "All fences have ended: fence again each host that is still off."
+    )
+
+
+def _plan(directory: Path, key_file: Path | None, *, for_real: bool, address: str = "") -> disaster.Plan:
+    keys, disk = _keyring(key_file), _open_to_write(directory)
+    try:
+        if not for_real:
+            return asyncio.run(disaster.plan(disk, keys))
+        first = lone_batch(os.urandom(16), log_format.encode(log_format.Stamped(time.time_ns(), NoteRecoveryV2())))
+        return asyncio.run(disaster.recover(disk, keys, random.SystemRandom(), address, first))
+    except LogError as error:
+        raise OfflineError(f"{directory}: {error}") from None
+    finally:
+        disk.close()
+
+
+def prepare_dev_directory(directory: Path, *, fresh: bool) -> None:
+    """Create the directory of `agent --dev`; with `fresh`, empty it first.
+
+    Only a directory with our marker is touched, or an empty or missing one. Raises OfflineError for any other, and for
+    one in use by a running agent; then nothing has changed.
+    """
+    marker = directory / DEV_MARKER
+    try:
+        if directory.is_symlink() or (directory.exists() and not directory.is_dir()):
+            raise OfflineError(f"{directory} is not a directory of volstore: remove it, or give another --data-dir")
+        if directory.exists() and any(directory.iterdir()) and not marker.is_file():
+            raise OfflineError(
+                f"{directory} was not made by `volstore agent --dev`, so it is left alone: give another --data-dir"
+            )
+        if fresh and directory.exists():
+            _wipe(directory)
+        directory.mkdir(mode=0o700, exist_ok=True)
+        marker.write_text("Made by `volstore agent --dev`, which may wipe this directory (--fresh).\n")
+    except OSError as error:
+        raise _explained(directory, error) from None
+
+
+def _wipe(directory: Path) -> None:
+    """Remove the marker last, so that an interrupted wipe can be repeated."""
+    disk = _open(directory)
+    try:
+        disk.lock()
+        for path in sorted(directory.iterdir(), key=lambda path: path.name == DEV_MARKER):
+            if path.is_dir() and not path.is_symlink():
+                shutil.rmtree(path)
+            elif path.name != _LOCK:
+                path.unlink()
+    finally:
+        disk.close()
+
+
+def _open(directory: Path) -> RealDisk:
+    try:
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            if stat.S_ISDIR(directory.stat().st_mode):  # Since Python 3.14, `is_dir` hides every error.
+                return RealDisk(directory, create=False)
+        raise OfflineError(f"{directory} is not a directory")
+    except OSError as error:
+        raise _explained(directory, error) from None
+
+
+def _explained(directory: Path, error: OSError) -> OfflineError:
+    return OfflineError(f"{directory}: {error.strerror or error}")

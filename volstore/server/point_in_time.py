@@ -1,0 +1,226 @@
+"""Rebuilds the registry at an earlier moment: from the newest snapshot before it, and the log from there."""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import json
+import os
+import sys
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from time import time_ns
+
+from cluster.api import Captured
+from cluster.member.sessions import ReplicatedState
+from cluster.storage.disk import RealDisk
+from cluster.storage.kept import FOLDER as KEPT
+from cluster.storage.sealing import Keyring
+from cluster.tools import past
+from volstore.common.lean import import_structlog_alone
+from volstore.core.attachments.commands import NoteRecovery
+from volstore.core.commands import AdoptRestore, CommitRestore, ReplaceRegistry, ReplaceState, RestoreBackup
+from volstore.core.fsm import Fsm
+from volstore.core.log_format import decode
+from volstore.core.store.snapshot import Reader
+
+_RESTORING = AdoptRestore | CommitRestore | ReplaceRegistry | ReplaceState | RestoreBackup | NoteRecovery
+"""Commands that may move the index by more than one."""
+_CLOCKS = 60 * 10**9
+"""Nanoseconds by which the members' clocks may differ without a warning."""
+_LOOKED_AT = 100_000
+"""So many commands after the moment are searched for a date before it."""
+
+
+class _Reached(Exception):
+    """The next command is from after the requested moment."""
+
+
+class _Until:
+    """A `cluster.api.StateMachine` that stops at FSM index `index`, or at the last command from before `time`.
+
+    A command with a wrong date stops it too early. `doubt` says so if that date is after `now`, or if a command from
+    before `time` follows it.
+    """
+
+    def __init__(self, index: int | None, time: int | None, now: int | None = None) -> None:
+        self.fsm = Fsm()
+        self.time = 0
+        self._index = index
+        self._until = time
+        self._now = now
+        self.next_date = 0
+        """The date of the first command after `time`, once that came."""
+        self.doubt = ""
+        self._looked = 0
+
+    def apply(self, command: bytes) -> bytes:
+        if self._index is not None and self.fsm.state.index >= self._index:
+            raise _Reached
+        stamped = decode(command)
+        if self._until is not None and (self.next_date or stamped.time > self._until):
+            self._look_on(stamped.time, self._until)
+            return b""
+        before = self.fsm.capture() if isinstance(stamped.command, _RESTORING) else None
+        outcome = self.fsm.apply(command)
+        self.fsm.take_events()
+        if before is not None and self._index is not None and self.fsm.state.index > self._index:
+            self.fsm.restore(before.chunks())  # The index has leapt over the requested one.
+            raise _Reached
+        self.time = stamped.time
+        return outcome
+
+    def _look_on(self, date: int, until: int) -> None:
+        """Check the date of a command that is left out. Raises _Reached when no more need be seen."""
+        self.next_date = self.next_date or date
+        self._looked += 1
+        why = ""
+        if self._now is not None and self.next_date > self._now + _CLOCKS:
+            why = "which is still to come"
+        elif date <= until and date < self.next_date - _CLOCKS:
+            why = f"and a later one {_written_out(date)}"
+        if why:
+            self.doubt = (
+                f"the write after index {self.fsm.state.index} is dated {_written_out(self.next_date)}, {why}: a "
+                "server's clock was wrong, so this state may lack writes from before the time that you asked for. Ask "
+                "by index instead; volstore volume history -json shows the indexes"
+            )
+        if why or self._looked >= _LOOKED_AT:
+            raise _Reached
+
+    def capture(self) -> Captured:
+        return self.fsm.capture()
+
+    def load(self, chunks: Iterable[bytes]) -> Callable[[], None]:
+        return self.fsm.load(chunks)
+
+    def digest(self) -> bytes:
+        return self.fsm.digest()
+
+
+def _written_out(date: int) -> str:
+    return f"{datetime.fromtimestamp(date // 10**9, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+class TooEarly(Exception):
+    """Neither a snapshot nor the log reaches back that far, or the cluster didn't exist yet."""
+
+
+def build(disk: RealDisk, keys: Keyring, last: int, index: int | None, time: int | None) -> _Until:
+    """The state machine at that moment. Raises TooEarly, and any error of reading the log."""
+    for snapshot in (*past.list_snapshots(disk, keys), None):
+        machine = _Until(index, time, time_ns())
+        state, after = ReplicatedState(machine), 0
+        if snapshot is not None:
+            try:
+                if not _is_before(disk, keys, snapshot, index, time):
+                    continue
+                state.load(past.read_chunks(disk, keys, snapshot))()
+                machine.time = _written(disk, snapshot)
+            except past.UNREADABLE:  # The agent may have removed it just now.
+                continue
+            after = snapshot.meta.index
+        try:
+            for log_index, batch in past.batches(disk, keys, after, last):
+                state.apply(log_index, batch)
+        except _Reached:
+            pass
+        except past.Gap:
+            if not machine.next_date:
+                continue  # An older snapshot may have more of the log behind it.
+        if machine.next_date and not machine.time:
+            raise TooEarly(f"the cluster began later, at {_written_out(machine.next_date)}")
+        return machine
+    raise TooEarly("this server's log doesn't reach back so far")
+
+
+def oldest(disk: RealDisk, keys: Keyring) -> tuple[int, int]:
+    """The FSM index and time (nanoseconds since 1970) of the earliest moment for `build`. Time 0: since the cluster
+    began."""
+    found = (1, 0)
+    for snapshot in (*past.list_snapshots(disk, keys), None):
+        after = snapshot.meta.index if snapshot is not None else 0
+        if not past.reaches(disk, after):
+            break
+        with suppress(*past.UNREADABLE):
+            found = (_index_of(disk, keys, snapshot), _written(disk, snapshot)) if snapshot is not None else (1, 0)
+    return found
+
+
+def _is_before(disk: RealDisk, keys: Keyring, snapshot: past.Snapshot, index: int | None, time: int | None) -> bool:
+    if time is not None:
+        return _written(disk, snapshot) <= time
+    return index is not None and _index_of(disk, keys, snapshot) <= index
+
+
+def _index_of(disk: RealDisk, keys: Keyring, snapshot: past.Snapshot) -> int:
+    """The FSM index of a snapshot."""
+    chunks = past.read_chunks(disk, keys, snapshot)
+    next(chunks)  # the log's own
+    return Reader(chunks).header.index
+
+
+def _written(disk: RealDisk, snapshot: past.Snapshot) -> int:
+    """When the file was written, in nanoseconds since 1970; its content is older."""
+    try:
+        return (disk.path / snapshot.file).stat().st_mtime_ns
+    except FileNotFoundError:  # The file was moved meanwhile.
+        return (disk.path / KEPT / Path(snapshot.file).name).stat().st_mtime_ns
+
+
+# Rebuilds the registry at an earlier moment, in a process of its own, started by the agent (`retention.py`).
+#
+#     python -m volstore.server.point_in_time DATA_DIR LAST [--index N | --time NANOSECONDS] [--key-file FILE]
+#
+# It begins with the newest snapshot from before that moment and applies the log from there, up to log entry LAST at
+# most. Standard output gets a line of JSON (`{"index": N, "time": NANOSECONDS, "doubt": TEXT}`), then the state as a
+# snapshot. On failure the exit code is 1, and standard error has the reason.
+
+
+NICE = 10
+"""The running node has priority on the processor."""
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser.add_argument("data_dir", type=Path)
+    parser.add_argument("last", type=int)
+    parser.add_argument("--index", type=int)
+    parser.add_argument("--time", type=int)
+    parser.add_argument("--key-file", type=Path)
+    asked = parser.parse_args()
+    os.nice(NICE)
+    # The imports come here, after these two steps: for a short log they are most of the work.
+    gc.disable()
+    import_structlog_alone()
+    import structlog
+
+    from cluster.storage.disk import RealDisk
+    from cluster.storage.records import JournalError
+    from cluster.storage.snapshot_format import SnapshotDamaged
+    from volstore.core.log_format import UnknownCommand
+    from volstore.server.config.keys import KeysError, node_keyring
+
+    gc.freeze()
+    gc.enable()
+    structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))  # standard output is for the state
+    try:
+        keys = node_keyring(asked.key_file, os.environ)
+        machine = build(RealDisk(asked.data_dir, create=False), keys, asked.last, asked.index, asked.time)
+    except (TooEarly, KeysError, JournalError, SnapshotDamaged, UnknownCommand, OSError, ValueError) as error:
+        sys.stderr.write(str(error))
+        return 1
+    out = sys.stdout.buffer
+    out.write(
+        json.dumps({"index": machine.fsm.state.index, "time": machine.time, "doubt": machine.doubt}).encode() + b"\n"
+    )
+    for chunk in machine.capture().chunks():
+        out.write(chunk)
+    out.flush()
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,401 @@
+"""One running node: connects `cluster`'s log with `volstore`'s registry and its HTTP API."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import random
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from itertools import chain
+
+import structlog
+
+from cluster.api import Applied, LogError, NotApplied, ReadMode, Role
+from cluster.api import NoLeader as LogHasNoLeader
+from cluster.log import ReplicatedLog
+from cluster.net.tcp import TcpNetwork, cannot_listen
+from cluster.ports import Disk
+from cluster.storage.disk import RealDisk
+from cluster.storage.disk_decorators import TimedDisk
+from cluster.storage.kept import KeepingDisk
+from volstore.api.attachments import health
+from volstore.api.backups import make_backup
+from volstore.api.events.buffer import EventBuffer
+from volstore.api.operator.endpoints import compact_route, gc_route, operator_routes
+from volstore.api.operator.metrics import metrics_route
+from volstore.api.operator.monitor import monitor_route
+from volstore.backup.pruning import Owner
+from volstore.backup.sealed import BackupKeys
+from volstore.backup.token_secrets import TokenSecrets
+from volstore.common.text import host_and_port
+from volstore.core import command_levels, log_format
+from volstore.core.acl.commands import Caller
+from volstore.core.commands import AdoptLevel, Command
+from volstore.core.events import Event
+from volstore.core.log_format import Idempotency, Outcome, Stamped
+from volstore.core.state import State
+from volstore.core.store.errors import NoLeader, NotKnownToAll, Overloaded
+from volstore.core.store.levels import FLOOR, LEVEL, Known, lacking
+from volstore.http.auth.audit import AuditLog
+from volstore.http.server.metrics import Figures, Metric, families
+from volstore.http.server.registry import ClusterView, Contact, Heard
+from volstore.http.server.request_metrics import Histogram, sample_delays
+from volstore.http.server.server import HttpServer
+from volstore.http.watch.waiters import Watch
+from volstore.server import logs
+from volstore.server.cluster_admin import LogAdmin, cluster_view
+from volstore.server.config.config import AgentConfig
+from volstore.server.config.keys import KeysError, backup_keyring, backup_keys, node_keyring, node_keys
+from volstore.server.config.options import VERSION, http_settings, log_options
+from volstore.server.config.tls import Tls, TlsError, members_client, tls_of, warn_of_expiry
+from volstore.server.data_dir import keep_snapshot, watch_directory
+from volstore.server.leader.cluster_keys import KeySharing
+from volstore.server.leader.duties import Leading, hear
+from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings, since_boot
+from volstore.server.leader.scheduled_backups import ScheduledBackups
+from volstore.server.leader.timekeeping import MEASURED, LogClock, Timekeeper
+from volstore.server.logs import CountedLog
+from volstore.server.retention import Retention
+from volstore.server.sample import PLUGIN_ID, sample_nodes
+from volstore.server.state_machine import WatchedFsm
+
+SEEDING_DEADLINE = 30.0
+"""Seconds that a --dev node may take to write its sample nodes."""
+
+_DAY = 86_400.0
+_ADOPTING_EVERY, _ADOPTING_DEADLINE = 0.05, 10.0
+
+_log = structlog.get_logger("volstore.agent")
+
+
+class Agent:
+    """One node; a `volstore.http.server.registry.Registry`."""
+
+    def __init__(self, config: AgentConfig, cluster_id: str, tls: Tls | None) -> None:
+        """Raises KeysError."""
+        self.config = config
+        self._tls = tls
+        self._daily: asyncio.TimerHandle | None = None
+        self._keys = node_keyring(config.encryption_key_file, os.environ)
+        self._backup_keyring = backup_keyring(config.backup_key_file)
+        self._sharing = KeySharing(self, self._keys)
+        self._secrets = TokenSecrets(self._backup_keyring, self._sharing)
+        self._keeps_secrets = config.acl_readable_secrets
+        self._members = members_client(config, tls)
+        self.watch = Watch()
+        self._clock = LogClock(asyncio.get_running_loop().time, time.time_ns)
+        self._flapping = health.Flapping()
+        self.events = EventBuffer(config.event_buffer_indexes, config.event_buffer_bytes)
+        self._machine = WatchedFsm(self.watch, self._clock, self.events)
+        self._disk = disk = RealDisk(config.data_dir)
+        syncs, log = Histogram(), CountedLog(structlog.get_logger("cluster"))
+        self._network = TcpNetwork(log, tls.raft if tls else None)
+        self._retention = Retention(
+            config.data_dir,
+            config.log_retention,
+            config.log_retention_bytes,
+            room=disk.room,
+            keys=self._keys,
+            key_file=config.encryption_key_file,
+        )
+        self._in_background: list[asyncio.Task[None]] = []
+        keeping: Callable[[Disk], Disk] = KeepingDisk if config.log_retention else lambda disk: disk
+        self.log = ReplicatedLog(
+            log_options(config, cluster_id, self._keys),
+            self._machine,
+            disk=keeping(TimedDisk(disk, syncs.observe)),
+            snapshot_disk=keeping(RealDisk(config.data_dir)),
+            network=self._network,
+            random=random.SystemRandom(),
+            log=log,
+        )
+        self.admin = LogAdmin(
+            config,
+            self.log,
+            disk,
+            VERSION,
+            lambda: (self.state.index, self._machine.fsm.digest()),
+            self._used_level,
+            self._retention,
+            tls,
+            (self._keys, self._backup_keyring),
+        )
+        sealing = BackupKeys(self._backup_keyring)
+        if config.backup_to:
+            self.admin.scheduled = ScheduledBackups(
+                config.backup_to,
+                config.backup_every,
+                config.backup_keep,
+                leads=self._saves_backups,
+                make=lambda: make_backup(self, self.admin, sealing),
+                saved=self.admin.backup_made,
+                owner=lambda: Owner(cluster_id, self.state.timers.origin, self.state.index),
+            )
+        more = (
+            *operator_routes(
+                self.admin,
+                sealing,
+                lambda: health.details(self.state, self._flapping),
+            ),
+            metrics_route(self._families),
+            gc_route(self._sweep),
+            compact_route(self.admin.compact),
+            monitor_route(logs.tails.open, lambda: (logs.least, config.log_format)),
+        )
+        self.http = HttpServer(self, http_settings(config, self._members, self._secrets, self._keys), more)
+        self._figures = Figures(
+            self.http.requests,
+            syncs,
+            self._machine.applies,
+            log.counts,
+            admission=self.http.admission,
+            outgoing=self.http.outgoing,
+        )
+
+        self._heartbeats = HeartbeatSettings(
+            config.min_heartbeat_ttl, config.heartbeat_grace, config.max_heartbeats_per_second
+        )
+        self._leading = Leading(
+            self,
+            Heartbeats(
+                self._heartbeats,
+                clock=asyncio.get_running_loop().time,
+                asleep_too=since_boot,
+                kept_alive=[command.node.id for command in sample_nodes()] if config.dev else (),
+            ),
+            term=self._led_term,
+            node_gc_threshold=config.node_gc_threshold,
+            node_gc_running_claims=config.node_gc_running_claims,
+            failed=self.log.fail,
+        )
+        self._timekeeper = Timekeeper(
+            self,
+            self._clock,
+            term=self._led_term,
+            node_gc_threshold=config.node_gc_threshold,
+            failed=self.log.fail,
+            began=lambda: _log.info("measured_time_began", ahead=f"{self.state.timers.ahead // 10**9}s"),
+        )
+        self._machine.applied = self._applied
+        self.log.on_leadership(self._leading.leadership_changed)
+        self.log.on_leadership(self._timekeeper.leadership_changed)
+        self.log.on_ask(self._leading.answer)
+
+    # Registry.
+
+    @property
+    def state(self) -> State:
+        return self._machine.fsm.state
+
+    def log_now(self) -> int:
+        return self._clock.now(self.state)
+
+    async def submit(
+        self,
+        command: Command,
+        deadline: float,
+        idempotency: Idempotency | None = None,
+        caller: Caller | None = None,
+    ) -> Outcome:
+        if self._lacking(command):
+            command = await self._known_to_all(command, deadline)
+        if type(command) in MEASURED:
+            try:
+                await self._clock.prepare(command, self, deadline)
+            except NoLeader:
+                raise self._no_leader(may_happen=False) from None  # the command itself was not proposed yet
+        stamped = Stamped(time.time_ns(), command, idempotency, caller)
+        outcome = await self.log.propose(log_format.encode(stamped), deadline)
+        if isinstance(outcome, Applied):
+            return log_format.decode_outcome(outcome.result)
+        if isinstance(outcome, NotApplied):
+            if outcome.overloaded:
+                raise Overloaded(outcome.why)
+            raise self._no_leader(may_happen=False)
+        raise self._no_leader(may_happen=True)
+
+    def _lacking(self, command: Command) -> str | None:
+        """Why a member may not know `command`. Once the log holds a command of a level, every member knows it."""
+        level = command_levels.level_of(command)
+        return lacking(level, self._known_members()) if level > self.state.level else None
+
+    async def _known_to_all(self, command: Command, deadline: float) -> Command:
+        """`command`, or an older form that every member knows. Raises NotKnownToAll, NoLeader."""
+        try:
+            await self.barrier(stale=False, deadline=deadline)  # The level may be in entries that aren't applied here.
+        except NoLeader:
+            raise self._no_leader(may_happen=False) from None
+        while why := self._lacking(command):
+            older = command_levels.older_form(command)
+            if older is None:
+                raise NotKnownToAll(why)
+            command = older
+        return command
+
+    async def _adopt_level(self) -> None:
+        """As the leader, write this build's level into the log once every member has it."""
+        command = AdoptLevel(LEVEL)
+        while self.state.level < LEVEL:
+            if self._led_term() is not None and not self._lacking(command):
+                with suppress(NoLeader, Overloaded, NotKnownToAll):  # the next round tries again
+                    await self.submit(command, asyncio.get_running_loop().time() + _ADOPTING_DEADLINE)
+                    _log.info("feature_level_adopted", feature_level=LEVEL)
+            await asyncio.sleep(_ADOPTING_EVERY)
+
+    def _no_leader(self, *, may_happen: bool | None = None) -> NoLeader:
+        return NoLeader(may_happen=may_happen, fault=self.log.status().fault or "")
+
+    async def barrier(self, *, stale: bool, deadline: float, began: float = math.inf) -> Contact:
+        mode = ReadMode.STALE if stale else ReadMode.LINEARIZABLE
+        try:
+            barrier = await self.log.read_barrier(mode, deadline, began)
+        except LogHasNoLeader:
+            raise self._no_leader() from None
+        return Contact(round(barrier.last_contact * 1000), barrier.known_leader)
+
+    async def heartbeat(self, node_id: str, deadline: float) -> Heard:
+        try:
+            return await hear(node_id, self.log.ask_leader, self, deadline)
+        except LogHasNoLeader:
+            raise self._no_leader() from None
+
+    def heartbeat_ttl(self, node_id: str) -> int:
+        return round(self._heartbeats.ttl(node_id, self.state.node_count()) * 1e9)
+
+    def _known_members(self) -> list[Known]:
+        # Only the node that receives the request checks this, though its view of the members may be older than the
+        # leader's. That suffices: a member of a lower level can only join through `LogAdmin.add_peer`, which checks the
+        # log's level. If the first command of a level and the joining of an older build cross in one round, the older
+        # build stops at that command and loses nothing.
+        return [Known(one.member.name, one.last_meta) for one in self.log.status().members]
+
+    def _used_level(self) -> int:
+        return max(self.state.level, FLOOR)
+
+    async def _sweep(self) -> None:
+        await self._leading.sweep()
+
+    def _led_term(self) -> int | None:
+        status = self.log.status()
+        return status.term if status.role is Role.LEADER else None
+
+    def _saves_backups(self) -> bool:
+        """Whether it leads with a current state: only that tells this cluster's backups from others."""
+        return self._led_term() is not None and self.log.status().caught_up and self.state.timers.origin != 0
+
+    def cluster(self) -> ClusterView:
+        return cluster_view(self.config, self.log.status(), self.state.index)
+
+    def _applied(self, events: Iterable[Event]) -> None:
+        self._leading.applied(events)
+        self._flapping.follow(events)
+
+    def _families(self) -> Iterable[Metric]:
+        self._figures.certificate_expires = self._tls.expires.timestamp() if self._tls is not None else None
+        cluster = families(self.admin.node(), self.state, len(self.watch), self._figures)
+        return chain(cluster, health.families(self.state, self._flapping))
+
+    # Life cycle.
+
+    async def start(self) -> str:
+        """Take part in the cluster and serve HTTP. Returns the bound "HOST:PORT". Raises LogError or OSError."""
+        await self.log.start()
+        try:
+            if self.config.audit_file is not None:
+                self.http.audit = AuditLog(self.config.audit_file, enforce=self.config.audit_enforce)
+            https = self._tls.https if self._tls and self.config.tls_http else None
+            address = await self.http.start(*host_and_port(self.config.http_addr), https)
+        except OSError as error:
+            await self.log.stop()
+            if error.filename is not None:
+                raise
+            raise cannot_listen(f"{self.config.http_addr} (http_addr)", error) from None
+        self._check_certificate_daily()
+        always = [
+            watch_directory(self._disk, self.log.fail),
+            self._retention.run(),
+            self._adopt_level(),
+            sample_delays(self._figures.delays),
+            keep_snapshot(self._disk, self.log),
+        ]
+        if self.admin.scheduled is not None:
+            always.append(self.admin.scheduled.run())
+        if self._keys.current:
+            always.append(self._sharing.run(self._shares_keys))
+        self._in_background = [asyncio.create_task(work) for work in always]
+        self.admin.begin_joining(self._members)
+        self.admin.begin_autopilot()
+        return address
+
+    def _shares_keys(self) -> bool:
+        """Once there are cluster keys, they follow every change of members and keys, whatever seals new secrets."""
+        return bool(len(self.state.access.keys)) or (self._keeps_secrets and not self._backup_keyring.current)
+
+    def reload(self, config: AgentConfig) -> None:
+        """Apply the settings that may change while a node runs: the limits of its HTTP API, certificates and keys.
+
+        Raises TlsError or KeysError; then nothing has changed.
+        """
+        tls = tls_of(config, self._tls)
+        keys, for_backups = node_keys(config.encryption_key_file, os.environ), backup_keys(config.backup_key_file)
+        if (tls is None, config.tls_http) != (self._tls is None, self.config.tls_http):
+            raise TlsError("TLS can't be turned on or off while a node runs: restart it")
+        if bool(keys) != bool(self._keys.current):
+            raise KeysError("the encryption of a node's data can't be turned on or off while it runs: restart it")
+        current = self._keys.current
+        self._keys.use(keys)
+        if self._keys.current != current:
+            self._in_background.append(asyncio.get_running_loop().create_task(self._rewrite()))
+        self._backup_keyring.use(for_backups)
+        self._keeps_secrets = config.acl_readable_secrets
+        if tls is not None:
+            self._tls = tls
+            tls.enforce()
+            self.admin.tls = tls
+            warn_of_expiry(tls, config)
+            self._network.use(tls.raft)
+            if config.tls_http:
+                self.http.use_tls(tls.https)
+                self._members.use(tls.client, tls.members_host)
+        self.http.use(http_settings(config, self._members, self._secrets, self._keys))
+        if self.http.audit is not None:
+            self.http.audit.reopen()
+
+    async def _rewrite(self) -> None:
+        """Rewrite log and snapshot under the current key."""
+        try:
+            await self.log.compact()
+        except LogError as error:
+            _log.warning("earlier_key_still_needed", reason=str(error))
+
+    async def seed(self) -> None:
+        """Write the sample nodes and plugin of a --dev node, unless they exist. Raises NoLeader."""
+        deadline = asyncio.get_running_loop().time() + SEEDING_DEADLINE
+        await self.barrier(stale=False, deadline=deadline)
+        if self.state.plugin(PLUGIN_ID) is None:
+            for command in sample_nodes():
+                await self.submit(command, deadline)
+
+    def _check_certificate_daily(self) -> None:
+        """Warn before the certificate expires: a node may run for longer than it is valid."""
+        if self._tls is not None:
+            warn_of_expiry(self._tls, self.config)
+            self._daily = asyncio.get_running_loop().call_later(_DAY, self._check_certificate_daily)
+
+    async def stop(self) -> None:
+        if self._daily is not None:
+            self._daily.cancel()
+        for task in self._in_background:
+            task.cancel()
+        await asyncio.gather(*self._in_background, return_exceptions=True)  # a backup's process ends with it
+        await self.admin.stop()
+        logs.tails.end()
+        await self.http.stop()
+        if self.http.audit is not None:
+            await self.http.audit.close()
+        await self._leading.stop()
+        await self._timekeeper.stop()
+        await self.log.stop()

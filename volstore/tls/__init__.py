@@ -1,0 +1,1 @@
+"""Certificates: creating, revoking and trusting them."""

@@ -1,0 +1,131 @@
+"""Lists of revoked certificates (CRLs, RFC 5280): revokes certificates, and reads which are revoked.
+
+A list is signed by its authority, so servers needn't trust the one who copies it. Its date of renewal is ignored: an
+outdated list must not lock everybody out, and revoked certificates stay revoked.
+"""
+
+from __future__ import annotations
+
+import datetime
+import re
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import structlog
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.x509.oid import NameOID
+
+from volstore.common.private_files import replace_private
+from volstore.tls.certificates import CertificateError, issued_by, read_authority, read_certificates
+
+_log = structlog.get_logger("volstore.tls")
+
+_LIST = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----", re.DOTALL)
+_SERIAL = re.compile(r"(?:0x)?[0-9A-Fa-f][0-9A-Fa-f:]{0,59}", re.ASCII)
+
+
+class CertificateId(NamedTuple):
+    """A certificate's identity: its issuer's name as DER, and its serial number."""
+
+    issuer: bytes
+    serial: int
+
+
+def id_of(certificate: x509.Certificate) -> CertificateId:
+    return CertificateId(certificate.issuer.public_bytes(), certificate.serial_number)
+
+
+def holder_of(certificate: x509.Certificate) -> str:
+    """The common name of the certificate's holder."""
+    return next((str(name.value) for name in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)), "")
+
+
+def read_revoked(path: Path, authorities: Sequence[x509.Certificate]) -> frozenset[CertificateId]:
+    """All revoked certificates in the lists of a PEM file. Raises CertificateError, also for a list in the name of one
+    of `authorities` that it didn't sign.
+
+    Lists of other authorities are ignored: nobody accepts their certificates anyway.
+    """
+    found = set()
+    for one in _lists(path):
+        named = [authority for authority in authorities if authority.subject == one.issuer]
+        if not named:
+            _log.warning("revocations_of_untrusted_authority", file=str(path), issuer=one.issuer.rfc4514_string())
+            continue
+        if not any(_signed(one, authority) for authority in named):
+            raise CertificateError(f"{path} has a list of revoked certificates that its authority didn't sign")
+        issuer = one.issuer.public_bytes()
+        found |= {CertificateId(issuer, revoked.serial_number) for revoked in one}
+    return frozenset(found)
+
+
+def revoke(path: Path, given: Iterable[str], *, ca: Path, ca_key: Path, now: datetime.datetime) -> list[int]:
+    """Add certificates to the list of the authority in `ca` and `ca_key`, in the file `path`, which is made if it isn't
+    there. `given` are files, or serial numbers in hexadecimal. Returns all serial numbers in the list. Raises
+    CertificateError; then nothing has changed."""
+    authority, key = read_authority(ca, ca_key, now)
+    serials = dict.fromkeys(_serial(one, authority) for one in given)
+    others: list[x509.CertificateRevocationList] = []
+    revoked: dict[int, x509.RevokedCertificate] = {}
+    for one in _lists(path) if path.exists() else ():
+        if one.issuer == authority.subject:
+            if not _signed(one, authority):  # Signing it again would make a forged list valid.
+                raise CertificateError(f"{path} has a list of revoked certificates that its authority didn't sign")
+            revoked |= {entry.serial_number: entry for entry in one}
+        else:
+            others.append(one)
+    for serial in serials:
+        revoked.setdefault(serial, x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(now).build())
+    builder = (
+        x509.CertificateRevocationListBuilder()
+        .issuer_name(authority.subject)
+        .last_update(now)
+        .next_update(authority.not_valid_after_utc)
+    )
+    for entry in revoked.values():
+        builder = builder.add_revoked_certificate(entry)
+    lists = (*others, builder.sign(key, hashes.SHA256()))
+    try:
+        replace_private(path, b"".join(one.public_bytes(serialization.Encoding.PEM) for one in lists))
+    except OSError as error:
+        raise CertificateError(f"can't write {path}: {error.strerror}") from None
+    return list(revoked)
+
+
+def _lists(path: Path) -> list[x509.CertificateRevocationList]:
+    try:
+        found = [x509.load_pem_x509_crl(text) for text in _LIST.findall(path.read_bytes())]
+    except OSError as error:
+        raise CertificateError(f"can't read {path}: {error.strerror}") from None
+    except ValueError:
+        found = []
+    if not found:
+        raise CertificateError(f"{path} holds no list of revoked certificates in PEM: `volstore tls revoke` makes one")
+    return found
+
+
+def _signed(one: x509.CertificateRevocationList, authority: x509.Certificate) -> bool:
+    try:
+        valid = one.is_signature_valid(authority.public_key())  # type: ignore[arg-type]  # others raise TypeError
+    except TypeError:
+        return False
+    return valid
+
+
+def _serial(given: str, authority: x509.Certificate) -> int:
+    path = Path(given)
+    if not path.exists() and _SERIAL.fullmatch(given):
+        if not 0 < (serial := int(given.replace(":", ""), 16)) < 2**159:
+            raise CertificateError(f"{given} is no file, and no certificate has this serial number")
+        return serial
+    certificate = read_certificates(path)[0]
+    if not issued_by([certificate], [authority]) or certificate == authority:
+        raise CertificateError(f"{path} isn't signed by this authority, which can't revoke it")
+    if any(isinstance(one.value, x509.BasicConstraints) and one.value.ca for one in certificate.extensions):
+        raise CertificateError(
+            f"{path} is an authority, and its certificates would stay valid: replace the authority that signed it. If "
+            f"a server or client shows this one as its own, revoke its serial number: {certificate.serial_number:x}"
+        )
+    return certificate.serial_number
