@@ -44,8 +44,8 @@ check: $(READY)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/python -m pytest -q -n auto tests/core tests/hcl tests/bexpr tests/http/endpoints \
-		--ignore tests/core/test_laws.py --ignore tests/core/test_claim_laws.py \
-		--ignore tests/core/acl/test_access_laws.py --ignore tests/http/endpoints/test_acl_fuzz.py $(ARGS)
+		--ignore tests/core/test_laws.py --ignore tests/core/claims/test_claim_laws.py \
+		--ignore tests/core/acl/test_access_laws.py --ignore tests/api/acl/test_acl_fuzz.py $(ARGS)
 
 # The main job on the lowest versions that pyproject.toml declares, in an environment of its own.
 lowest: export PYTHONDONTWRITEBYTECODE =

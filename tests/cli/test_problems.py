@@ -7,7 +7,7 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attach.test_attachments import managed
+from tests.core.attachments.test_attachments import managed
 from tests.core.machine import allocation, fingerprint, node, volume
 from volstore.core.attachments.commands import ReportAttachments, TargetState, VolumeState
 from volstore.core.commands import MergeVolumes, PutAllocations, PutNode, SetNodeStatus, UseVolume

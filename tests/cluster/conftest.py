@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.node.members import Member, Start, Witness
+from tests.cluster.member.members import Member, Start, Witness
 
 
 @pytest.fixture

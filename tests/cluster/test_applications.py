@@ -21,7 +21,7 @@ from cluster.sealing import Keyring
 from cluster.snapshots import SnapshotStore
 from cluster.storage import snapshots
 from cluster.transport import Identity, Transport
-from tests.cluster.node.machines import Appends
+from tests.cluster.member.machines import Appends
 from tests.process.agents import free_ports, until
 
 

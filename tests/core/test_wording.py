@@ -7,7 +7,7 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attach.test_attachments import call, end, fleet, given_up, managed, release, report, take, the
+from tests.core.attachments.test_attachments import call, end, fleet, given_up, managed, release, report, take, the
 from tests.core.machine import allocation, volume
 from volstore.core.attachments.commands import DrainNode, FenceNode
 from volstore.core.commands import DeleteNode, DeregisterVolume, PutAllocations, SetNodeStatus, UseVolume

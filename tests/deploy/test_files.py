@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.core.attach.test_attachments import fleet
+from tests.core.attachments.test_attachments import fleet
 from tests.http.cluster_admin import ONE_NODE
 from volstore.api.attachments import health
 from volstore.api.operator.endpoints import operator_routes

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.drill.checks.test_linearizability import GOOD
 from tests.drill.recorded import recorded
-from tests.drill.test_linearizability import GOOD
 from volstore.drill.checks.history import writes
 from volstore.drill.checks.linearizability import Operation, linearizable, register
 from volstore.drill.checks.promises import operations_by_volume

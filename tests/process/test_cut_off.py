@@ -6,7 +6,7 @@ import shutil
 import aiohttp
 import pytest
 
-from tests.http.stream.listening import STREAM, Listener
+from tests.api.events.listening import STREAM, Listener
 from tests.process.agents import add_plugin, agents, formed, get, until, volume
 from volstore.server import offline
 

@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from tests.http.endpoints.test_acl_login import CONFIG, OIDC, provider
+from tests.api.login.test_login import CONFIG, OIDC, provider
 from tests.process.agents import agents, leader
 from tests.ui.conftest import run
 from tests.ui.tabs import Tabs

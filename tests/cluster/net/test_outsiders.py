@@ -19,8 +19,8 @@ from cluster.net.tcp import TcpNetwork
 from cluster.net.transport import Frame, Identity, Transport
 from cluster.raft.membership import Configuration, Configurations
 from tests import chance
-from tests.cluster.node.group import LOG, STEADY, Members, later
-from tests.cluster.node.members import QUICK
+from tests.cluster.member.group import LOG, STEADY, Members, later
+from tests.cluster.member.members import QUICK
 from tests.process.agents import free_ports, until
 
 DISKS = {name: name.encode() * 8 for name in ("s1", "s2", "s3", "s4")}

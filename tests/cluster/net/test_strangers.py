@@ -12,7 +12,7 @@ import trustme
 from cluster.net import handshake
 from cluster.net.frames import Decoder, encode
 from cluster.net.handshake import Card, Hello, Identity, hello_frame, read_invitation
-from tests.cluster.node.members import QUICK, Member, Start, Witness, contexts, introduce_all, until_connected
+from tests.cluster.member.members import QUICK, Member, Start, Witness, contexts, introduce_all, until_connected
 
 
 async def test_a_peer_that_is_not_admitted_is_told_why_and_both_sides_log_it(start: Start, witness: Witness) -> None:

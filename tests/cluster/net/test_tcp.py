@@ -15,7 +15,7 @@ import uvloop
 
 from cluster.net.tcp import TcpNetwork, TlsContexts
 from cluster.ports import Listener, Stream
-from tests.cluster.node.members import RecordedLog, Witness, contexts
+from tests.cluster.member.members import RecordedLog, Witness, contexts
 
 
 class Door:

@@ -15,7 +15,7 @@ from cluster.net.frames import FrameError
 from cluster.net.tcp import TcpNetwork
 from cluster.net.transport import TransportLimits
 from cluster.ports import Listener, Stream
-from tests.cluster.node.members import (
+from tests.cluster.member.members import (
     QUICK,
     Member,
     RecordedLog,

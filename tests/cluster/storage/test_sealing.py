@@ -15,7 +15,7 @@ from cluster.storage.sealed_disk import BLOCK_BYTES, SealedDisk
 from cluster.storage.sealing import Keyring, key_id_of, key_name
 from cluster.storage.snapshots import SnapshotDamaged, SnapshotMeta, SnapshotStore
 from cluster.tools import inspect
-from tests.cluster.node.group import Members, running
+from tests.cluster.member.group import Members, running
 from tests.cluster.storage.memory_disk import MemoryDisk
 
 OLD, NEW = bytes(range(32)), bytes(range(1, 33))

@@ -9,7 +9,7 @@ import pytest
 from cluster.api import LogError
 from cluster.storage.sealing import Keyring
 from cluster.tools.recover import plan, recover
-from tests.cluster.node.group import Members
+from tests.cluster.member.group import Members
 from tests.cluster.storage.memory_disk import MemoryDisk
 from tests.process.agents import until
 

@@ -1,0 +1,185 @@
+"""Places of backups behave alike, whether a folder or a bucket, and say in words what goes wrong."""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from moto import settings
+
+from tests.backup.storage import bucket
+from volstore.backup import bucket as bucket_module
+from volstore.backup.destinations import PlaceError, located, ours, place
+
+OLD, NEW = "volstore-20260101-1767225600.snap", "volstore-20260102-1767312000.snap"
+
+
+@pytest.fixture
+def s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    with bucket(monkeypatch) as name:
+        yield f"s3://{name}"
+
+
+@pytest.fixture(params=["folder", "bucket"])
+def address(request: pytest.FixtureRequest, tmp_path: Path) -> str:
+    if request.param == "folder":
+        return str(tmp_path)
+    return f"{request.getfixturevalue('s3')}/of/volstore"
+
+
+def test_a_file_that_is_written_is_listed_read_and_removed(address: str) -> None:
+    there = place(address)
+    assert there.kept() == []
+    there.write(OLD, b"one")
+    there.write(OLD, b"other")  # in its place
+    there.write("mine.snap", b"2")
+    assert sorted((one.name, one.size) for one in there.kept()) == [("mine.snap", 1), (OLD, 5)]
+    same, name = located(there.address(OLD))
+    assert same.read(name) == b"other"
+    there.remove(OLD)
+    assert [one.address for one in there.kept()] == [f"{address}/mine.snap"]
+    with pytest.raises(PlaceError, match=r"(No such file or directory|there is no such backup)$"):
+        there.read(OLD)
+
+
+def test_only_what_lies_directly_in_a_folder_is_in_it(s3: str) -> None:
+    place(s3).write("a.snap", b"1")
+    place(f"{s3}/x").write("b.snap", b"1")
+    assert [one.address for one in place(s3).kept()] == [f"{s3}/a.snap"]
+    assert [one.address for one in place(f"{s3}/x/").kept()] == [f"{s3}/x/b.snap"]
+
+
+def test_a_file_that_another_program_keeps_there_does_not_count(tmp_path: Path) -> None:
+    there = place(str(tmp_path))
+    for name, written in ((OLD, 1000), (NEW, 2000), ("etcd.snap", 9000)):
+        there.write(name, b"1")
+        os.utime(tmp_path / name, (written, written))
+    assert [one.name for one in ours(there)] == [NEW, OLD]
+
+
+@pytest.mark.parametrize("wrong", ["s3://", "s3:///x", "s3://a b/x"])
+def test_an_address_without_a_bucket_is_refused(wrong: str) -> None:
+    with pytest.raises(PlaceError, match="names no bucket"):
+        located(wrong)
+
+
+def test_a_bucket_that_is_not_there_is_named(s3: str) -> None:
+    with pytest.raises(PlaceError, match=r"^s3://nowhere/: there is no such bucket$"):
+        place("s3://nowhere").kept()
+
+
+def test_wrong_and_missing_keys_are_told_apart(s3: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr(settings, "INITIAL_NO_AUTH_ACTION_COUNT", 0.0)  # until then moto believes everybody
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "stranger")
+    with pytest.raises(PlaceError, match=r"the storage doesn't know the access key \(AWS_ACCESS_KEY_ID\)$"):
+        place(s3).write(OLD, b"1")
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    with pytest.raises(PlaceError, match="no access key is given: set AWS_ACCESS_KEY_ID"):
+        place(s3).write(OLD, b"1")
+
+
+def _is_whole(request: bytes) -> bool:
+    head, end, body = request.partition(b"\r\n\r\n")
+    length = re.search(rb"(?i)content-length: (\d+)", head)
+    return bool(end) and len(body) == (int(length[1]) if length else 0)
+
+
+@contextmanager
+def breaking_off(monkeypatch: pytest.MonkeyPatch, answer: bytes, *, whole: bool = False) -> Iterator[None]:
+    """Storage that takes a part of each request, says this, and closes the connection. A client whose request isn't
+    taken `whole` may see a reset instead of the answer."""
+    monkeypatch.setattr(bucket_module, "TRIES", 1)
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+
+        def serve() -> None:
+            while True:
+                try:
+                    connection, _ = listening.accept()
+                except OSError:
+                    return
+                with connection:
+                    request = connection.recv(1024)
+                    while whole and not _is_whole(request):
+                        request += connection.recv(1024)
+                    connection.sendall(answer)
+
+        thread = threading.Thread(target=serve)
+        thread.start()
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{listening.getsockname()[1]}")
+        try:
+            yield
+        finally:
+            listening.shutdown(socket.SHUT_RDWR)
+            thread.join()
+
+
+def test_storage_that_vanishes_in_the_middle_is_a_failure_in_words(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with breaking_off(monkeypatch, b""), pytest.raises(PlaceError, match=f"^{s3}/{OLD}: "):
+        place(s3).write(OLD, bytes(8 << 20))
+    half = b"HTTP/1.1 200 OK\r\nETag: x\r\nContent-Length: 100\r\n\r\nhalf of it"
+    with breaking_off(monkeypatch, half), pytest.raises(PlaceError, match=f"^{s3}/{OLD}: "):
+        place(s3).read(OLD)
+
+
+WELCOME = b"<html>Welcome to our network</html>"
+
+
+def last_answer(status: str, body: bytes = b"") -> bytes:
+    """`status` may have header lines behind it."""
+    return f"HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
+
+
+@pytest.mark.parametrize(
+    ("answer", "why"),
+    [
+        (last_answer("200 OK", WELCOME), "no S3-compatible storage$"),
+        (last_answer("403 No", WELCOME), "the storage answers 403$"),
+        (
+            last_answer("301 Moved\r\nLocation: https://storage.example/"),
+            r"no S3-compatible storage: it redirects \(AWS_ENDPOINT_URL\)$",
+        ),
+    ],
+    ids=["a website", "a proxy", "a redirection"],
+)
+def test_a_server_that_is_no_storage_is_not_believed(
+    s3: str, monkeypatch: pytest.MonkeyPatch, answer: bytes, why: str
+) -> None:
+    there = place(s3)
+    with breaking_off(monkeypatch, answer, whole=True):
+        for use in (lambda: there.write(OLD, b"1"), there.kept, lambda: there.read(OLD)):
+            with pytest.raises(PlaceError, match=why):
+                use()
+
+
+def test_no_error_contains_a_secret(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setenv("AWS_SESSION_TOKEN", "se\rcret")
+        with pytest.raises(PlaceError, match="the request can't be sent: is there a line break in a key") as raised:
+            place(s3).kept()
+        assert "cret" not in str(raised.value)
+    monkeypatch.setattr(bucket_module, "TRIES", 1)
+    monkeypatch.setenv("AWS_ENDPOINT_URL", "http://user:secret@127.0.0.1:1")
+    with pytest.raises(PlaceError, match=r'"http://127\.0\.0\.1:1/'):
+        place(s3).kept()
+
+
+def test_half_a_backup_is_not_written(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "volstore.backup.deposit", str(tmp_path), "--name", NEW, "--size", "5"]
+    done = subprocess.run(command, input=b"half", capture_output=True, check=False)
+    assert (done.returncode, done.stderr) == (1, b"4 bytes of a backup of 5 came: nothing is written")
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_without_the_library_it_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bucket_module, "find_spec", lambda name: None)
+    with pytest.raises(PlaceError, match=r"pip install 'volstore\[s3\]'$"):
+        place("s3://backups")

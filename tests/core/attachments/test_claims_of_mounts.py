@@ -1,0 +1,52 @@
+"""Claims as `volstore mount` takes them: shared by readers, and taken back after a release."""
+
+from __future__ import annotations
+
+from tests.core.attachments.test_attachments import fleet, release, report, take, the
+from tests.core.machine import Machine, volume
+from volstore.core.attachments.commands import DrainNode
+from volstore.core.attachments.rows import ATTACHED
+from volstore.core.commands import MergeVolumes, UseVolumeV2
+from volstore.core.model import READ, WRITE, Capability
+
+RESUME = UseVolumeV2("default", "v", "a1", WRITE, resume=True)
+
+
+def released() -> Machine:
+    machine = fleet(attaches=False)
+    take(machine, "a1")
+    report(machine, "n1", "a1", staged=True)
+    release(machine, "a1")
+    return machine
+
+
+def test_a_release_is_taken_back_and_a_late_report_ends_nothing() -> None:
+    machine = released()
+    index = machine.state.index
+    assert take(machine, "a1")[0] == 409
+    machine.done(RESUME)
+    report(machine, index=index)
+    found = machine.state.volume("default", "v")
+    assert found is not None
+    assert (list(found.write_claims), found.past_claims) == (["a1"], {})
+    assert (the(machine).state, the(machine).live) == (ATTACHED, True)
+    assert take(machine, "a2")[0] == 409
+
+
+def test_a_release_stays_in_another_mode_and_on_a_drained_node() -> None:
+    machine = released()
+    assert machine.do(UseVolumeV2("default", "v", "a1", READ, resume=True)).status == 409
+    machine.done(DrainNode("n1", True))
+    assert machine.do(RESUME).status == 409
+    assert not the(machine).live
+
+
+def test_readers_that_share_get_the_mode_for_many_nodes() -> None:
+    machine = fleet(attaches=False)
+    modes = tuple(Capability(mode, "file-system") for mode in ("single-node-writer", "multi-node-reader-only"))
+    machine.done(MergeVolumes((volume("w", access_mode="", attachment_mode="", requested_capabilities=modes),)))
+    for id in ("a1", "a2"):
+        machine.done(UseVolumeV2("default", "w", id, READ, share=True))
+    assert "until its last claim is released" in machine.do(UseVolumeV2("default", "w", "c1", WRITE, share=True)).text
+    machine.done(UseVolumeV2("default", "v", "a1", READ, share=True))
+    assert the(machine).access_mode == "single-node-writer"

@@ -1,0 +1,99 @@
+"""What ends a controller's call, and what doesn't."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.core.attachments.test_attachments import call, fleet, managed, release, report, row, take, the
+from tests.core.machine import Machine, volume
+from volstore.api.attachments.endpoints import _attachment
+from volstore.core.attachments.commands import CancelOperation, CloseAttempt, FenceHost, FenceHostV2, FinishAttempt
+from volstore.core.attachments.problems import UNMOUNT_STUCK, of_registry
+from volstore.core.attachments.rows import ASSIGNED, ATTACHED, QUEUED
+from volstore.core.commands import UseVolume
+from volstore.core.model import WRITE
+
+
+def answer(machine: Machine, code: str, kind: type[CloseAttempt] = FinishAttempt) -> None:
+    (one,) = (one for one in machine.state.attachments.calls if one.state == ASSIGNED)
+    machine.done(kind(one.id, one.attempt, code))
+
+
+def detaching() -> Machine:
+    machine = fleet()
+    take(machine, "a1")
+    answer(machine, "OK")
+    release(machine, "a1")
+    report(machine)
+    return machine
+
+
+def test_a_detach_that_finds_nothing_is_repeated_until_an_operator_ends_it() -> None:
+    machine = detaching()
+    answer(machine, "NOT_FOUND")
+    assert take(machine, "a2")[0] == 409
+    assert [(one.kind, one.node_id) for one in of_registry(machine.state, 0)] == [(UNMOUNT_STUCK, "n1")]
+    machine.pass_(10)
+    assert (call(machine).state, call(machine).attempt) == (ASSIGNED, 2)
+    answer(machine, "NOT_FOUND")
+    machine.done(CancelOperation(call(machine).id))
+    assert take(machine, "a2") == (200, "")
+
+
+def test_the_released_command_takes_not_found_as_a_detach() -> None:
+    machine = detaching()
+    answer(machine, "NOT_FOUND", CloseAttempt)
+    assert row(machine) is None
+
+
+def test_an_unimplemented_call_is_repeated_only_after_a_controller_has_reported() -> None:
+    machine = detaching()
+    answer(machine, "UNIMPLEMENTED")
+    machine.pass_(3600)
+    assert (call(machine).state, call(machine).attempt) == (QUEUED, 1)
+    assert _attachment(machine.state, the(machine)).code == "UNIMPLEMENTED"
+    machine.done(managed("n1", max_volumes=9))
+    answer(machine, "OK")
+    assert row(machine) is None
+
+
+def test_an_unimplemented_attach_ends_with_its_claim() -> None:
+    machine = fleet()
+    take(machine, "a1")
+    answer(machine, "UNIMPLEMENTED")
+    release(machine, "a1")
+    report(machine)
+    assert (row(machine), list(machine.state.attachments.calls)) == (None, [])
+
+
+@pytest.mark.parametrize(("fence", "ends"), [(FenceHostV2, True), (FenceHost, False)])
+def test_a_fence_ends_the_calls_of_its_node(fence: type[FenceHost], ends: bool) -> None:
+    machine = detaching()
+    first = call(machine)
+    machine.register(volume("w", external_id="ext-w"))
+    machine.done(UseVolume("default", "w", "a2", WRITE))
+    (other,) = machine.state.attachments.on_node("n2")
+    assert f"of another volume (operation {first.id} on node" in _attachment(machine.state, other).awaits
+    machine.done(fence("n1", True, force=True))
+    assert bool(machine.state.attachments.assigned_to("n2")) == ends
+    if not ends:
+        return
+    answer(machine, "OK")
+    assert machine.state.attachments.on_node("n2")[0].state == ATTACHED
+    for _ in ("the detach", "the one that confirms it"):
+        assert take(machine, "a2")[0] == 409
+        machine.pass_(10)
+        answer(machine, "OK")
+    assert take(machine, "a2") == (200, "")
+
+
+def test_an_attach_that_a_fence_has_ended_may_still_be_made() -> None:
+    machine = fleet()
+    take(machine, "a1")
+    machine.done(FenceHostV2("n1", True, force=True))
+    answer(machine, "OK")
+    machine.pass_(500)
+    assert take(machine, "a2")[0] == 409
+    machine.pass_(200)
+    answer(machine, "OK")
+    assert take(machine, "a2") == (200, "")

@@ -1,0 +1,202 @@
+"""After a recovery, or a restore into another cluster, no volume is given away that some host may have."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from hashlib import sha256
+from random import Random
+
+import pytest
+
+from tests.core.attachments.test_attachments import fleet, row, take
+from tests.core.backups.test_unlisted import FENCE, MOUNT, tell
+from tests.core.machine import SECOND, Machine, fingerprint, node, volume
+from tests.core.store.test_levels import begin_restore
+from tests.simulation.machine import RegistryFlavour
+from volstore.core.attachments import problems
+from volstore.core.attachments.commands import ConfirmHosts, NoteRecovery, NoteRecoveryV2, PutManagedNode, ReportHost
+from volstore.core.backups import restored
+from volstore.core.command_levels import older_form
+from volstore.core.commands import (
+    AdvanceTime,
+    BeginRestore,
+    Command,
+    DeregisterVolume,
+    MergeVolumes,
+    RestoreBackup,
+    RestoreElsewhere,
+    RestorePiece,
+    RestoreState,
+)
+from volstore.core.log_format import decode
+
+Lose = Callable[[Machine], Machine]
+
+
+def recovered(machine: Machine) -> Machine:
+    machine.done(NoteRecovery())
+    return machine
+
+
+ELSEWHERE, FOREIGN = RestoreElsewhere("r"), RestoreState("r", foreign=True)
+
+
+def moved(machine: Machine, new: Machine | None = None, last: Command = ELSEWHERE) -> Machine:
+    backup, new = b"".join(machine.fsm.capture().chunks()), new or Machine().measured()
+    new.done(BeginRestore("r", len(backup), sha256(backup).digest()))
+    new.done(RestorePiece("r", 1, backup))
+    assert new.do(last).index == new.state.index
+    return new
+
+
+@pytest.fixture(params=[recovered, moved, lambda machine: recovered(machine).restored()])
+def lose(request: pytest.FixtureRequest) -> Lose:
+    way: Lose = request.param
+    return way
+
+
+def test_a_foreign_backup_waits_for_the_operator_unless_the_hosts_are_checked() -> None:
+    assert "volstore node hosts-checked" in take(moved(fleet(), last=FOREIGN), "a2")[1]
+    checked = RestoreState("r", foreign=True, hosts_checked=True)
+    assert "node n1 hasn't said yet" in take(moved(fleet(), last=checked), "a2")[1]
+
+
+def test_a_claim_waits_for_the_operator_and_for_each_known_host(lose: Lose) -> None:
+    machine = lose(fleet())
+    assert machine.restored().fsm.digest() == machine.fsm.digest()
+    assert "volstore node hosts-checked" in take(machine, "a2")[1]
+    assert "volstore node hosts-checked" in next(problems.descriptions(machine.state))
+    machine.done(ConfirmHosts())
+    assert "node n1 hasn't said yet" in take(machine, "a2")[1]
+    tell(machine, "n1", MOUNT)
+    assert "node n1 has it" in take(machine, "a2")[1]
+    tell(machine, "n1")
+    assert take(machine, "a2") == (200, "")
+
+
+@pytest.mark.parametrize("attaches", [True, False])
+def test_an_old_claim_is_not_set_up_before_the_operator_has_checked(lose: Lose, attaches: bool) -> None:
+    take(machine := fleet(attaches=attaches), "a1")
+    machine = lose(machine)
+    tell(machine, "n1")
+    tell(machine, "n2")
+    assert (old := row(machine)) is not None
+    assert "hosts-checked" in restored.waits(machine.state, old)
+    machine.done(ConfirmHosts())
+    assert restored.waits(machine.state, old) == ""
+    assert machine.state.attachments.hosts.rows["n1"].work_index == machine.state.index
+
+
+def test_a_report_about_lost_work_does_not_count(lose: Lose) -> None:
+    lost = (machine := fleet()).state.index + 3
+    machine = lose(machine)
+    for _ in range(5):
+        machine.done(ConfirmHosts())
+    machine.done(ReportHost("n1", "boot", lost))
+    assert "node n1 hasn't said yet" in take(machine, "a2")[1]
+
+
+@pytest.mark.parametrize("outdated", [FENCE, PutManagedNode(node("n1"))])
+def test_a_host_may_have_lost_its_fence_or_got_the_plugin(lose: Lose, outdated: PutManagedNode) -> None:
+    (machine := fleet(attaches=False)).done(outdated)
+    (machine := lose(machine)).done(ConfirmHosts())
+    assert "node n1 hasn't said yet" in take(machine, "a2")[1]
+    machine.done(FENCE)
+    assert take(machine, "a2") == (200, "")
+
+
+def test_a_restore_does_not_end_the_wait() -> None:
+    begin_restore(machine := fleet())
+    recovered(machine).done(RestoreBackup("r"))
+    assert "hosts-checked" in take(machine, "a2")[1]
+
+
+def test_a_registry_without_agents_goes_on_as_before(lose: Lose) -> None:
+    machine = lose(Machine().measured())
+    assert machine.state.index < 10
+    assert not list(problems.descriptions(machine.state))
+
+
+@pytest.mark.parametrize("writes", [1, 100])
+def test_another_clusters_backup_keeps_its_time_and_its_history(writes: int) -> None:
+    """A write before the first measure sets log time to the date. Without one, it begins at 0."""
+    old, new = Machine().measured(), Machine()
+    old.report("n1", node_plugins={"p": fingerprint()})
+    old.done(MergeVolumes((volume(),)))
+    old.done(DeregisterVolume("default", "v"))
+    for _ in range(writes):
+        new.report("other")
+    moved(old, new.measured())
+    assert [change.gone for change in new.state.recorder.table.changes(("default", "v"))] == [True]
+    assert new.state.log_time == old.state.log_time
+
+
+@pytest.mark.parametrize("earlier", [0, 1])
+def test_two_recoveries_from_the_same_data_share_no_indexes(earlier: int) -> None:
+    first = recovered(fleet()) if earlier else fleet()
+    second = first.restored()
+    second.clock += 60 * SECOND
+    assert recovered(second).state.index >= recovered(first).state.index + 60_000
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_members_agree_through_losses_though_one_restarts_from_snapshots(seed: int) -> None:
+    draw, straight, other = Random(seed), Machine().measured(), Machine().measured()
+    backups = []
+
+    def both(command: Command) -> None:
+        assert straight.do(command) == other.do(command)
+        assert straight.fsm.digest() == other.fsm.digest()
+        assert straight.state.attachments.unheard() == other.state.attachments.unheard()
+
+    for _ in range(30):
+        for _ in range(20):
+            both(decode(RegistryFlavour().background(draw.randrange(10**6), 0)).command)
+        both(ReportHost(f"host-{draw.randrange(3)}", "boot", straight.state.index))
+        backups.append(b"".join(straight.fsm.capture().chunks()))
+        backup = draw.choice(backups[-4:])
+        both(BeginRestore("r", len(backup), sha256(backup).digest()))
+        both(RestorePiece("r", 1, backup))
+        elsewhere = RestoreElsewhere("r", draw.random() < 0.5, draw.random() < 0.5)
+        last: tuple[Command, ...] = (NoteRecovery(), ConfirmHosts(), ConfirmHosts(), RestoreBackup("r"), elsewhere)
+        both(draw.choice((*last, NoteRecoveryV2(), RestoreState("r", *(draw.random() < 0.5 for _ in range(3))))))
+        other = other.restored()
+
+
+def begun_at(date: int) -> Machine:
+    machine = Machine()
+    machine.done(AdvanceTime(0, 0, date))
+    machine.report("n1", node_plugins={"p": fingerprint()})
+    machine.register(volume("v"))
+    return machine
+
+
+def test_a_cluster_knows_its_backup_after_all_volumes_are_gone_and_not_that_of_its_twin() -> None:
+    machine, twin = begun_at(SECOND), begun_at(2 * SECOND)
+    backup = restored.lineage_of(machine.restored().state)
+    machine.done(DeregisterVolume("default", "v"))
+    assert restored.is_own(machine.state, backup)
+    assert not restored.is_own(twin.state, backup)
+
+
+def test_a_cluster_with_a_foreign_backup_stays_itself_and_leaves_all_known_indexes_behind() -> None:
+    lost = begun_at(SECOND)
+    new = moved(lost, begun_at(2 * SECOND), FOREIGN).restored()
+    assert new.state.timers.origin == 2 * SECOND
+    assert new.state.unbroken_since > 10**9
+    assert not restored.is_own(new.state, restored.lineage_of(lost.state))
+    assert moved(new, begun_at(3 * SECOND), FOREIGN).state.timers.origin == 3 * SECOND
+
+
+def test_beside_a_member_of_level_eight_a_restore_keeps_its_safeguards() -> None:
+    assert older_form(RestoreState("r", True, True, True)) == RestoreElsewhere("r", True, True)
+    assert older_form(RestoreState("r", True)) == RestoreBackup("r", True)
+    assert older_form(RestoreElsewhere("r")) is None
+
+
+@pytest.mark.parametrize(("command", "leaps"), [(NoteRecovery(), False), (NoteRecoveryV2(), True)])
+def test_without_agents_the_index_leaps_after_a_recovery_from_level_9_on(command, leaps):
+    machine = Machine().measured()
+    machine.done(command)
+    assert (machine.state.index > 10**9) == leaps
+    assert machine.restored().state.unbroken_since == machine.state.index

@@ -1,0 +1,141 @@
+"""Fences of hosts with volumes that the registry doesn't list, and controllers that know only their own host."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.core.attachments.test_attachments import fleet, managed, release, row, take, the
+from tests.core.attachments.test_sharing import restored
+from tests.core.machine import Machine, fingerprint, node
+from tests.core.store.test_levels import begin_restore
+from volstore.core.attachments.commands import CloseAttempt, FenceHost, PutManagedNode, ReportHost
+from volstore.core.attachments.rows import UnexpectedMount
+from volstore.core.backups.restored import waits
+from volstore.core.commands import DeleteNode, RestoreBackup, SetNodeStatus, SweepNode
+from volstore.core.model import NodeInfo
+from volstore.node.reconcile.paths import Paths, VolumeKey
+from volstore.server.leader import duties
+
+MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")
+FENCE, LIFT = FenceHost("n1", True, force=True), FenceHost("n1", False)
+
+
+def after_a_restore(*, attaches: bool = False) -> Machine:
+    machine = fleet(attaches=attaches)
+    restored(machine, b"".join(machine.fsm.capture().chunks()))
+    tell(machine, "n2")
+    return machine
+
+
+def tell(machine: Machine, node_id: str, *mounts: UnexpectedMount) -> None:
+    machine.done(ReportHost(node_id, "boot", machine.state.index, (), mounts))
+
+
+def answer(machine: Machine, code: str) -> tuple[str, str, str]:
+    """End the only call. Returns its kind, its node and its executor."""
+    (call,) = machine.state.attachments.calls
+    machine.done(CloseAttempt(call.id, call.attempt, code))
+    return call.kind, call.node_id, call.executor
+
+
+@pytest.mark.parametrize(("before", "after"), [(True, False), (False, True), (True, True)])
+def test_a_fence_frees_an_unlisted_volume_whenever_the_host_reports_it(before: bool, after: bool) -> None:
+    machine = after_a_restore()
+    if before:
+        tell(machine, "n1", MOUNT)
+    assert "volstore node fence n1" in take(machine, "a2")[1]
+    machine.done(FENCE)
+    assert machine.do(LIFT).status == 409
+    if after:
+        tell(machine, "n1", MOUNT)
+    for member in (machine.restored(), machine):
+        assert take(member, "a2") == (200, "")
+        assert "hasn't reported yet that ext-v is gone" in member.do(LIFT).text
+        tell(member, "n1")
+        member.done(LIFT)
+
+
+def test_an_unlisted_volume_is_detached_before_another_node_gets_it() -> None:
+    machine = after_a_restore(attaches=True)
+    tell(machine, "n1", MOUNT, UnexpectedMount("/y", "p", "not registered"), UnexpectedMount("/z"))
+    machine.done(FENCE)
+    assert "node n1 gets it detached" in take(machine, "a2")[1]
+    assert answer(machine, "OK") == ("detach", "n1", "n2")
+    assert take(machine, "a2") == (200, "")
+
+
+@pytest.mark.parametrize("name", ["", "storage-n2"])
+def test_a_fenced_host_cannot_have_a_disk_detached_from_another_one(name: str) -> None:
+    machine = fleet()
+    machine.done(FENCE)
+    assert take(machine, "a2") == (200, "")
+    answer(machine, "OK")
+    machine.done(PutManagedNode(node("n1", node_plugins={"p": fingerprint(node_info=NodeInfo(id=name))})))
+    tell(machine, "n1", MOUNT)
+    assert not list(machine.state.attachments.calls)
+
+
+@pytest.mark.parametrize("reported", [True, False])
+def test_time_frees_no_unlisted_volume(reported: bool) -> None:
+    machine = after_a_restore()
+    if reported:
+        tell(machine, "n1", MOUNT)
+    machine.done(SetNodeStatus("n1", "down"))
+    machine.pass_(300)
+    assert duties.abandoned(machine.state, 1, 10) == []
+    machine.done(FENCE)
+    assert [type(command) for command in duties.abandoned(machine.state, 1, 10)] == [SweepNode]
+
+
+def test_a_controller_that_does_not_know_a_node_leaves_the_call_to_that_node() -> None:
+    machine = fleet()
+    assert take(machine, "a2") == (200, "")
+    assert answer(machine, "NOT_FOUND") == ("attach", "n2", "n1")
+    assert answer(machine, "OK") == ("attach", "n2", "n2")
+    release(machine, "a2")
+    tell(machine, "n2")
+    assert answer(machine, "NOT_FOUND") == ("detach", "n2", "n1")
+    assert answer(machine, "NOT_FOUND") == ("detach", "n2", "n2")
+    assert row(machine, "n2") is None
+
+
+@pytest.mark.parametrize("fenced", [True, False])
+@pytest.mark.parametrize("known", [True, False])
+def test_a_restore_does_not_forget_what_a_silent_host_has(known: bool, fenced: bool) -> None:
+    machine = fleet()
+    if not known:
+        machine.done(DeleteNode("n1"))
+    begin_restore(machine)
+    machine.done(managed("n1"))
+    assert take(machine, "a1") == (200, "")
+    answer(machine, "OK")
+    if fenced:
+        machine.done(FENCE)
+    same = machine.restored()
+    for member in (machine, same):
+        member.done(RestoreBackup("r"))
+    assert machine.fsm.digest() == same.fsm.digest() == machine.restored().fsm.digest()
+    tell(machine, "n2")
+    assert "volstore node fence n1" in take(machine, "a2")[1]
+    if not fenced:
+        machine.done(FENCE)
+    assert answer(machine, "OK") == ("detach", "n1", "n2")
+    assert take(machine, "a2") == (200, "")
+    assert machine.do(LIFT).status == 409
+
+
+@pytest.mark.parametrize(
+    "path", [Paths().staging(VolumeKey("p", "ext-v")), Paths().target(VolumeKey("p", "ext-v"), "a")]
+)
+@pytest.mark.parametrize("fenced", [False, True])
+def test_a_mount_of_which_only_the_path_is_known_holds_up_other_hosts(path: str, fenced: bool) -> None:
+    machine = fleet(attaches=False)
+    tell(machine, "n1", UnexpectedMount(path))
+    assert take(machine, "a2")[0] == 200
+    for one in (machine, machine.restored()):
+        assert "node n1 has a mount of it" in waits(one.state, the(one, "n2"))
+    if fenced:
+        machine.done(FENCE)
+    else:
+        tell(machine, "n1", UnexpectedMount(Paths().staging(VolumeKey("p", "another"))))
+    assert waits(machine.state, the(machine, "n2")) == ""

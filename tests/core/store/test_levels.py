@@ -1,0 +1,326 @@
+"""Feature levels: the commands that a build may send to older members, and those that it may get itself."""
+
+from __future__ import annotations
+
+import typing
+from hashlib import sha256
+
+import msgspec
+import pytest
+
+from tests.core.machine import Machine, allocation, controller, fingerprint, machine_with_plugin, node, volume
+from tests.core.store.test_snapshot import full_machine
+from volstore.core import log_format
+from volstore.core.acl.commands import (
+    BootstrapAcl,
+    GrantAclToken,
+    OfferSession,
+    OpenSession,
+    PutAclPolicy,
+    PutAclRole,
+    PutAuthMethod,
+    PutBindingRule,
+    RoleName,
+    StoreNamespace,
+)
+from volstore.core.acl.policy import parse_policy
+from volstore.core.acl.rows import MethodConfig
+from volstore.core.attachments.commands import DrainNode, FenceNode, PutManagedNode
+from volstore.core.command_levels import CAME_AT, level_of
+from volstore.core.commands import (
+    AdoptLevel,
+    AdoptRestore,
+    BeginRestore,
+    BoundHistory,
+    ClaimKey,
+    Command,
+    DeleteNode,
+    FreeClaims,
+    MergeVolumes,
+    NoteLeader,
+    PutAllocations,
+    PutNode,
+    ReleaseClaim,
+    ReplaceState,
+    ReportAllocations,
+    RestorePiece,
+    StoreAllocations,
+    TakeClaim,
+    UseVolume,
+)
+from volstore.core.history.table import HistoryBounds
+from volstore.core.host_volumes.commands import PutHostVolume
+from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.log_format import Stamped, UnknownCommand
+from volstore.core.model import NodeInfo
+from volstore.core.nodes.commands import PutNodePool, ReportNode, SetEligibility, UpdateDrain
+from volstore.core.nodes.rows import Drain, FullFingerprint, NodePool, ReportedNode
+from volstore.core.state import State
+from volstore.core.store.levels import LEVEL, Known, lacking, too_old
+from volstore.core.store.snapshot import MAGIC
+
+OLD = Known("s1", {"version": "0.1.0", "level": "8"})
+NEW = Known("s2", {"version": "0.2.0", "level": "9"})
+
+FIRST_LEVEL = {
+    "AbandonRestore": "id",
+    "BeginRestore": "id size digest",
+    "BootstrapAcl": "accessor_id secret_hash reset_index",
+    "ClaimVolume": "namespace id allocation_id mode state node_id",
+    "CommitRestore": "id",
+    "DeleteAclPolicy": "name",
+    "DeleteAclToken": "accessor_id",
+    "DeleteAllocation": "id",
+    "DeleteNamespace": "name",
+    "DeleteNode": "id if_modify_index",
+    "DeregisterVolume": "namespace id force",
+    "DetachVolume": "namespace id node_id",
+    "PutAclPolicy": "name description text rules",
+    "PutAclToken": "accessor_id secret_hash name kind policies global_ ttl",
+    "PutAllocations": "allocations",
+    "PutNamespace": "name description",
+    "PutNode": "node",
+    "RegisterVolumes": "namespace volumes",
+    "RestorePiece": "id number data",
+    "SetNodeStatus": "id status if_modify_index",
+    "SweepClaims": "claims",
+}
+"""The commands of level 1 with their fields. They never change: new behaviour is a new kind with a new level."""
+SECOND_LEVEL = {
+    "AdoptRestore": "id",
+    "AdvanceTime": "base elapsed wall",
+    "CancelOperation": "id",
+    "DrainNode": "node_id on",
+    "FenceNode": "node_id on reason force",
+    "PutManagedNode": "node",
+    "ReleaseClaim": "namespace id allocation_id state node_id force",
+    "ReportAllocations": "allocations",
+    "ReportAttachments": "node_id boot_id work_index volumes unexpected",
+    "ReportOutcome": "id attempt code message publish_context",
+    "SweepNode": "id if_modify_index down_for running",
+    "TakeClaim": "namespace id allocation_id mode node_id path",
+}
+THIRD_LEVEL = {
+    "DeleteAclRole": "id",
+    "DeleteAuthMethod": "name",
+    "DeleteBindingRule": "id",
+    "DeleteGroupClaim": "id",
+    "DeleteHostVolume": "id force if_modify_index",
+    "DeleteNodePool": "name",
+    "EndDrain": "id",
+    "FreeClaims": "claims",
+    "GrantAclToken": (
+        "accessor_id secret_hash name kind policies roles global_ ttl expiration_time lasts node_id sealed"
+    ),
+    "LogIn": "method method_index rules subject accessor_id secret_hash name policies roles management",
+    "MergeVolumes": "volumes",
+    "OfferSession": "accessor_id secret_hash",
+    "OpenSession": "one_time_hash accessor_id secret_hash lasts",
+    "PutAclRole": "id name description policies new",
+    "PutAuthMethod": "name kind locality max_ttl config key name_format default keeps_secret",
+    "PutBindingRule": "id description method selector bind_type bind_name new",
+    "PutHostVolume": "volume update",
+    "PutJobPolicy": "name description text rules job_acl",
+    "PutNodePool": "pool",
+    "ReportHostVolume": "node_id id path capacity removed error",
+    "ReportNode": "node manages",
+    "SetEligibility": "id eligible",
+    "SettleAttempt": "id attempt code message publish_context",
+    "StoreAllocations": "allocations",
+    "StoreNamespace": "name description meta capabilities node_pools vault consul",
+    "UpdateDrain": "id drain eligible meta",
+    "UseVolume": "namespace id allocation_id mode node_id path access_mode attachment_mode",
+}
+FOURTH_LEVEL = {
+    "BoundHistory": "bounds",
+    "NoteLeader": "name term members",
+    "ReplaceState": "id",
+}
+FIFTH_LEVEL = {
+    "ReplaceRegistry": "id",
+    "UpdateVolumes": "volumes",
+}
+
+
+def at(monkeypatch: pytest.MonkeyPatch, kind: type, level: int) -> None:
+    """Have `kind` be a command that came with `level`, in a build of that level."""
+    for module in (
+        "volstore.core.store.levels",
+        "volstore.core.log_format",
+        "volstore.core.fsm",
+        "volstore.core.store.snapshot",
+    ):
+        monkeypatch.setattr(f"{module}.LEVEL", level)
+    monkeypatch.setitem(CAME_AT, kind, level)
+
+
+def test_every_kind_of_command_has_a_level_and_none_is_above_this_builds() -> None:
+    assert set(CAME_AT) == set(typing.get_args(Command))
+    assert set(CAME_AT.values()) <= set(range(1, LEVEL + 1))
+
+
+@pytest.mark.parametrize(
+    ("level", "said"), [*enumerate((FIRST_LEVEL, SECOND_LEVEL, THIRD_LEVEL, FOURTH_LEVEL, FIFTH_LEVEL), 1)]
+)
+def test_the_commands_of_earlier_levels_keep_their_fields(level: int, said: dict[str, str]) -> None:
+    kinds = [kind for kind, came in CAME_AT.items() if came == level]
+    fields = {kind.__name__: " ".join(field.name for field in msgspec.structs.fields(kind)) for kind in kinds}
+    assert fields == said
+
+
+def of_level_two() -> Machine:
+    """A machine in which level 2's commands changed every kind of row that they change."""
+    machine = Machine().measured()
+    seen = fingerprint(node_info=NodeInfo(id="storage-m1"))
+    machine.done(PutManagedNode(node("m1", node_plugins={"p": seen}, controller_plugins={"p": controller()})))
+    machine.register(volume("v", secrets={"k": "s"}), volume("w", access_mode="multi-node-multi-writer"))
+    machine.done(PutAllocations((allocation("a1", node_id="m1"), allocation("a2", node_id="m1"))))
+    machine.done(TakeClaim("default", "v", "a1", 1, path="/srv/x"))
+    machine.done(TakeClaim("default", "w", "a2", 0))
+    machine.done(ReleaseClaim("default", "v", "a1", 3, force=True))
+    machine.done(ReportAllocations((allocation("a2", node_id="m1", client_status="complete"),)))
+    machine.done(DrainNode("m1", True))
+    machine.done(FenceNode("m1", True, "off", force=True))
+    machine.pass_(60)
+    return machine
+
+
+POLICY = 'namespace "default" { policy = "read" }'
+
+
+def of_level_three() -> Machine:
+    """The same of level 3, with access control, host volumes and node pools."""
+    machine = of_level_two()
+    hour = 3600 * 10**9
+    seen = {"p": FullFingerprint(plugin_id="p", healthy=True, provider="d")}
+    machine.done(PutNodePool(NodePool(name="fast", description="d", meta={"k": "v"})))
+    machine.done(
+        ReportNode(ReportedNode(id="m2", name="m2", status="ready", node_plugins=seen, node_pool="fast"), True)
+    )
+    machine.done(StoreNamespace("prod", "d", {"k": "v"}))
+    machine.done(MergeVolumes((volume("x", external_id="x"), volume("y", external_id="y", namespace="prod"))))
+    machine.done(StoreAllocations((allocation("a3", node_id="m2"), allocation("a4", node_id="m2"))))
+    machine.done(UseVolume("default", "x", "a3", 1, path="/srv/y"))
+    machine.done(UseVolume("default", "x", "a4", 0))
+    machine.done(MergeVolumes((volume("x", external_id="x", secrets={"k": "new"}),)))
+    machine.done(FreeClaims((ClaimKey("default", "x", "a4", "m2"),)))
+    machine.done(SetEligibility("m2", False))
+    machine.done(UpdateDrain("m2", Drain(deadline=hour, started_at=1), meta={"why": "d"}))
+    machine.done(
+        PutHostVolume(HostVolume(id="5a9f3df8-4ae9-41a0-a76a-29a2ad6d52c2", name="h", node_id="m2", node_pool="fast"))
+    )
+    machine.done(BootstrapAcl("boss", b"1" * 32, 0))
+    machine.done(PutAclPolicy("p", "d", POLICY, parse_policy(POLICY)))
+    machine.done(PutAclRole("r", "role", "d", ("p",), new=True))
+    machine.done(GrantAclToken("t", b"2" * 32, "n", "client", (), (RoleName("r"),), ttl=hour))
+    machine.done(PutAuthMethod("m", "JWT", "local", hour, MethodConfig(), b"key"))
+    machine.done(PutBindingRule("b", "d", "m", "", "role", "role", new=True))
+    machine.done(OfferSession("t", b"3" * 32))
+    machine.done(OpenSession(b"3" * 32, "s", b"4" * 32, hour))
+    begin_restore(machine)
+    machine.done(AdoptRestore("r"))
+    machine.pass_(60)
+    return machine
+
+
+def of_level_four() -> Machine:
+    """The same of level 4."""
+    machine = of_level_three()
+    machine.done(NoteLeader("s1", 2, ("s1", "s2", "s3")))
+    machine.done(BoundHistory(HistoryBounds(changes=20)))
+    begin_restore(machine)
+    machine.done(FenceNode("m2", True, "off", force=True))
+    machine.done(ReplaceState("r"))
+    return machine
+
+
+def begin_restore(machine: Machine) -> None:
+    """Send a backup of this machine as "r"."""
+    backup = b"".join(machine.fsm.capture().chunks())
+    machine.done(BeginRestore("r", len(backup), sha256(backup).digest()))
+    machine.done(RestorePiece("r", 1, backup))
+
+
+def test_a_row_that_earlier_levels_bring_about_keeps_its_bytes() -> None:
+    """A member of another build compares its digest with this one: if this fails, members would stop in an upgrade.
+
+    Give new behaviour a kind and a level of its own, and keep it out of the state's bytes until it is used.
+    """
+    assert full_machine().fsm.digest().hex() == "296b0d101b3e383509f583468ba58799"
+    assert of_level_two().fsm.digest().hex() == "0f69719cd057c2fde568bdf781787ed2"
+    assert of_level_three().fsm.digest().hex() == "01bc86f6aa94d349a346719a65255d4e"
+    assert of_level_four().fsm.digest().hex() == "9be9f17b51139d33188a8b153a6b2f68"
+
+
+@pytest.mark.parametrize(
+    ("level", "members", "lacks"),
+    [
+        (8, [Known("s3", {})], None),
+        (8, [OLD, NEW], None),
+        (9, [NEW], None),
+        (9, [NEW, OLD], "'s1' (volstore 0.1.0) is at 8: upgrade it"),
+        (9, [NEW, Known("s3", {})], "hasn't seen 's3' since it started"),
+        (9, [Known("s3", {"level": "two"})], "'s3'"),
+        (10, [NEW], "'s2' (volstore 0.2.0) is at 9: upgrade it"),
+    ],
+)
+def test_a_level_is_used_once_every_member_is_known_to_have_it(
+    level: int, members: list[Known], lacks: str | None
+) -> None:
+    why = lacking(level, members)
+    assert (why is None) if lacks is None else (why is not None and lacks in why), why
+
+
+@pytest.mark.parametrize("meta", [{"level": "7"}, {"level": "1"}, {"version": "0.0.9"}, {"level": "two"}])
+def test_a_member_below_the_floor_is_told_to_upgrade(meta) -> None:
+    assert "stop 's3', upgrade it" in too_old("s3", meta)
+    assert too_old("s1", OLD.meta) is None
+
+
+def test_an_adopted_level_stays_in_the_state() -> None:
+    machine = machine_with_plugin()
+    machine.done(AdoptLevel(LEVEL))
+    assert machine.restored().state.level == LEVEL
+    assert level_of(AdoptLevel(LEVEL + 1)) == LEVEL + 1
+
+
+def test_an_older_build_stops_at_a_command_of_a_higher_level(monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as newer:
+        at(newer, DeleteNode, LEVEL + 1)
+        command = log_format.encode(Stamped(1, DeleteNode("n1")))
+    machine = machine_with_plugin()
+    with pytest.raises(UnknownCommand, match=f"needs feature level {LEVEL + 1}, .* upgrade this node"):
+        machine.fsm.apply(command)
+    assert machine.state.index == 2
+
+
+def test_the_state_tells_the_highest_level_that_was_used(monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as newer:
+        at(newer, DeleteNode, LEVEL + 1)
+        machine = machine_with_plugin()
+        assert machine.state.level == 1
+        assert machine.do(DeleteNode("nobody")).status == 404  # refused, but the log holds it
+        machine.done(PutNode(node("n2")))
+        assert machine.state.level == LEVEL + 1
+        assert machine.restored().state.level == LEVEL + 1
+        assert machine.restored().fsm.digest() == machine.fsm.digest()
+        chunks = list(machine.fsm.capture().chunks())
+    with pytest.raises(ValueError, match=f"needs feature level {LEVEL + 1}"):
+        State.restored(chunks)
+
+
+def test_a_new_build_that_used_nothing_new_is_as_an_old_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    old = full_machine()
+    with monkeypatch.context() as newer:
+        at(newer, RestorePiece, LEVEL + 1)
+        new = full_machine()
+        chunks = list(new.fsm.capture().chunks())
+    assert new.fsm.digest() == old.fsm.digest()
+    assert b"".join(chunks) == b"".join(old.fsm.capture().chunks())
+    Machine().fsm.restore(chunks)
+
+
+def test_a_backup_needs_the_level_that_made_it() -> None:
+    assert level_of(RestorePiece("r", 1, MAGIC + bytes([LEVEL + 1]))) == LEVEL + 1
+    assert level_of(RestorePiece("r", 2, MAGIC + bytes([LEVEL + 1]))) == 1
+    assert level_of(RestorePiece("r", 1, MAGIC)) == 1
