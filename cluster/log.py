@@ -20,7 +20,7 @@ from cluster.api import (
     Status,
     Unknown,
 )
-from cluster.member.member import Node
+from cluster.member.member import LocalMember
 from cluster.member.proposals import Pending
 from cluster.member.reads import Answer
 from cluster.net.rate_limit import Logger
@@ -44,7 +44,7 @@ class ReplicatedLog:
         log: Logger,
     ) -> None:
         self.options = options
-        self._node = Node(options, machine, disk, snapshot_disk, network, random, log)
+        self._node = LocalMember(options, machine, disk, snapshot_disk, network, random, log)
         self._started = self._stopping = False
 
     @property
@@ -188,7 +188,7 @@ class ReplicatedLog:
         self._node.leadership_listeners.append(listener)
 
 
-def _describe(node: Node) -> Status:
+def _describe(node: LocalMember) -> Status:
     engine, journal = node.engine, node.journal
     rests = journal.last_sync_at > 0 and journal.sync_started_at is None
     return Status(
@@ -214,7 +214,7 @@ def _describe(node: Node) -> Status:
     )
 
 
-def _member(node: Node, member: Member) -> MemberStatus:
+def _member(node: LocalMember, member: Member) -> MemberStatus:
     engine = node.engine
     asked = node.peers.moves.asked_by(member.name)
     moves_to = asked if asked != member.address else ""

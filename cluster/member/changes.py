@@ -7,7 +7,7 @@ from collections.abc import Callable
 from cluster.api import LogError, Member
 from cluster.member.applier import Applier
 from cluster.member.conditions import Conditions
-from cluster.member.context import Host
+from cluster.member.context import MemberContext
 from cluster.member.intake import Intake
 from cluster.member.peers import Peers
 from cluster.raft.engine import CONFIGURATION
@@ -23,7 +23,13 @@ class Changes:
     """All methods raise LogError with the reason; `deadline` is in the loop's time."""
 
     def __init__(
-        self, host: Host, conditions: Conditions, intake: Intake, applier: Applier, peers: Peers, journal: Journal
+        self,
+        host: MemberContext,
+        conditions: Conditions,
+        intake: Intake,
+        applier: Applier,
+        peers: Peers,
+        journal: Journal,
     ) -> None:
         self._host = host
         self._until = conditions.until

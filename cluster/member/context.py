@@ -12,7 +12,7 @@ from cluster.raft.engine import Engine
 from cluster.raft.messages import Frame
 
 
-class Host(Protocol):
+class MemberContext(Protocol):
     """Don't store `engine`: after a disk failure the node replaces it. `running` is false once the node has stopped."""
 
     options: Options

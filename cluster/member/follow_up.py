@@ -8,7 +8,7 @@ from typing import Any
 
 from cluster.member.applier import Applier
 from cluster.member.conditions import Conditions
-from cluster.member.context import Host
+from cluster.member.context import MemberContext
 from cluster.member.intake import Intake
 from cluster.member.peers import Peers
 from cluster.member.persistence import Persistence
@@ -24,7 +24,7 @@ can notice the delay. Sending it at once would cost as much as the write itself.
 class FollowUp:
     def __init__(
         self,
-        host: Host,
+        host: MemberContext,
         *,
         journal: Journal,
         applier: Applier,

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from cluster.api import LogError
 from cluster.member.applier import Applier
-from cluster.member.context import Host
+from cluster.member.context import MemberContext
 from cluster.member.intake import Intake
 from cluster.member.peers import ECHOES, Peers
 from cluster.member.reads import Echoes, Freshness, LeaderQuestions, LinearizableReads
@@ -21,7 +21,7 @@ class Inbox:
 
     def __init__(
         self,
-        host: Host,
+        host: MemberContext,
         *,
         peers: Peers,
         applier: Applier,

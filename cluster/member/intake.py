@@ -8,7 +8,7 @@ from typing import Any
 
 from cluster.api import NotApplied
 from cluster.member import sessions
-from cluster.member.context import Host
+from cluster.member.context import MemberContext
 from cluster.member.proposals import Pending, Proposals
 from cluster.member.sessions import Answer, Item, ReplicatedState
 from cluster.raft.engine import BATCH
@@ -84,7 +84,7 @@ _ENOUGH = 64
 
 
 class Intake:
-    def __init__(self, host: Host, state: ReplicatedState, applied: Callable[[], int], session: bytes) -> None:
+    def __init__(self, host: MemberContext, state: ReplicatedState, applied: Callable[[], int], session: bytes) -> None:
         """`applied` returns the log index of `state`. `session`: the id of this run's session, never used before."""
         self.proposals = Proposals(host.loop, session)
         self._host = host

@@ -43,7 +43,7 @@ _AT_ONCE = frozenset(messages.RAFT) | {"read?", "read"}
 in one turn of the loop."""
 
 
-class Node:
+class LocalMember:
     # Set by `start`, from the disk.
     engine: Engine
     applier: Applier

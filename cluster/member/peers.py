@@ -9,7 +9,7 @@ from typing import Protocol
 from cluster.api import LogError, Member
 from cluster.member import lost_logs
 from cluster.member.address_changes import Moves, second_copy
-from cluster.member.context import Host
+from cluster.member.context import MemberContext
 from cluster.member.lost_logs import Known
 from cluster.net import outsiders
 from cluster.net.greeting import Admit
@@ -27,7 +27,7 @@ _COMES_WITHIN = 4
 """Election time-outs within which an accepted outsider must be connected in both directions."""
 
 
-class TransportHost(Host, Protocol):
+class TransportHost(MemberContext, Protocol):
     transport: Transport
 
     def later(self, seconds: float, work: Callable[[], None]) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Protocol
 
 from cluster.api import LogError
-from cluster.member.context import Host
+from cluster.member.context import MemberContext
 from cluster.raft.engine import Message
 from cluster.storage.journal import Journal, JournalFailed
 from cluster.storage.segments import FULL
@@ -31,7 +31,7 @@ def _is_full(failure: JournalFailed) -> bool:
     return failure.cause.errno in FULL
 
 
-class PersistenceHost(Host, Protocol):
+class PersistenceHost(MemberContext, Protocol):
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run `work` as a task; an exception in it ends the node."""
         ...

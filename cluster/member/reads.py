@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from cluster.api import NoLeader
-from cluster.member.context import Host
+from cluster.member.context import MemberContext
 from cluster.member.peers import ECHOES, Peers
 from cluster.raft.messages import Frame
 from cluster.raft.rounds import RoundTimes
@@ -29,7 +29,7 @@ Answer = Callable[[bytes], bytes | None]
 """Callback on the leader. Returns None for "not yet: retry". Takes any bytes: an exception ends the leader."""
 
 
-def _ask_leader(host: Host, frame: Frame, here: Callable[[], None]) -> bool:
+def _ask_leader(host: MemberContext, frame: Frame, here: Callable[[], None]) -> bool:
     """Send `frame` to the leader, or call `here` if this node leads. False if neither is possible now."""
     leader = host.engine.leader
     if not host.running or leader is None:
@@ -43,7 +43,7 @@ def _ask_leader(host: Host, frame: Frame, here: Callable[[], None]) -> bool:
 class LinearizableReads:
     """Linearizable reads: asks the leader for a read index; waiting reads share one request."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: MemberContext) -> None:
         self._host = host
         self.confirmed = (-math.inf, 0)
         """When the last answered question left, and its read index. It holds for all reads that began earlier."""
@@ -142,7 +142,7 @@ class LeaderQuestions:
     are sent again, so they must be idempotent.
     """
 
-    def __init__(self, host: Host, answer: Answer | None) -> None:
+    def __init__(self, host: MemberContext, answer: Answer | None) -> None:
         self._host = host
         self._answer = answer
         self._asked: dict[int, _Asked] = {}
@@ -257,7 +257,7 @@ class Freshness:
 class Echoes:
     """Tells members which of their answers this leader has received, each at most once in half a heartbeat."""
 
-    def __init__(self, host: Host, peers: Peers) -> None:
+    def __init__(self, host: MemberContext, peers: Peers) -> None:
         self._host = host
         self._peers = peers
         self._next: dict[str, float] = {}

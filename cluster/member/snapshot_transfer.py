@@ -13,7 +13,7 @@ import math
 from collections.abc import Awaitable, Callable
 
 from cluster.member.applier import Applier
-from cluster.member.context import Host
+from cluster.member.context import MemberContext
 from cluster.raft.messages import Frame
 from cluster.storage.journal import JournalFailed
 from cluster.storage.snapshots import Incoming, SnapshotDamaged, SnapshotMeta, SnapshotStore
@@ -96,7 +96,11 @@ class Receiving:
     """The receiver's side: takes pieces in order, one at a time."""
 
     def __init__(
-        self, host: Host, applier: Applier, store: SnapshotStore, install: Callable[[SnapshotMeta], Awaitable[None]]
+        self,
+        host: MemberContext,
+        applier: Applier,
+        store: SnapshotStore,
+        install: Callable[[SnapshotMeta], Awaitable[None]],
     ) -> None:
         """`install` replaces this member's state and log by a complete snapshot on its disk."""
         self._host = host

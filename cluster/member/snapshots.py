@@ -7,7 +7,7 @@ import math
 
 from cluster.api import LogError
 from cluster.member.applier import Applier
-from cluster.member.context import Host
+from cluster.member.context import MemberContext
 from cluster.member.intake import Intake
 from cluster.member.snapshot_transfer import FIRST_PATIENCE, MOST_PATIENCE, Sending
 from cluster.net.dial import Backoff
@@ -24,7 +24,9 @@ _WRITE_AGAIN = 60.0
 
 
 class Snapshotting:
-    def __init__(self, host: Host, applier: Applier, journal: Journal, store: SnapshotStore, random: Random) -> None:
+    def __init__(
+        self, host: MemberContext, applier: Applier, journal: Journal, store: SnapshotStore, random: Random
+    ) -> None:
         self.snapshot_index = self._counted_from = applier.index
         """`snapshot_index`: the last entry that the newest snapshot covers. The log may be dropped up to there.
         `_counted_from`: the entry from which the next snapshot's interval counts. It moves even if a snapshot couldn't
@@ -262,7 +264,7 @@ class Snapshotting:
 class LogStart:
     def __init__(
         self,
-        host: Host,
+        host: MemberContext,
         applier: Applier,
         journal: Journal,
         store: SnapshotStore,

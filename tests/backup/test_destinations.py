@@ -17,7 +17,7 @@ from moto import settings
 
 from tests.backup.storage import bucket
 from volstore.backup import bucket as bucket_module
-from volstore.backup.destinations import PlaceError, located, ours, place
+from volstore.backup.destinations import DestinationError, located, ours, place
 
 OLD, NEW = "volstore-20260101-1767225600.snap", "volstore-20260102-1767312000.snap"
 
@@ -46,7 +46,7 @@ def test_a_file_that_is_written_is_listed_read_and_removed(address: str) -> None
     assert same.read(name) == b"other"
     there.remove(OLD)
     assert [one.address for one in there.kept()] == [f"{address}/mine.snap"]
-    with pytest.raises(PlaceError, match=r"(No such file or directory|there is no such backup)$"):
+    with pytest.raises(DestinationError, match=r"(No such file or directory|there is no such backup)$"):
         there.read(OLD)
 
 
@@ -67,23 +67,23 @@ def test_a_file_that_another_program_keeps_there_does_not_count(tmp_path: Path) 
 
 @pytest.mark.parametrize("wrong", ["s3://", "s3:///x", "s3://a b/x"])
 def test_an_address_without_a_bucket_is_refused(wrong: str) -> None:
-    with pytest.raises(PlaceError, match="names no bucket"):
+    with pytest.raises(DestinationError, match="names no bucket"):
         located(wrong)
 
 
 def test_a_bucket_that_is_not_there_is_named(s3: str) -> None:
-    with pytest.raises(PlaceError, match=r"^s3://nowhere/: there is no such bucket$"):
+    with pytest.raises(DestinationError, match=r"^s3://nowhere/: there is no such bucket$"):
         place("s3://nowhere").kept()
 
 
 def test_wrong_and_missing_keys_are_told_apart(s3: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(settings, "INITIAL_NO_AUTH_ACTION_COUNT", 0.0)  # until then moto believes everybody
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "stranger")
-    with pytest.raises(PlaceError, match=r"the storage doesn't know the access key \(AWS_ACCESS_KEY_ID\)$"):
+    with pytest.raises(DestinationError, match=r"the storage doesn't know the access key \(AWS_ACCESS_KEY_ID\)$"):
         place(s3).write(OLD, b"1")
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.setenv("HOME", str(tmp_path))
-    with pytest.raises(PlaceError, match="no access key is given: set AWS_ACCESS_KEY_ID"):
+    with pytest.raises(DestinationError, match="no access key is given: set AWS_ACCESS_KEY_ID"):
         place(s3).write(OLD, b"1")
 
 
@@ -123,10 +123,10 @@ def breaking_off(monkeypatch: pytest.MonkeyPatch, answer: bytes, *, whole: bool 
 
 
 def test_storage_that_vanishes_in_the_middle_is_a_failure_in_words(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    with breaking_off(monkeypatch, b""), pytest.raises(PlaceError, match=f"^{s3}/{OLD}: "):
+    with breaking_off(monkeypatch, b""), pytest.raises(DestinationError, match=f"^{s3}/{OLD}: "):
         place(s3).write(OLD, bytes(8 << 20))
     half = b"HTTP/1.1 200 OK\r\nETag: x\r\nContent-Length: 100\r\n\r\nhalf of it"
-    with breaking_off(monkeypatch, half), pytest.raises(PlaceError, match=f"^{s3}/{OLD}: "):
+    with breaking_off(monkeypatch, half), pytest.raises(DestinationError, match=f"^{s3}/{OLD}: "):
         place(s3).read(OLD)
 
 
@@ -156,19 +156,21 @@ def test_a_server_that_is_no_storage_is_not_believed(
     there = place(s3)
     with breaking_off(monkeypatch, answer, whole=True):
         for use in (lambda: there.write(OLD, b"1"), there.kept, lambda: there.read(OLD)):
-            with pytest.raises(PlaceError, match=why):
+            with pytest.raises(DestinationError, match=why):
                 use()
 
 
 def test_no_error_contains_a_secret(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setenv("AWS_SESSION_TOKEN", "se\rcret")
-        with pytest.raises(PlaceError, match="the request can't be sent: is there a line break in a key") as raised:
+        with pytest.raises(
+            DestinationError, match="the request can't be sent: is there a line break in a key"
+        ) as raised:
             place(s3).kept()
         assert "cret" not in str(raised.value)
     monkeypatch.setattr(bucket_module, "TRIES", 1)
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://user:secret@127.0.0.1:1")
-    with pytest.raises(PlaceError, match=r'"http://127\.0\.0\.1:1/'):
+    with pytest.raises(DestinationError, match=r'"http://127\.0\.0\.1:1/'):
         place(s3).kept()
 
 
@@ -181,5 +183,5 @@ def test_half_a_backup_is_not_written(tmp_path: Path) -> None:
 
 def test_without_the_library_it_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bucket_module, "find_spec", lambda name: None)
-    with pytest.raises(PlaceError, match=r"pip install 'volstore\[s3\]'$"):
+    with pytest.raises(DestinationError, match=r"pip install 'volstore\[s3\]'$"):
         place("s3://backups")

@@ -10,7 +10,7 @@ import pytest
 
 from tests.backup.test_destinations import address, s3
 from volstore.backup.archive import BackupMeta, pack
-from volstore.backup.destinations import Place, new_name, place
+from volstore.backup.destinations import Destination, new_name, place
 from volstore.backup.pruning import Owner, prune, survey
 
 __all__ = ["address", "s3"]
@@ -27,14 +27,14 @@ def backup(day: float, index: int = 5, origin: int = OWNER.origin, cluster: str 
     return pack(BackupMeta("id", index, 1, 1, cluster_id=cluster, time=time, origin=origin), [b"1"])
 
 
-def save(there: Place, day: float, **meta) -> str:
+def save(there: Destination, day: float, **meta) -> str:
     """Save a backup of so many days after the cluster began."""
     name = new_name(datetime.fromtimestamp(BEGAN + day * DAY, UTC))
     there.write(name, backup(day, **meta))
     return name
 
 
-def pruned(there: Place, days: float = 1, owner: Owner | None = OWNER, written: str = "") -> list[str]:
+def pruned(there: Destination, days: float = 1, owner: Owner | None = OWNER, written: str = "") -> list[str]:
     before = {one.name for one in there.kept()}
     gone = [one.name for one in prune(there, survey(there, NOW, owner), days * DAY, written)]
     assert {one.name for one in there.kept()} == before - set(gone)

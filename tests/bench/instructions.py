@@ -40,7 +40,7 @@ from volstore.http.wire.fast_path import PlainConnection, PlainConnections
 from volstore.server import gc_policy
 from volstore.server.config.config import load
 from volstore.server.sample import sample_nodes
-from volstore.server.server import Agent
+from volstore.server.server import RunningServer
 
 _EACH = 1_024
 _BATCHES, _BATCH = 4, 1_000
@@ -143,14 +143,14 @@ def _counted(name: str, count: int) -> Iterator[None]:
     os.getppid()
 
 
-async def _started(agent: Agent) -> Agent:
+async def _started(agent: RunningServer) -> RunningServer:
     await agent.start()
     agent.http.use(replace(agent.http._settings, deadline=_PATIENCE))
     await agent.barrier(stale=False, deadline=asyncio.get_running_loop().time() + _PATIENCE)
     return agent
 
 
-def _connect(agent: Agent, count: int) -> Iterator[_Client]:
+def _connect(agent: RunningServer, count: int) -> Iterator[_Client]:
     connections = PlainConnections(agent.http.answer, _no_other, Outgoing(), Pace().bulk)
     for _ in range(count):
         ticket = agent.http.admission.admit("127.0.0.1")
@@ -172,7 +172,7 @@ async def _serve(count: int, folder: Path) -> None:
         "min_heartbeat_ttl": "1h",
     }
     config, _ = load(given, {}, hostname="localhost")
-    agent = await _started(Agent(config, "instructions", None))
+    agent = await _started(RunningServer(config, "instructions", None))
     for command in sample_nodes():
         await agent.submit(command, asyncio.get_running_loop().time() + _PATIENCE)
     bodies = ({"Volumes": [volume(f"bulk-{one}-{n:04}") for n in range(_BATCH)]} for one in range(_BATCHES))
@@ -184,7 +184,7 @@ async def _serve(count: int, folder: Path) -> None:
     with _counted("a volume of a batch", _BATCHES * _BATCH):
         await _send(list(_connect(agent, _BATCHES)), batches)
     await agent.stop()
-    agent = Agent(config, "instructions", None)
+    agent = RunningServer(config, "instructions", None)
     with _counted("a volume of a restart", _BATCHES * _BATCH):
         await _started(agent)
     clients = list(_connect(agent, count))

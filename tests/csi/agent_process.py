@@ -20,9 +20,9 @@ from volstore.node.host.host import Host, read_boot_id
 from volstore.node.plugins.plugins import Plugins, PluginSettings
 from volstore.node.reconcile import reconciler
 from volstore.node.reconcile.paths import Paths, VolumeKey
-from volstore.node.reconcile.reconciler import Agent
+from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import Record
-from volstore.node.reconcile.record_store import Journal
+from volstore.node.reconcile.record_store import RecordStore
 from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
 
 _IN_MOVED_TO = 0x80
@@ -99,7 +99,7 @@ class FileReports:
         return True
 
 
-class DyingJournal(Journal):
+class DyingJournal(RecordStore):
     """Kills the process at the n-th change of a record, before or after it."""
 
     def __init__(self, directory: Path, settings: AgentSettings) -> None:
@@ -136,7 +136,7 @@ async def run(settings: AgentSettings) -> None:
         return Plugins(chosen, on_change)
 
     reconciler.REPORT_APART_SECONDS = settings.report_apart_seconds
-    agent = Agent(
+    agent = Reconciler(
         Host(Paths(settings.base)),
         DyingJournal(settings.state, settings),
         plugins,

@@ -264,12 +264,12 @@ def replayed(machine, history):
 def node_files(directory):
     """Write a node agent's state directory, and print what is in it."""
     from volstore.linux.mountinfo import MountTable
-    from volstore.node.host.state_dir import Place, check
+    from volstore.node.host.state_dir import StateDirOwner, check
     from volstore.node.identity import load_identity
     from volstore.node.reconcile.record import Progress, Record, Target
-    from volstore.node.reconcile.record_store import Journal
+    from volstore.node.reconcile.record_store import RecordStore
 
-    check(Path(directory), Place(machine="m", base_dir="/base"), MountTable([]))
+    check(Path(directory), StateDirOwner(machine="m", base_dir="/base"), MountTable([]))
     identity = load_identity(Path(directory))
     unsure = Progress(phase="undoing", doubt=True, unanswered=True, clean=1, force=True, owed=True)
     target = Target(
@@ -295,7 +295,7 @@ def node_files(directory):
             targets={"a": target},
         ),
     ]
-    journal = Journal(Path(directory, "volumes"))
+    journal = RecordStore(Path(directory, "volumes"))
     for record in written:
         journal.write(record)
     json.dump({"id": identity.id, "secret": identity.secret, "records": msgspec.to_builtins(written)}, sys.stdout)

@@ -13,7 +13,7 @@ from volstore.core.fsm import Fsm
 from volstore.linux.mountinfo import MountTable
 from volstore.node.host import state_dir as place
 from volstore.node.identity import load_identity
-from volstore.node.reconcile.record_store import Journal
+from volstore.node.reconcile.record_store import RecordStore
 
 ARCHIVES = sorted(
     str(one.relative_to(trees.RECORDS)) for one in trees.RECORDS.glob("*/*.tar.xz") if one.name != "files.tar.xz"
@@ -137,13 +137,13 @@ def test_commands_keep_their_bytes_and_their_effects(release):
 def test_a_node_agent_keeps_its_identity_and_its_records(release, tmp_path):
     expected = unpacked(f"{release}/files.tar.xz", tmp_path)
     directory = tmp_path / "node"
-    with pytest.raises(place.WrongPlace, match="another machine"):
-        place.check(directory, place.Place(machine="other", base_dir="/base"), MountTable([]))
-    place.check(directory, place.Place(machine="m", base_dir="/base"), MountTable([]))
+    with pytest.raises(place.WrongStateDir, match="another machine"):
+        place.check(directory, place.StateDirOwner(machine="other", base_dir="/base"), MountTable([]))
+    place.check(directory, place.StateDirOwner(machine="m", base_dir="/base"), MountTable([]))
     found = load_identity(directory)
     assert (found.id, found.secret) == (expected["id"], expected["secret"])
 
-    journal = Journal(directory / "volumes")
+    journal = RecordStore(directory / "volumes")
     records = {one.external_id: json.loads(msgspec.json.encode(one)) for one in journal.load().values()}
     journal.close()
     assert journal.damaged == []

@@ -12,7 +12,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from cluster.member.member import Node
+    from cluster.member.member import LocalMember
     from tests.simulation.server import Server
     from tests.simulation.world import World
 
@@ -51,14 +51,14 @@ class Ages:
         if pauses and pauses[-1][1] == inf:
             pauses[-1] = (pauses[-1][0], self._world.scheduler.now)
 
-    def taken(self, server: Server, node: Node, peer: str) -> None:
+    def taken(self, server: Server, node: LocalMember, peer: str) -> None:
         """The node has received a round of its leader."""
         rounds = self._rounds[server.name]
         rounds.setdefault(node.loop.time(), (self._world.scheduler.now, peer))
         if len(rounds) > _KEPT:
             del rounds[next(iter(rounds))]
 
-    def check(self, server: Server, node: Node, claimed: float) -> None:
+    def check(self, server: Server, node: LocalMember, claimed: float) -> None:
         """The node has just told a reader that its state is `claimed` seconds old, and that it knows its leader."""
         now, applied = self._world.scheduler.now, node.applier.index
         came, leader = now, node.engine.leader or server.name

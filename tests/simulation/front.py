@@ -20,12 +20,12 @@ from volstore.api.volumes.lists import VolumeLists
 from volstore.api.volumes.views import VolumeRenderer
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader
-from volstore.http.json.parameters import Query
+from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Reply
 from volstore.http.limits.limits import WaitersOfCallers
 from volstore.http.limits.turns import Turns
 from volstore.http.server.call import Call, Service
-from volstore.http.server.declaration import Absent, Question, Read
+from volstore.http.server.declaration import NotFound, Query, Read
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.registry import Contact, Registry
 from volstore.http.server.settings import HttpSettings
@@ -54,8 +54,8 @@ class Asked:
     had: bytes | None = None
 
     @cached_property
-    def parameters(self) -> Query:
-        return Query(self.query)
+    def parameters(self) -> Parameters:
+        return Parameters(self.query)
 
 
 @dataclass(slots=True, eq=False)
@@ -113,7 +113,7 @@ class Front:
 
     async def get(self, asked: Asked) -> tuple[Reply, Waiting]:
         """Answer as a client's connection has it; cancelled when the client hangs up. Raises ApiError."""
-        call = Call(self._service, Query(asked.query), asked.ids)
+        call = Call(self._service, Parameters(asked.query), asked.ids)
         task = asyncio.current_task()
         waiting = self._by_task[task] = Waiting(asked, call.query.index, task)
         self.waiting[waiting] = None
@@ -130,7 +130,7 @@ class Front:
         """The correct answer now, computed from the state; None for "not found"."""
         try:
             reply = _at_once(_question(asked, _service(self)).answer(self.state, _FRESH))
-        except Absent:
+        except NotFound:
             return None
         assert reply.json is not None
         return reply.json.raw
@@ -241,7 +241,7 @@ def _service(front: Front) -> Service:
     return Service(cast(Registry, front), SETTINGS, renderer, VolumeLists())
 
 
-def _question(asked: Asked, service: Service) -> Question:
+def _question(asked: Asked, service: Service) -> Query:
     question = asked.read.ask(Call(service, asked.parameters, asked.ids))
     assert not isinstance(question, Reply)
     return question

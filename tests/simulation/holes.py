@@ -16,9 +16,9 @@ import pytest
 from cluster.member import boot
 from cluster.member.applier import Applier
 from cluster.member.changes import Changes
-from cluster.member.context import Host
+from cluster.member.context import MemberContext
 from cluster.member.intake import Intake
-from cluster.member.member import Node
+from cluster.member.member import LocalMember
 from cluster.member.peers import Peers
 from cluster.member.persistence import Persistence
 from cluster.member.proposals import Pending, Proposals
@@ -191,10 +191,10 @@ def vote_at_once(patch: Patch) -> None:
 def survive_failed_step(patch: Patch) -> None:
     """16: an exception in a tick or in the handling of a message is logged, and the node goes on."""
 
-    def log(self: Node, error: Exception) -> None:
+    def log(self: LocalMember, error: Exception) -> None:
         self.log.error("step_failed", reason=str(error))
 
-    patch.setattr(Node, "_step_failed", log)
+    patch.setattr(LocalMember, "_step_failed", log)
 
 
 def believe_own_log(patch: Patch) -> None:
@@ -273,7 +273,9 @@ def number_proposals_again(patch: Patch) -> None:
     """24: each run of a member uses the same session, and so the numbers of the run before it."""
     make = Intake.__init__
 
-    def made(self: Intake, host: Host, state: ReplicatedState, applied: Callable[[], int], _session: bytes) -> None:
+    def made(
+        self: Intake, host: MemberContext, state: ReplicatedState, applied: Callable[[], int], _session: bytes
+    ) -> None:
         make(self, host, state, applied, host.options.name.encode())
 
     patch.setattr(Intake, "__init__", made)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from cluster.raft.membership import majority
 
 if TYPE_CHECKING:
-    from cluster.member.member import Node
+    from cluster.member.member import LocalMember
     from cluster.raft.membership import Configuration
     from cluster.raft.messages import Frame
     from cluster.storage.journal import Journal
@@ -29,7 +29,7 @@ class Majorities:
         """By server and disk (incarnation): the journal of the last run that has read it. It still shows the synced
         entries after its run has ended or its disk is lost."""
 
-    def reads(self, server: Server, node: Node) -> None:
+    def reads(self, server: Server, node: LocalMember) -> None:
         """This run of the node has read its disk."""
         self._journals.setdefault(server.name, {})[node.incarnation] = node.journal
 
@@ -37,7 +37,7 @@ class Majorities:
         if frame[0] == "vote" and frame[2] and not frame[3]:
             self._votes.setdefault((frame[1], peer), set()).add(server.name)
 
-    def check_election(self, server: Server, node: Node) -> None:
+    def check_election(self, server: Server, node: LocalMember) -> None:
         """A new leader has the votes of a majority. Its own counts only if it voted for itself."""
         term, voters = node.engine.term, node.engine.configuration.voters
         given = self._votes.get((term, server.name), set())
@@ -48,7 +48,7 @@ class Majorities:
                 "elected by a majority", f"{server.name} leads term {term} with {votes} of {len(voters)} votes"
             )
 
-    def check_commit(self, node: Node, index: int, term: int) -> None:
+    def check_commit(self, node: LocalMember, index: int, term: int) -> None:
         """An entry that a leader commits is on the disks of a majority, or was on those of them that are lost."""
         configuration = node.engine.configuration
         voters = configuration.voters

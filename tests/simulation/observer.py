@@ -17,7 +17,7 @@ from tests.simulation.majorities import Majorities
 from tests.simulation.slow import Copies
 
 if TYPE_CHECKING:
-    from cluster.member.member import Node
+    from cluster.member.member import LocalMember
     from cluster.raft.messages import Frame
     from tests.simulation.server import Server
     from tests.simulation.world import World
@@ -104,7 +104,7 @@ class Observer:
         setattr(node, "_take", taken)  # noqa: B010 (a method is replaced)
         setattr(node, "send", sent)  # noqa: B010 (as above)
 
-    def _watch_applying(self, server: Server, node: Node) -> None:
+    def _watch_applying(self, server: Server, node: LocalMember) -> None:
         state, machine = node.state, node.state.machine
         apply_entry, apply_command = state.apply, machine.apply
         applying: list[tuple[bytes, bytes]] = []
@@ -198,7 +198,7 @@ class Observer:
         self._check_log(server, node, seen)
         self._check_commits(server, node, seen)
 
-    def _check_log(self, server: Server, node: Node, seen: Seen) -> None:
+    def _check_log(self, server: Server, node: LocalMember, seen: Seen) -> None:
         """Log Matching (Raft §5.3), by induction: the same index and term mean the same data and predecessor."""
         journal = node.journal
         base, last = journal.base_index, journal.last_index
@@ -214,7 +214,7 @@ class Observer:
                 self._violated("log matching", f"entry {index} of term {entry.term} differs on {server.name}")
         seen.checked, seen.checked_term = last, journal.term_at(last) or 0
 
-    def _check_commits(self, server: Server, node: Node, seen: Seen) -> None:
+    def _check_commits(self, server: Server, node: LocalMember, seen: Seen) -> None:
         journal, engine = node.journal, node.engine
         commit = min(engine.commit_index, journal.last_index)
         if engine.commit_index > seen.committed:
@@ -238,13 +238,13 @@ class Observer:
                     )
             seen.committed = max(seen.committed, commit)
 
-    def _check_new_voters(self, server: Server, node: Node, before: tuple[str, ...]) -> None:
+    def _check_new_voters(self, server: Server, node: LocalMember, before: tuple[str, ...]) -> None:
         """A member that gets a vote must be running and have at least a part of the log."""
         for name in node.engine.configuration.voters:
             if name not in before and name != server.name and node.engine.match_index(name) == 0:
                 self._violated("learners first", f"{server.name} gives {name} a vote, which has confirmed nothing yet")
 
-    def _check_disk(self, server: Server, node: Node, peer: str, frame: Frame) -> None:
+    def _check_disk(self, server: Server, node: LocalMember, peer: str, frame: Frame) -> None:
         """A disk that was replaced doesn't speak in the name of the one that the configuration names. One that knows of
         a later configuration may be the one that took its place."""
         member, info = node.engine.configuration.member(peer), node.transport.peer_info(peer)
@@ -254,7 +254,7 @@ class Observer:
             return
         self._violated("a wiped disk is another", f"{server.name} listens to {peer}, whose disk was replaced")
 
-    def _check_word(self, server: Server, node: Node, peer: str, frame: Frame) -> None:
+    def _check_word(self, server: Server, node: LocalMember, peer: str, frame: Frame) -> None:
         """A node takes members' messages only from members of its latest or of the committed configuration."""
         pair = node.transport._pairs._pairs.get(peer)
         link = pair.incoming if pair is not None else None
@@ -268,13 +268,13 @@ class Observer:
         if strange or frame[0] not in HEARD | ANSWERS:
             self._violated("a stranger's word", f"{server.name} takes {frame[0]!r} from {peer}, which is no member")
 
-    def _check_outsiders(self, server: Server, node: Node) -> None:
+    def _check_outsiders(self, server: Server, node: LocalMember) -> None:
         """Beside a leader that is a member, nobody from outside is connected."""
         engine, outside = node.engine, node.peers.outside.admitted
         if outside and node.running and (engine.leads or engine.leader in node.peers.inside):
             self._violated("nobody from outside", f"{server.name}, led by {engine.leader}, lets in {sorted(outside)}")
 
-    def _check_progress(self, server: Server, node: Node, peer: str) -> None:
+    def _check_progress(self, server: Server, node: LocalMember, peer: str) -> None:
         progress = node.engine.progress.get(peer)
         if progress is None or server.loop is None:
             return
@@ -296,7 +296,7 @@ class Observer:
                 f"which last heard it at {heard:.4f}",
             )
 
-    def _check_window(self, server: Server, node: Node, peer: str) -> None:
+    def _check_window(self, server: Server, node: LocalMember, peer: str) -> None:
         progress = node.engine.progress.get(peer)
         if progress is not None and len(progress.unacknowledged) > WINDOW:
             self._violated("bounded", f"{server.name} has {len(progress.unacknowledged)} messages under way to {peer}")
@@ -329,7 +329,7 @@ class Observer:
         self._world.violated(invariant, text)
 
 
-def _matches(node: Node, frame: Frame) -> bool:
+def _matches(node: LocalMember, frame: Frame) -> bool:
     """Whether the log holds all that an append_entries shows."""
     previous, previous_term, entries = frame[3], frame[4], frame[6]
     term_at = node.journal.term_at
@@ -338,7 +338,7 @@ def _matches(node: Node, frame: Frame) -> bool:
     )
 
 
-def _standing(node: Node, peer: str) -> tuple[float, ...] | None:
+def _standing(node: LocalMember, peer: str) -> tuple[float, ...] | None:
     """A leader's view of a member."""
     progress = node.engine.progress.get(peer)
     if progress is None or not node.engine.leads:

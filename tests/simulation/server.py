@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from cluster.api import LogError, Member, NoLeader
 from cluster.log import ReplicatedLog
-from cluster.member.member import Node
+from cluster.member.member import LocalMember
 from tests.cluster.storage.memory_disk import MemoryDisk, PowerCut
 from tests.simulation.disk import SimulatedDisk, Speed
 from tests.simulation.duties import Duties, clock_of
@@ -60,7 +60,7 @@ class Server:
         """Whether its log has named members, so that its operator knows them."""
         self.loop: NodeLoop | None = None
         self.log: ReplicatedLog | None = None
-        self.node: Node | None = None
+        self.node: LocalMember | None = None
         self.machine: Any = None
         self.front: Front | None = None
         self.duties: Duties | None = None

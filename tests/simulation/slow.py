@@ -16,7 +16,7 @@ from cluster.storage.snapshots import SnapshotMeta
 from tests.simulation.server import Lost
 
 if TYPE_CHECKING:
-    from cluster.member.member import Node
+    from cluster.member.member import LocalMember
     from tests.simulation.faults import Fault
     from tests.simulation.server import Server
     from tests.simulation.world import World
@@ -152,7 +152,7 @@ class Laggards:
                             standing[key] = stand
             self._stands = standing
 
-    def _look(self, server: Server, node: Node, peer: str, before: _Stand | None) -> _Stand | None:
+    def _look(self, server: Server, node: LocalMember, peer: str, before: _Stand | None) -> _Stand | None:
         """Since when the follower stands where it stands; None where it needn't move, or something keeps it."""
         world, match = self._world, node.engine.match_index(peer)
         follower = world.servers.get(peer)
@@ -170,7 +170,7 @@ class Laggards:
             )
         return before
 
-    def _reaches(self, node: Node, server: Server, follower: Server) -> bool:
+    def _reaches(self, node: LocalMember, server: Server, follower: Server) -> bool:
         links = self._world.wire.link(server.name, follower.name), self._world.wire.link(follower.name, server.name)
         return (
             follower.name in node.engine.connected

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from cluster.member.member import Node
+from cluster.member.member import LocalMember
 from tests.simulation.majorities import Majorities
 from tests.simulation.server import Server
 from tests.simulation.workload import Workload
@@ -48,7 +48,7 @@ class Formed:
         return self.world.observer.majorities
 
 
-def _node(server: Server) -> Node:
+def _node(server: Server) -> LocalMember:
     assert server.node is not None
     return server.node
 

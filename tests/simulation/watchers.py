@@ -16,7 +16,7 @@ from volstore.api.nodes import endpoints as nodes
 from volstore.api.nodes import plugins
 from volstore.api.volumes import endpoints as volumes
 from volstore.core.store.errors import ApiError
-from volstore.http.json.parameters import WAIT_JITTER, Query
+from volstore.http.json.parameters import WAIT_JITTER, Parameters
 from volstore.http.json.replies import Reply
 from volstore.http.server.declaration import Read
 from volstore.http.watch.waiters import BUCKETS_PER_SECOND
@@ -132,7 +132,7 @@ class Watchers:
         if index < front.answered:
             self._violated("answers go on", server, waiting, f"index {index} after {front.answered}")
         front.answered = max(front.answered, index)
-        query = Query(asked.query)
+        query = Parameters(asked.query)
         claimed, known = (
             int(reply.headers["X-Nomad-LastContact"]) / 1000,
             reply.headers["X-Nomad-KnownLeader"] == "true",
@@ -149,7 +149,7 @@ class Watchers:
 
     def _judge_time(self, server: Server, front: Front, waiting: Waiting, took: float) -> None:
         """An early answer must have a change, and no wait may exceed its limit."""
-        query, changed = Query(waiting.asked.query), waiting.moved_at is not None
+        query, changed = Parameters(waiting.asked.query), waiting.moved_at is not None
         if not query.index:
             return
         self.woken += changed

@@ -39,7 +39,7 @@ from volstore.http.auth.authorize import authorize
 from volstore.http.auth.rights import management
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Operation
+from volstore.http.server.declaration import Admin
 from volstore.http.server.registry import Registry
 
 LARGEST_BACKUP = 1 << 30
@@ -90,7 +90,7 @@ class PreviewView(View):
     removed: list[RemovedView]
 
 
-def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, Operation, Operation, Operation]:
+def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admin, Admin, Admin]:
     """The endpoints to save, to restore, to ask for the earliest moment, and to preview a restore. `keys` encrypt saved
     backups, if there are any, and decrypt restored ones."""
     restoring = asyncio.Lock()
@@ -158,7 +158,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             return Reply(json=Json(encode(await asyncio.to_thread(_previewed, present, data, command))))
 
     endpoints = (
-        Operation(
+        Admin(
             name="saveSnapshot",
             need=_may_save,
             reveals=True,
@@ -167,7 +167,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             statuses=(410, 503),
             reply=save,
         ),
-        Operation(
+        Admin(
             name="restoreSnapshot",
             need=management,
             summary="Replace the state by a backup",
@@ -176,7 +176,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             statuses=(409, 503),
             reply=restore,
         ),
-        Operation(
+        Admin(
             name="readSnapshotReach",
             need=_may_save,
             summary="The earliest moment of which this node can save a backup",
@@ -184,7 +184,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Operation, 
             statuses=(503,),
             reply=reach,
         ),
-        Operation(
+        Admin(
             name="previewRestore",
             need=management,
             summary="What a restore of this backup would remove",

@@ -29,7 +29,7 @@ from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.limits.slices import next_slice
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Absent, Question, Read
+from volstore.http.server.declaration import NotFound, Query, Read
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import Topic, VolumeTopic
 
@@ -174,7 +174,7 @@ class ReadHistory(Struct, frozen=True):
         key = self.namespace, self.id
         changes = changes_of(state, *key)
         if not changes and state.volume(*key) is None:
-            raise Absent("volume not found")
+            raise NotFound("volume not found")
         entries = [VolumeChange(key, change) for change in changes if self.since.before(change)]
         return await answer(entries, self.want, _ORDER, _view, VOLUME)
 
@@ -275,7 +275,7 @@ class ReadPast(Struct, frozen=True):
         except Forgotten as error:
             raise ApiError(410, f"the volume isn't known as of then: {error}") from None
         if row is None:
-            raise Absent("volume not found: it wasn't there then")
+            raise NotFound("volume not found: it wasn't there then")
         return Reply(json=Json(encode(volume_view(state, row, None, nobody))))
 
 
@@ -287,11 +287,11 @@ def _since(call: Call) -> Moment:
     return moment(call.query.text("since") or "0", "since")
 
 
-def _read(call: Call) -> Question:
+def _read(call: Call) -> Query:
     return ReadHistory(call.query.namespace, call.path_id("missing volume ID"), _since(call), _asked(call))
 
 
-def _list(call: Call) -> Question:
+def _list(call: Call) -> Query:
     return ListHistory(call.query.namespace, _since(call), _asked(call), call.caller)
 
 

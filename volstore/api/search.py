@@ -26,7 +26,7 @@ from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Object, Text, printable
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import AtOnce, Question, Read
+from volstore.http.server.declaration import AtOnce, Query, Read
 from volstore.http.server.registry import Contact
 
 # Search by prefix: finds IDs of all kinds of objects.
@@ -168,7 +168,7 @@ class Search(AtOnce):
         )
 
 
-def _ask(call: Call) -> Question:
+def _ask(call: Call) -> Query:
     request = read_json(call.body, BODY)
     namespace = call.query.namespace
     return Search(
@@ -381,7 +381,7 @@ class FuzzySearch(AtOnce):
         return found
 
 
-def _ask_fuzzy(call: Call) -> Question:
+def _ask_fuzzy(call: Call) -> Query:
     request = read_json(call.body, FUZZY_BODY)
     if len(request.text) < LEAST:
         raise ApiError(400, f"fuzzy search query must be at least {LEAST} characters, got {len(request.text)}")

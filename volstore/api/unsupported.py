@@ -14,7 +14,7 @@ from volstore.http.auth.rights import nothing
 from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Question, Read
+from volstore.http.server.declaration import Query, Read
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import Topic, WorkTopic
 
@@ -35,7 +35,7 @@ class _NeverAny(Struct, frozen=True):
         return Reply(json=Json(b"[]"))
 
 
-def _ask(call: Call) -> Question:
+def _ask(call: Call) -> Query:
     wanted(call.query, Record({}, "structs.Job"))  # a malformed filter or page is an error here, too
     return _NeverAny()
 

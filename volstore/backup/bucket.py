@@ -16,7 +16,7 @@ from hashlib import md5
 from importlib.util import find_spec
 from typing import Any
 
-from volstore.backup.destinations import S3, SUFFIX, Kept, PlaceError, newest_first
+from volstore.backup.destinations import S3, SUFFIX, DestinationError, Kept, newest_first
 
 CONNECT_SECONDS = 10
 SILENT_SECONDS = 60
@@ -43,12 +43,12 @@ def _check(answer: dict[str, Any], field: str) -> None:
 
 
 class Bucket:
-    """A `volstore.backup.destinations.Place`."""
+    """A `volstore.backup.destinations.Destination`."""
 
     def __init__(self, bucket: str, folder: str) -> None:
         """Raises PlaceError if the library isn't installed. It is loaded when the storage is first asked."""
         if find_spec("botocore") is None:
-            raise PlaceError(f"{S3} needs the library botocore: pip install 'volstore[s3]'")
+            raise DestinationError(f"{S3} needs the library botocore: pip install 'volstore[s3]'")
         self._bucket = bucket
         self._folder = f"{folder}/" if folder else ""
 
@@ -134,4 +134,4 @@ class Bucket:
                 why = "the request can't be sent: is there a line break in a key (AWS_*)?"
         else:
             return
-        raise PlaceError(f"{self.address(name)}: {why}")
+        raise DestinationError(f"{self.address(name)}: {why}")

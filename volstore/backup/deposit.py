@@ -16,7 +16,7 @@ import json
 import sys
 import time
 
-from volstore.backup.destinations import Place, PlaceError, place
+from volstore.backup.destinations import Destination, DestinationError, place
 from volstore.backup.pruning import Owner, prune, survey
 
 
@@ -40,19 +40,19 @@ def main() -> int:
             return 0
         content = sys.stdin.buffer.read()
         if len(content) != asked.size:  # the agent was killed
-            raise PlaceError(f"{len(content)} bytes of a backup of {asked.size} came: nothing is written")
+            raise DestinationError(f"{len(content)} bytes of a backup of {asked.size} came: nothing is written")
         where.write(asked.name, content)
-    except PlaceError as error:
+    except DestinationError as error:
         sys.stderr.write(str(error))
         return 1
     try:
         _look_after(where, owner, asked.keep, asked.name)
-    except PlaceError as error:
+    except DestinationError as error:
         _say(stay=str(error))
     return 0
 
 
-def _look_after(where: Place, owner: Owner, keep: float = 0.0, written: str = "") -> None:
+def _look_after(where: Destination, owner: Owner, keep: float = 0.0, written: str = "") -> None:
     found = survey(where, time.time(), owner)
     _say(newest=found.own[0].date if found.own else 0.0, problems=found.problems())
     for gone in prune(where, found, keep, written) if keep else ():

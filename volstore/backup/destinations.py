@@ -25,7 +25,7 @@ CLOCKS = 900.0
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,62}", re.ASCII)
 
 
-class PlaceError(Exception):
+class DestinationError(Exception):
     """A place can't be reached, or refuses; the text says which one, and why."""
 
 
@@ -53,7 +53,7 @@ class Kept:
         return [self.written]
 
 
-class Place(Protocol):
+class Destination(Protocol):
     """All methods block, and raise PlaceError."""
 
     def address(self, name: str) -> str:
@@ -82,14 +82,14 @@ class Folder:
         try:
             replace_private(self._path / name, content)
         except OSError as error:
-            raise PlaceError(f"Error writing {self.address(name)}: {error.strerror}") from None
+            raise DestinationError(f"Error writing {self.address(name)}: {error.strerror}") from None
 
     def read(self, name: str, most: int | None = None) -> bytes:
         try:
             with (self._path / name).open("rb") as file:
                 return file.read(most)
         except OSError as error:
-            raise PlaceError(f"Error reading {self.address(name)}: {error.strerror}") from None
+            raise DestinationError(f"Error reading {self.address(name)}: {error.strerror}") from None
 
     def kept(self) -> list[Kept]:
         found = []
@@ -100,28 +100,28 @@ class Folder:
             if not found:
                 next(self._path.iterdir(), None)  # glob finds nothing in a folder that isn't there
         except OSError as error:
-            raise PlaceError(f"Error reading {self._path}: {error.strerror}") from None
+            raise DestinationError(f"Error reading {self._path}: {error.strerror}") from None
         return newest_first(found)
 
     def remove(self, name: str) -> None:
         try:
             (self._path / name).unlink(missing_ok=True)
         except OSError as error:
-            raise PlaceError(f"Error removing {self.address(name)}: {error.strerror}") from None
+            raise DestinationError(f"Error removing {self.address(name)}: {error.strerror}") from None
 
 
 def newest_first(found: Sequence[Kept]) -> list[Kept]:
     return sorted(found, key=lambda one: (one.date, one.name), reverse=True)
 
 
-def located(address: str) -> tuple[Place, str]:
+def located(address: str) -> tuple[Destination, str]:
     """The place that an address names, and the backup's name in it, "" if it names a place only. Raises PlaceError."""
     if not address.startswith(S3):
         path = Path(address)
         return (Folder(path), "") if path.is_dir() else (Folder(path.parent), path.name)
     bucket, _, rest = address.removeprefix(S3).partition("/")
     if not _BUCKET.fullmatch(bucket):
-        raise PlaceError(f"{address} names no bucket; write one like s3://backups/volstore")
+        raise DestinationError(f"{address} names no bucket; write one like s3://backups/volstore")
     folder, _, name = rest.rpartition("/")
     if not name.endswith(SUFFIX):
         folder, name = rest.strip("/"), ""
@@ -130,11 +130,11 @@ def located(address: str) -> tuple[Place, str]:
     return Bucket(bucket, folder), name
 
 
-def place(address: str) -> Place:
+def place(address: str) -> Destination:
     """Raises PlaceError if the address is that of one backup."""
     found, name = located(address)
     if name:
-        raise PlaceError(f"{address} is no folder")
+        raise DestinationError(f"{address} is no folder")
     return found
 
 
@@ -142,7 +142,7 @@ def new_name(now: datetime) -> str:
     return f"volstore-{now:%Y%m%d}-{int(now.timestamp())}{SUFFIX}"
 
 
-def ours(where: Place) -> list[Kept]:
+def ours(where: Destination) -> list[Kept]:
     """The backups there with a name that volstore gave, the newest first. Other files may be another program's, so they
     are neither removed nor counted. Raises PlaceError."""
     return [one for one in where.kept() if _OURS.fullmatch(one.name)]

@@ -13,7 +13,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from volstore.backup.archive import HEAD_BYTES, BackupMeta, BadBackup, peek
-from volstore.backup.destinations import Kept, Place, PlaceError, ours
+from volstore.backup.destinations import Destination, DestinationError, Kept, ours
 
 NEWEST_KEPT = 3
 """So many of a cluster's backups stay, however old they are."""
@@ -54,7 +54,7 @@ class Survey:
         return found
 
 
-def survey(where: Place, now: float, owner: Owner | None = None) -> Survey:
+def survey(where: Destination, now: float, owner: Owner | None = None) -> Survey:
     """Sort the backups there. Without an `owner`, the cluster of the newest one is. Raises PlaceError."""
     found = Survey()
     read: list[tuple[Kept, BackupMeta]] = []
@@ -66,7 +66,7 @@ def survey(where: Place, now: float, owner: Owner | None = None) -> Survey:
             read.append((one, peek(where.read(one.name, HEAD_BYTES))))
         except BadBackup as error:
             found.unreadable.append(f"{one.address}: {error}")
-        except PlaceError as error:
+        except DestinationError as error:
             found.unreadable.append(str(error))
     if not read:
         return found
@@ -100,7 +100,7 @@ def _made(meta: BackupMeta) -> float:
     return -1.0
 
 
-def prune(where: Place, found: Survey, seconds: float, written: str = "") -> Iterator[Kept]:
+def prune(where: Destination, found: Survey, seconds: float, written: str = "") -> Iterator[Kept]:
     """Remove the own backups that are more than `seconds` older than the newest one, and yield each when it is gone.
 
     The newest few stay, and the one named `written`; without a name, the one that came last. Raises PlaceError.

@@ -16,7 +16,7 @@ from urllib.parse import urlencode
 import click
 
 from volstore.backup.archive import LAYOUT, LAYOUT_HEADER, BackupMeta, BadBackup, digest_header, unpack
-from volstore.backup.destinations import Kept, PlaceError, located, new_name, place
+from volstore.backup.destinations import DestinationError, Kept, located, new_name, place
 from volstore.backup.pruning import prune, survey
 from volstore.cli.common.arguments import Duration, Group, SingleDash, connected, output_options, polled, reading
 from volstore.cli.common.moment import MOMENT, read_moment
@@ -296,7 +296,7 @@ def placing() -> Iterator[None]:
     """Turns an error of a backup's place into the command's failure."""
     try:
         yield
-    except PlaceError as error:
+    except DestinationError as error:
         raise Failed(str(error)) from None
 
 

@@ -8,7 +8,7 @@ from hashlib import blake2b
 
 from volstore.core.acl.tables import Access
 from volstore.core.attachments.tables import Attachments
-from volstore.core.backups.upload import Staging
+from volstore.core.backups.upload import Upload
 from volstore.core.claims.allocations import Allocations
 from volstore.core.claims.counts import Job
 from volstore.core.events import (
@@ -43,7 +43,7 @@ from volstore.core.store import snapshot, tombstones
 from volstore.core.store.idempotency import Outcomes
 from volstore.core.store.logtime import MAX_STEP, Timers
 from volstore.core.store.tables import Framed, Table, grown
-from volstore.core.store.tombstones import Departures
+from volstore.core.store.tombstones import Tombstones
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.tables import ChangedRows, Volumes
 
@@ -67,9 +67,9 @@ class StateReads:
         self.level = 1
         """The highest level of all commands so far, refused ones included. A reader of this state needs this level."""
         self.timers = Timers()
-        self.departures = Departures()
+        self.departures = Tombstones()
         self.outcomes = Outcomes()
-        self.staging = Staging()
+        self.staging = Upload()
         self.restored_at = 0
         """The index of the last restore. It wakes every blocking query from before."""
         self._namespaces: Table[str, Namespace] = Table(

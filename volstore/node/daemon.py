@@ -24,13 +24,13 @@ from volstore.node.frontends.mounting import Mounting
 from volstore.node.host import state_dir
 from volstore.node.host.device_links import DeviceLinks
 from volstore.node.host.host import Host, Refused, read_boot_id
-from volstore.node.host.state_dir import Place, WrongPlace, machine
+from volstore.node.host.state_dir import StateDirOwner, WrongStateDir, machine
 from volstore.node.identity import IdentityError, load_identity
 from volstore.node.plugins.host_volumes import HostVolumePlugins, HostVolumes
 from volstore.node.plugins.plugins import Discovery, Plugins
 from volstore.node.reconcile.paths import Paths, VolumeKey
-from volstore.node.reconcile.reconciler import Agent
-from volstore.node.reconcile.record_store import Journal, JournalError
+from volstore.node.reconcile.reconciler import Reconciler
+from volstore.node.reconcile.record_store import RecordStore, RecordStoreError
 from volstore.node.reconcile.reporting import PUBLISHED
 from volstore.node.reconcile.steps import STAGING
 from volstore.node.registration import Registration, attributes
@@ -56,12 +56,14 @@ async def run(settings: NodeSettings) -> None:
         host = Host(Paths(settings.base_dir))
         locks = [_lock(Path(settings.base_dir), "base_dir")]
         make_room(settings.socket)  # before this registers as another node
-        state_dir.check(settings.state_dir, Place(machine=machine(), base_dir=settings.base_dir), mountinfo.read())
+        state_dir.check(
+            settings.state_dir, StateDirOwner(machine=machine(), base_dir=settings.base_dir), mountinfo.read()
+        )
         identity = load_identity(settings.state_dir)
         locks.append(_lock(settings.state_dir, "state_dir"))
-        journal = Journal(settings.state_dir / "volumes")
+        journal = RecordStore(settings.state_dir / "volumes")
         registry = Registry(settings.servers, identity, tls=_tls(settings), token_file=settings.token_file)
-    except (UnfitLibrary, WrongPlace, IdentityError, JournalError, ValueError, OSError) as error:
+    except (UnfitLibrary, WrongStateDir, IdentityError, RecordStoreError, ValueError, OSError) as error:
         raise CannotRun(str(error)) from None
     registration: Registration | None = None
 
@@ -94,7 +96,7 @@ async def run(settings: NodeSettings) -> None:
     facts = attributes()
     await host_volumes.fingerprint()
     links = DeviceLinks(settings.device_dir, host.paths)
-    agent = Agent(host, journal, plugins, host_volumes, registry, boot_id=read_boot_id(), on_report=links.follow)
+    agent = Reconciler(host, journal, plugins, host_volumes, registry, boot_id=read_boot_id(), on_report=links.follow)
     registration = Registration(registry, agent.plugins.all, about)
     mounting = Mounting(agent, registry, lambda: registration.problem, settings.name)
     control = Control(
@@ -136,7 +138,7 @@ async def run(settings: NodeSettings) -> None:
         _raise(task.exception())
 
 
-def _missing(agent: Agent) -> list[str]:
+def _missing(agent: Reconciler) -> list[str]:
     """Says which of the volumes that are claimed here can't be used yet."""
     if agent.work is None or agent.seen is None:
         return ["no server has said yet what is claimed here"]
@@ -185,7 +187,7 @@ def _lock(directory: Path, setting: str) -> int:
 def _raise(error: BaseException | None) -> None:
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
-    if isinstance(error, JournalError | Refused | OSError):
+    if isinstance(error, RecordStoreError | Refused | OSError):
         raise CannotRun(str(error)) from None
     if error is not None:
         raise error

@@ -30,7 +30,7 @@ from volstore.server.config.options import VERSION
 from volstore.server.config.tls import TlsError, members_client, tls_of
 from volstore.server.dev_node import DevNode, try_mounting
 from volstore.server.sample import try_next
-from volstore.server.server import Agent
+from volstore.server.server import RunningServer
 
 Reload = Callable[[], AgentConfig]
 """Reads the configuration again from its sources. Raises ConfigError."""
@@ -105,7 +105,7 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
             await members.close()
         if cluster_id is None:
             return 0
-        agent = Agent(config, cluster_id, tls)
+        agent = RunningServer(config, cluster_id, tls)
         loop.set_exception_handler(lambda loop, context: _report(context, agent.log.fail))
         address = await agent.start()
         agent.log.failed.add_done_callback(lambda _failed: _end_soon(stopping))
@@ -177,7 +177,7 @@ def _greet(text: str) -> None:
         _log.warning("welcome_not_printed", reason=str(error))
 
 
-def _reload(agent: Agent, reload: Reload) -> None:
+def _reload(agent: RunningServer, reload: Reload) -> None:
     """Apply the configuration, certificates and keys again. If one can't be used, nothing changes."""
     try:
         config = reload()

@@ -71,7 +71,7 @@ _ADOPTING_EVERY, _ADOPTING_DEADLINE = 0.05, 10.0
 _log = structlog.get_logger("volstore.agent")
 
 
-class Agent:
+class RunningServer:
     """One node; a `volstore.http.server.registry.Registry`."""
 
     def __init__(self, config: AgentConfig, cluster_id: str, tls: Tls | None) -> None:

@@ -37,7 +37,7 @@ from volstore.core.acl.commands import (
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import MethodConfig
 from volstore.http.auth.rights import management, nothing
-from volstore.http.server.declaration import Local, Operation, Read, Write
+from volstore.http.server.declaration import Admin, Local, Read, Write
 from volstore.http.server.openapi import document_route, statuses
 from volstore.http.server.router import API
 
@@ -102,7 +102,7 @@ def test_every_endpoint_declares_its_rights() -> None:
     }
 
 
-@pytest.mark.parametrize(("kind", "member"), [(Read, "ask"), (Local, "reply"), (Operation, "reply")])
+@pytest.mark.parametrize(("kind", "member"), [(Read, "ask"), (Local, "reply"), (Admin, "reply")])
 def test_an_endpoint_without_a_need_cannot_be_declared(kind: Any, member: str) -> None:
     with pytest.raises(TypeError, match="'need'"):
         kind(name="x", summary="x", **{member: None})

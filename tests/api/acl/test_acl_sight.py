@@ -21,7 +21,7 @@ from tests.http.guarded import (
     served,
     with_token,
 )
-from volstore.http.server.declaration import Endpoint, Operation, Write
+from volstore.http.server.declaration import Admin, Endpoint, Write
 from volstore.http.server.router import API
 
 
@@ -153,7 +153,7 @@ WRITES = [
     (method, route.path.replace("csi/{id}", "csi/of-default").replace("node/{id}", "node/n1").replace("{id}", "x"), one)
     for route in API
     for method, one in route.endpoints.items()
-    if isinstance(one, Write | Operation) and one.name not in PROVEN_OTHERWISE
+    if isinstance(one, Write | Admin) and one.name not in PROVEN_OTHERWISE
 ]
 
 

@@ -25,7 +25,7 @@ from volstore.core.attachments.commands import NoteRecovery, PutManagedNode
 from volstore.core.commands import Command, SetNodeStatus
 from volstore.core.store import tombstones
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.http.json.parameters import Query
+from volstore.http.json.parameters import Parameters
 from volstore.http.limits.limits import WaitersOfCallers
 from volstore.http.server.call import Call, Service
 from volstore.http.server.pipeline import Pipeline
@@ -56,7 +56,7 @@ async def _follow(steps: list[Command | Restore], every: int) -> None:
     pipeline = Pipeline(lambda: 0.0, WaitersOfCallers(0))
 
     async def ask(query: str) -> tuple[int, Any]:
-        reply = await pipeline.run(LIST, Call(service, Query(query)), None)
+        reply = await pipeline.run(LIST, Call(service, Parameters(query)), None)
         assert reply.json is not None
         return int(reply.headers["X-Nomad-Index"]), json.loads(reply.json.raw)
 

@@ -9,7 +9,7 @@ from structlog.testing import capture_logs
 
 from cluster.api import Role
 from cluster.member import persistence
-from cluster.member.member import Node
+from cluster.member.member import LocalMember
 from cluster.raft.messages import Frame
 from tests.cluster.member.group import Members, running
 from tests.process.agents import until
@@ -19,7 +19,7 @@ class Follower:
     """One real member of three that hears of its leader from the test alone."""
 
     def __init__(self, members: Members) -> None:
-        self.node: Node = members["a"]._node
+        self.node: LocalMember = members["a"]._node
         self.disk = members.disks["a"]
         self.acknowledged: list[tuple[Frame, int]] = []
         """Its acknowledgements to the leader, each with the last entry on its disk at that time."""

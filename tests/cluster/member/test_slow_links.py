@@ -13,7 +13,7 @@ import pytest
 
 from cluster.api import Applied, ReadMode
 from cluster.log import ReplicatedLog
-from cluster.member.member import Node
+from cluster.member.member import LocalMember
 from cluster.member.snapshot_transfer import Sending
 from cluster.net.frames import Frame
 from cluster.raft.engine import BATCH, Timing
@@ -70,7 +70,7 @@ def written(log: ReplicatedLog) -> Counter[bytes]:
 class Held:
     """Holds back a node's messages of some kinds until `let_go`."""
 
-    def __init__(self, node: Node, monkeypatch: pytest.MonkeyPatch, *kinds: str) -> None:
+    def __init__(self, node: LocalMember, monkeypatch: pytest.MonkeyPatch, *kinds: str) -> None:
         self.frames: list[tuple[str, Frame]] = []
         self.holding = True
         self._send = send = node.send

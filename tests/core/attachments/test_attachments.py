@@ -31,7 +31,7 @@ from volstore.core.attachments.rows import (
     DETACHING,
     LEAVING,
     Attachment,
-    ControllerCall,
+    Operation,
 )
 from volstore.core.attachments.unanswered_attach import LATE
 from volstore.core.commands import (
@@ -90,7 +90,7 @@ def the(machine: Machine, node_id: str = "n1") -> Attachment:
     return found
 
 
-def call(machine: Machine) -> ControllerCall:
+def call(machine: Machine) -> Operation:
     (found,) = machine.state.attachments.calls
     return found
 

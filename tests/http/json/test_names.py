@@ -14,7 +14,7 @@ from volstore.api.nodes.body import REPORT
 from volstore.api.volumes.body import REGISTER, read_volumes
 from volstore.core.model import MountOptions
 from volstore.http.json.reader import InvalidBody, read_batch, read_json
-from volstore.http.json.schema import Kind
+from volstore.http.json.schema import Schema
 
 BODIES_WITH_RIGHTS: dict[str, Any] = {
     **BODIES,
@@ -35,7 +35,7 @@ def body(value: Any) -> bytes:
 
 @pytest.mark.parametrize("name", sorted(WITH_BODIES))
 def test_every_body_refuses_a_field_that_nobody_reads_and_takes_one_that_says_nothing(name: str) -> None:
-    kind: Kind[Any] = WITH_BODIES[name]
+    kind: Schema[Any] = WITH_BODIES[name]
     good = BODIES_WITH_RIGHTS.get(name) or {}
     read_json(body(good), kind)
     if name in OURS:
@@ -68,7 +68,7 @@ def test_every_body_refuses_a_field_that_nobody_reads_and_takes_one_that_says_no
         (REQUEST, {"AllocationID": "a", "Mode": "read", "Access": "x"}, "Access"),
     ],
 )
-def test_the_field_is_named_with_its_place(kind: Kind[Any], value: Any, place: str) -> None:
+def test_the_field_is_named_with_its_place(kind: Schema[Any], value: Any, place: str) -> None:
     with pytest.raises(InvalidBody) as refused:
         read_json(body(value), kind)
     assert refused.value.text.startswith(f"validation: {place}: unknown field, expected one of: ")

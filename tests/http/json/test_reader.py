@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from volstore.http.json import reader as json_input
 from volstore.http.json.reader import InvalidBody, read_json
-from volstore.http.json.schema import Misshapen
+from volstore.http.json.schema import SchemaError
 
 
 class Anything:
@@ -48,7 +48,7 @@ def outcome(body: bytes, quickly: bool) -> tuple[str, object]:
         read = read_json(body, Anything()) if quickly else json_input._read_strictly(body, Anything())
     except InvalidBody as error:
         return "refused", error.text
-    except Misshapen as error:
+    except SchemaError as error:
         return "refused", json_input._invalid_body(error).text
     return "read", repr(read)
 

@@ -13,7 +13,7 @@ from tests.http.conftest import Api, serve, stub, volume
 from volstore.core.host_volumes.commands import PutHostVolume
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.http.server import openapi
-from volstore.http.server.declaration import Endpoint, Local, Operation, Read, Write
+from volstore.http.server.declaration import Admin, Endpoint, Local, Read, Write
 from volstore.http.server.openapi import document, statuses
 from volstore.http.server.router import API, ENDLESS, Route
 
@@ -290,7 +290,7 @@ async def test_the_document_is_made_once_and_only_when_somebody_asks(monkeypatch
 
 
 def test_every_endpoint_is_of_a_kind_that_has_a_pipeline() -> None:
-    assert all(isinstance(endpoint, Read | Write | Local | Operation) for _, _, endpoint in ALL_OPERATIONS)
+    assert all(isinstance(endpoint, Read | Write | Local | Admin) for _, _, endpoint in ALL_OPERATIONS)
 
 
 async def test_the_document_is_indented_once_for_all_who_ask(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

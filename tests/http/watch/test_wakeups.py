@@ -29,7 +29,7 @@ from volstore.core.commands import (
     SetNodeStatus,
 )
 from volstore.core.model import Allocation, Fingerprint, Node, Volume
-from volstore.http.json.parameters import Query
+from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Reply
 from volstore.http.limits.limits import WaitersOfCallers
 from volstore.http.server.call import Call, Service
@@ -139,7 +139,7 @@ async def _play(steps: list[Command | Restore]) -> None:
 
     async def ask(question: tuple[Endpoint, str, tuple[str, ...]], index: int) -> Reply:
         endpoint, query, ids = question
-        return await pipeline.run(endpoint, Call(service, Query(f"{query}&index={index}&wait=10m"), ids), None)
+        return await pipeline.run(endpoint, Call(service, Parameters(f"{query}&index={index}&wait=10m"), ids), None)
 
     for command in BEGINNING:
         registry.apply(command)

@@ -20,7 +20,7 @@ from volstore.linux import syscalls
 from volstore.linux.mountinfo import MountTable
 from volstore.node.host import disks
 from volstore.node.reconcile.paths import VolumeKey
-from volstore.node.reconcile.record_store import Journal
+from volstore.node.reconcile.record_store import RecordStore
 
 pytestmark = needs_root
 
@@ -196,7 +196,7 @@ def test_a_block_volume_stays_while_a_file_system_on_it_lives(world: World) -> N
 async def test_another_disk_with_the_same_number_holds_nothing(world: World) -> None:
     name = disk(world)
     mount(world, name)
-    record = Journal(world.agent_settings.state).load()[VolumeKey(PLUGIN, name)]
+    record = RecordStore(world.agent_settings.state).load()[VolumeKey(PLUGIN, name)]
     (present,) = record.disks
     assert "still has" in await disks.why_held(MountTable([]), world.paths, record, present)
     assert await disks.why_held(MountTable([]), world.paths, record, replace(present, life="0")) == ""

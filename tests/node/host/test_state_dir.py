@@ -10,20 +10,20 @@ import pytest
 
 from volstore.linux.mountinfo import MountTable
 from volstore.node.daemon import _lock
-from volstore.node.host.state_dir import Place, WrongPlace, check
+from volstore.node.host.state_dir import StateDirOwner, WrongStateDir, check
 from volstore.node.identity import load_identity
 
 NOTHING = MountTable([])
-HERE = Place(machine="one", base_dir="/srv/csi")
+HERE = StateDirOwner(machine="one", base_dir="/srv/csi")
 
 
 def test_a_directory_stays_with_its_machine(tmp_path: Path) -> None:
     check(tmp_path, HERE, NOTHING)
     load_identity(tmp_path)
     check(tmp_path, HERE, NOTHING)
-    with pytest.raises(WrongPlace, match="another machine"):
-        check(tmp_path, Place(machine="two", base_dir="/srv/csi"), NOTHING)
-    check(tmp_path, Place(machine="", base_dir="/srv/csi"), NOTHING)
+    with pytest.raises(WrongStateDir, match="another machine"):
+        check(tmp_path, StateDirOwner(machine="two", base_dir="/srv/csi"), NOTHING)
+    check(tmp_path, StateDirOwner(machine="", base_dir="/srv/csi"), NOTHING)
 
 
 def test_the_base_changes_only_while_nothing_is_mounted(tmp_path: Path) -> None:
@@ -32,17 +32,17 @@ def test_the_base_changes_only_while_nothing_is_mounted(tmp_path: Path) -> None:
     (tmp_path / "volumes").mkdir()
     record = tmp_path / "volumes" / "12.json"
     record.touch()
-    with pytest.raises(WrongPlace, match="below /srv/csi"):
-        check(tmp_path, Place(machine="one", base_dir="/srv/other"), NOTHING)
+    with pytest.raises(WrongStateDir, match="below /srv/csi"):
+        check(tmp_path, StateDirOwner(machine="one", base_dir="/srv/other"), NOTHING)
     record.unlink()
-    check(tmp_path, Place(machine="one", base_dir="/srv/other"), NOTHING)
+    check(tmp_path, StateDirOwner(machine="one", base_dir="/srv/other"), NOTHING)
 
 
 def test_a_file_that_cannot_be_read_is_no_leave(tmp_path: Path) -> None:
     check(tmp_path, HERE, NOTHING)
     load_identity(tmp_path)
     (tmp_path / "place.json").write_text("{")
-    with pytest.raises(WrongPlace, match="can't be read"):
+    with pytest.raises(WrongStateDir, match="can't be read"):
         check(tmp_path, HERE, NOTHING)
 
 

@@ -336,7 +336,7 @@ class HostSide:
 
 
 class Memory:
-    """As `volstore.node.reconcile.record_store.Journal`; it outlives the agent."""
+    """As `volstore.node.reconcile.record_store.RecordStore`; it outlives the agent."""
 
     def __init__(self, computer: Computer) -> None:
         self._files = computer.journal

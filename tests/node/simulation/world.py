@@ -227,7 +227,7 @@ class World:
         link = self.links[computer.name]
 
         async def run() -> None:
-            agent = reconciler.Agent(
+            agent = reconciler.Reconciler(
                 HostSide(computer),  # type: ignore[arg-type]  # these play the parts of real ones
                 Memory(computer),  # type: ignore[arg-type]
                 lambda on_change: Drivers(computer, on_change),  # type: ignore[arg-type, return-value]

@@ -31,15 +31,15 @@ from volstore.http.auth.rights import management, must_be_on, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json
-from volstore.http.json.schema import Boolean, Kind, ListOf, MapOf, Object, Text
+from volstore.http.json.schema import Boolean, ListOf, MapOf, Object, Schema, Text
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Question, Read, Write
+from volstore.http.server.declaration import Query, Read, Write
 
 _ORDER = Order(attrgetter("name"))
 _MISSING = "Missing Auth Method Name"
 _PEM, _TEXTS = Text(longest=64 * 1024), ListOf(LINE, most=256)
 
-FIELDS: dict[str, tuple[str, Kind[Any]]] = {
+FIELDS: dict[str, tuple[str, Schema[Any]]] = {
     "AllowedRedirectURIs": ("redirect_uris", _TEXTS),
     "BoundAudiences": ("audiences", _TEXTS),
     "BoundIssuer": ("issuers", _TEXTS),
@@ -167,12 +167,12 @@ _METHODS = Rows(
 )
 
 
-def _list(call: Call) -> Question:
+def _list(call: Call) -> Query:
     must_be_on(call)
     return ListRows(_METHODS, _ORDER, method_item, SHAPE, wanted(call.query, SHAPE))
 
 
-def _read(call: Call) -> Question:
+def _read(call: Call) -> Query:
     must_be_on(call)
     return ReadRow(_METHODS, call.path_id(_MISSING), method_view)
 

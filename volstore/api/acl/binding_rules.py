@@ -28,7 +28,7 @@ from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json
 from volstore.http.json.schema import Object, Text
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Question, Read, Write
+from volstore.http.server.declaration import Query, Read, Write
 
 _ORDER = Order(attrgetter("id"))
 _MISSING = "Missing Binding Rule ID"
@@ -98,12 +98,12 @@ _RULES = Rows(
 )
 
 
-def _list(call: Call) -> Question:
+def _list(call: Call) -> Query:
     must_be_on(call)
     return ListRows(_RULES, _ORDER, rule_view, SHAPE, wanted(call.query, SHAPE))
 
 
-def _read(call: Call) -> Question:
+def _read(call: Call) -> Query:
     must_be_on(call)
     return ReadRow(_RULES, call.path_id(_MISSING), rule_view)
 

@@ -15,7 +15,7 @@ from volstore.core.acl.commands import RoleName
 from volstore.core.acl.grants import MOST_POLICIES, MOST_ROLES
 from volstore.core.acl.rows import JobAcl
 from volstore.http.json.names import REQUESTS
-from volstore.http.json.schema import Boolean, ListOf, Misshapen, Nullable, Object, Text, expected
+from volstore.http.json.schema import Boolean, ListOf, Nullable, Object, SchemaError, Text, expected
 
 LINE = Text(longest=1024, one_line=True)
 NAME = Text(longest=128, one_line=True)
@@ -49,7 +49,7 @@ class TtlKind:
             try:
                 return round(parse_duration(value) * 10**9)
             except ValueError as error:
-                raise Misshapen(str(error)) from None
+                raise SchemaError(str(error)) from None
         if isinstance(value, int) and not isinstance(value, bool) and 0 <= value <= LONGEST_TTL:
             return value
         raise expected('a duration like "8h"', value)
@@ -66,11 +66,11 @@ class DateKind:
             return 0
         found = _DATE.fullmatch(value) if isinstance(value, str) else None
         if found is None:
-            raise Misshapen('expected a date like "2030-01-31T08:00:00Z"')
+            raise SchemaError('expected a date like "2030-01-31T08:00:00Z"')
         try:
             seconds = datetime.fromisoformat(found[1] + found[3].replace("Z", "+00:00")).timestamp()
         except (ValueError, OverflowError):
-            raise Misshapen("there is no such date") from None
+            raise SchemaError("there is no such date") from None
         return int(seconds) * 10**9 + int((found[2] or "").ljust(9, "0"))
 
     def schema(self) -> dict[str, object]:
@@ -86,7 +86,7 @@ class UuidKind:
             if text and str(uuid.UUID(text)) != text.lower():
                 raise ValueError
         except ValueError:
-            raise Misshapen("expected a UUID, like 5b78ea2c-0f4d-4f0c-8a55-0d6f3f0c5f41") from None
+            raise SchemaError("expected a UUID, like 5b78ea2c-0f4d-4f0c-8a55-0d6f3f0c5f41") from None
         return text
 
     def schema(self) -> dict[str, object]:

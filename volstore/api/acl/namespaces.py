@@ -29,9 +29,9 @@ from volstore.http.json.names import REQUESTS
 from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Kind, ListOf, MapOf, Misshapen, Nullable, Object, Text
+from volstore.http.json.schema import ListOf, MapOf, Nullable, Object, Schema, SchemaError, Text
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Absent, Question, Read, Write
+from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import NamespacesTopic, Topic
 
@@ -75,7 +75,7 @@ class ReadNamespace(Struct, frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         namespace = state.namespace(self.name)
         if namespace is None:
-            raise Absent("Namespace not found")
+            raise NotFound("Namespace not found")
         return Reply(json=Json(encode(namespace_view(namespace))))
 
 
@@ -83,7 +83,7 @@ _NAMES: Nullable[tuple[str, ...]] = Nullable(ListOf(Text(longest=256, one_line=T
 
 
 def _choice() -> Nullable[Choice]:
-    named: dict[str, tuple[str, Kind[Any]]] = {
+    named: dict[str, tuple[str, Schema[Any]]] = {
         "Default": ("default", LINE),
         "Allowed": ("allowed", _NAMES),
         "Denied": ("denied", _NAMES),
@@ -91,12 +91,12 @@ def _choice() -> Nullable[Choice]:
     return Nullable(Object(Choice, named))
 
 
-class _NoQuota(Kind[None]):
+class _NoQuota(Schema[None]):
     """A quota must be empty: users would expect a stored one to have an effect."""
 
     def read(self, value: object) -> None:
         if value not in (None, ""):
-            raise Misshapen("volstore has no quotas: leave it empty")
+            raise SchemaError("volstore has no quotas: leave it empty")
 
     def schema(self) -> dict[str, object]:
         return {"type": ["string", "null"], "maxLength": 0}
@@ -106,7 +106,7 @@ def _described(quota: None = None, **said: Any) -> StoreNamespace:
     return StoreNamespace(**{"name": "", **said})
 
 
-_MEMBERS: dict[str, tuple[str, Kind[Any]]] = {
+_MEMBERS: dict[str, tuple[str, Schema[Any]]] = {
     "Name": ("name", LINE),
     "Description": ("description", Text(longest=4096)),
     "Quota": ("quota", _NoQuota()),
@@ -136,11 +136,11 @@ BODY: Object[StoreNamespace] = Object(
 )
 
 
-def _list(call: Call) -> Question:
+def _list(call: Call) -> Query:
     return ListNamespaces(call.caller, call.query.text("prefix"), wanted(call.query, NAMESPACE))
 
 
-def _read(call: Call) -> Question:
+def _read(call: Call) -> Query:
     return ReadNamespace(call.path_id(_MISSING))
 
 

@@ -25,7 +25,7 @@ from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Reply
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Question, Read, Write
+from volstore.http.server.declaration import Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AccessTopic, Topic
 
@@ -75,17 +75,17 @@ _POLICIES = Rows(
 )
 
 
-def _list_policies(call: Call) -> Question:
+def _list_policies(call: Call) -> Query:
     must_be_on(call)
     return ListPolicies(call.caller, call.query.text("prefix"), wanted(call.query, ACL_POLICY))
 
 
-def _list_own(call: Call) -> Question:
+def _list_own(call: Call) -> Query:
     must_be_on(call)
     return ListOwnPolicies(call.caller, "", wanted(call.query, ACL_POLICY))
 
 
-def _read_policy(call: Call) -> Question:
+def _read_policy(call: Call) -> Query:
     must_be_on(call)
     return ReadRow(_POLICIES, call.path_id(_MISSING), policy_view)
 

@@ -30,7 +30,7 @@ from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Absent, Question, Read, Write
+from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AccessTopic, Topic
 
@@ -76,7 +76,7 @@ class ReadRole(Struct, frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         role = find(state, self.id, self.name)
         if role is None:
-            raise Absent(ROLE_NOT_FOUND.text)
+            raise NotFound(ROLE_NOT_FOUND.text)
         return Reply(json=Json(encode(role_view(role))))
 
 
@@ -96,17 +96,17 @@ _ROLES = Rows(
 )
 
 
-def _list(call: Call) -> Question:
+def _list(call: Call) -> Query:
     must_be_on(call)
     return ListRoles(call.caller, call.query.text("prefix"), wanted(call.query, ACL_ROLE))
 
 
-def _read(call: Call) -> Question:
+def _read(call: Call) -> Query:
     must_be_on(call)
     return ReadRole(id=call.path_id(_MISSING))
 
 
-def _read_named(call: Call) -> Question:
+def _read_named(call: Call) -> Query:
     must_be_on(call)
     return ReadRole(name=call.path_id("Missing Role Name"))
 

@@ -14,7 +14,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.formats.filter.schema import Record
 from volstore.http.json.replies import Json, Reply
-from volstore.http.server.declaration import Absent
+from volstore.http.server.declaration import NotFound
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AccessTopic, Topic
 
@@ -73,7 +73,7 @@ class ReadRow(Struct, Generic[T], frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         row = self.rows.get(state, self.id)
         if row is None:
-            raise Absent(self.rows.missing)
+            raise NotFound(self.rows.missing)
         return Reply(json=Json(encode(self.view(row))))
 
 

@@ -37,9 +37,9 @@ from volstore.http.auth.rights import management, must_be_on, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Misshapen
+from volstore.http.json.schema import SchemaError
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Absent, Question, Read, Write
+from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AccessTopic, Topic
 
@@ -94,7 +94,7 @@ class ReadToken(Struct, frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         token = self._token(state)
         if token is None:
-            raise Denied(*TOKEN_NOT_FOUND) if self.accessor_id is None else Absent("ACL token not found")
+            raise Denied(*TOKEN_NOT_FOUND) if self.accessor_id is None else NotFound("ACL token not found")
         try:
             secret = _kept(self.secrets, token)
         except SecretUnreadable as error:  # without it, Terraform would take the token for one without a secret
@@ -116,19 +116,19 @@ def _kept(secrets: TokenSecrets | None, token: AclToken) -> str | None:
     return secrets.open(token.accessor_id, token.sealed)
 
 
-def _list_tokens(call: Call) -> Question:
+def _list_tokens(call: Call) -> Query:
     must_be_on(call)
     query = call.query
     only_global = query.flag("global") or (query.given("global") and not query.text("global"))  # `?global` asks for it
     return ListTokens(call.caller, query.text("prefix"), only_global, wanted(query, ACL_TOKEN))
 
 
-def _read_token(call: Call) -> Question:
+def _read_token(call: Call) -> Query:
     must_be_on(call)
     return ReadToken(call.caller, call.service.settings.token_secrets, call.path_id(_MISSING))
 
 
-def _read_own_token(call: Call) -> Question | Reply:
+def _read_own_token(call: Call) -> Query | Reply:
     """Also answers while access control is off: clients use this to find out."""
     if not call.service.settings.acl_enabled:
         return Reply(json=Json(encode(_OFF)))
@@ -211,7 +211,7 @@ def _check_own_id(accessor_id: str) -> None:
     InvalidBody."""
     try:
         UuidKind().read(accessor_id)
-    except Misshapen as error:
+    except SchemaError as error:
         raise InvalidBody(f"AccessorID: {error}") from None
 
 
@@ -319,7 +319,7 @@ def _bootstrap(call: Call) -> Command:
     if secret:
         try:
             UuidKind().read(secret)
-        except Misshapen:
+        except SchemaError:
             raise ApiError(400, "invalid acl token: BootstrapSecret must be a UUID") from None
         call.drawn.append(secret)
     secret_hash = hash_secret(secret) if secret else draw(call)

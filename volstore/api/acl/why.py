@@ -20,7 +20,7 @@ from volstore.http.json.parameters import READS
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Absent, Question, Read
+from volstore.http.server.declaration import NotFound, Query, Read
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AccessTopic, Topic
 
@@ -77,11 +77,11 @@ class Why(Struct, frozen=True):
                 raise Denied(*PERMISSION_DENIED)
             token = access.tokens.get(self.accessor_id)
             if token is None:
-                raise Absent("ACL token not found: it was removed, or it expired long ago")
+                raise NotFound("ACL token not found: it was removed, or it expired long ago")
         # Callers that may see no volume in the namespace learn only about the rights.
         may_see = self.volume and rights.acl.allows_one(READ_VOLUME, self.namespace)
         if may_see and state.volume(self.namespace, self.volume) is None:
-            raise Absent(f"volume not found: {printable(self.volume)}")
+            raise NotFound(f"volume not found: {printable(self.volume)}")
         if token is not None and access.expired(token, self.caller.now(state)):
             verdict = Verdict(False, f"the token expired at {go_time(access.expiration_date(token))}")
         else:
@@ -104,7 +104,7 @@ class Why(Struct, frozen=True):
         return Reply(json=Json(encode(view)))
 
 
-def _ask(call: Call) -> Question:
+def _ask(call: Call) -> Query:
     must_be_on(call)
     query = call.query
     capability = query.text("capability")

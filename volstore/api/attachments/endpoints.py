@@ -50,7 +50,7 @@ from volstore.core.attachments.rows import (
     ATTACHING,
     DETACHING,
     Attachment,
-    ControllerCall,
+    Operation,
     UnexpectedMount,
 )
 from volstore.core.backups.restored import call_waits, waits
@@ -70,7 +70,7 @@ from volstore.http.json.reader import BODY_WEIGHT, at_once
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Absent, AtOnce, Question, Read, Write
+from volstore.http.server.declaration import AtOnce, NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import Topic, WorkTopic
 
@@ -98,7 +98,7 @@ class ReadWork(Struct, frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         host = state.attachments.host(self.node_id)
         if host is None:
-            raise Absent(f"node {printable(self.node_id)} is none that manages its volumes: report it so first")
+            raise NotFound(f"node {printable(self.node_id)} is none that manages its volumes: report it so first")
         attached = state.attachments.on_node(host.id)
         calls = [call for call in state.attachments.assigned_to(host.id) if not call_waits(state, call)]
         view = WorkView(
@@ -177,7 +177,7 @@ def _attachment(state: State, row: Attachment) -> HostAttachmentView:
     )
 
 
-def _awaited(state: State, call: ControllerCall) -> str:
+def _awaited(state: State, call: Operation) -> str:
     """The running call that holds a volume up: its own, or another of the plugin. "" while it rests after a failure."""
     if call.not_before > state.log_time:
         return ""
@@ -199,7 +199,7 @@ def _secrets(state: State, row: Attachment) -> dict[str, str]:
     return volume.secrets if volume is not None else {}
 
 
-def _assigned(state: State, call: ControllerCall, log_now: int) -> AssignedView:
+def _assigned(state: State, call: Operation, log_now: int) -> AssignedView:
     row = state.attachments.get(call.attachment_key)
     args: dict[str, object] = {"volume_id": call.external_id}
     secrets: dict[str, str] = {}
@@ -254,7 +254,7 @@ class ReadHost(Struct, frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         host = state.attachments.host(self.node_id)
         if host is None:
-            raise Absent(f"node {printable(self.node_id)} is none that manages its volumes")
+            raise NotFound(f"node {printable(self.node_id)} is none that manages its volumes")
         acl = self.caller.rights(state).acl
 
         def sees(namespace: str) -> bool:
@@ -289,7 +289,7 @@ class ReadHost(Struct, frozen=True):
         return Reply(json=Json(encode(view)))
 
 
-def call_status(state: State, call: ControllerCall, sees: Callable[[str], bool]) -> CallStatusView:
+def call_status(state: State, call: Operation, sees: Callable[[str], bool]) -> CallStatusView:
     row = state.attachments.get(call.attachment_key)
     seen = row is not None and _is_seen(row, sees)
     return CallStatusView(
@@ -352,12 +352,12 @@ _MISSING = "missing node ID"
 _REPORT, _OUTCOME, _FENCE = Body(HostReportBody), Body(OutcomeBody), Body(FenceBody)
 
 
-def _work(call: Call) -> Question:
+def _work(call: Call) -> Query:
     now = asyncio.get_running_loop().time
     return ReadWork(call.path_id(_MISSING), now(), now, call.service.registry.log_now, call.audited)
 
 
-def _host(call: Call) -> Question:
+def _host(call: Call) -> Query:
     return ReadHost(call.path_id(_MISSING), call.caller)
 
 
@@ -535,7 +535,7 @@ class ListOperations(AtOnce):
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         sees = partial(self.caller.rights(state).acl.allows_one, READ_VOLUME)
-        calls: list[ControllerCall] = heapq.nlargest(MOST, state.attachments.calls, key=attrgetter("failures"))
+        calls: list[Operation] = heapq.nlargest(MOST, state.attachments.calls, key=attrgetter("failures"))
         view = OperationsView(
             node_names={node.id: node.name for call in calls if (node := state.node(call.node_id))},
             operations=[call_status(state, call, sees) for call in calls],

@@ -12,7 +12,7 @@ from volstore.core.state import State
 from volstore.http.auth.rights import READ_VOLUME, Need
 from volstore.http.json.parameters import READS
 from volstore.http.json.replies import Json, Reply
-from volstore.http.server.declaration import Absent, AtOnce, Read
+from volstore.http.server.declaration import AtOnce, NotFound, Read
 from volstore.http.server.registry import Contact
 
 MOST = 20
@@ -42,7 +42,7 @@ class ReadProblems(AtOnce):
     async def answer(self, state: State, contact: Contact) -> Reply:
         volume = state.volume(self.namespace, self.id)
         if volume is None:
-            raise Absent("volume not found")
+            raise NotFound("volume not found")
         found = islice(of_volume(state, volume, time.time_ns()), MOST)
         return Reply(json=Json(encode([problem_view(one) for one in found])))
 

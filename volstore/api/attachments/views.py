@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from volstore.api.common.views import go_name
-from volstore.http.json.errors import Misshapen
+from volstore.http.json.errors import SchemaError
 from volstore.http.json.reader import PIECE_WEIGHT, InvalidBody, Outline, at_once, outline
 
 T = TypeVar("T")
@@ -237,11 +237,11 @@ class Body(Generic[T]):
         self._decoder = msgspec.json.Decoder(shape)
 
     def read(self, value: object) -> T:
-        """Convert a decoded body. Raises Misshapen."""
+        """Convert a decoded body. Raises SchemaError."""
         try:
             return msgspec.convert(value, self._shape)
         except msgspec.ValidationError as error:
-            raise Misshapen(str(error)) from None
+            raise SchemaError(str(error)) from None
 
     def of(self, body: bytes) -> T:
         """Read a body that is small enough for one turn of the loop. Raises InvalidBody."""
@@ -252,7 +252,7 @@ class Body(Generic[T]):
         try:
             yield from outline(body, Outline(), weight)
             return self._decoder.decode(body)
-        except (Misshapen, msgspec.DecodeError, UnicodeDecodeError) as error:
+        except (SchemaError, msgspec.DecodeError, UnicodeDecodeError) as error:
             raise InvalidBody(str(error)) from None
 
     def schema(self) -> dict[str, Any]:

@@ -20,10 +20,10 @@ from volstore.http.json.schema import (
     Boolean,
     FlatOrWrapped,
     Integer,
-    Kind,
     ListOf,
     MapOf,
-    Misshapen,
+    Schema,
+    SchemaError,
     Text,
     expected,
     printable,
@@ -44,16 +44,16 @@ class AnythingKind:
 
     def _check(self, value: object, depth: int) -> None:
         if depth > DEEPEST:
-            raise Misshapen(f"nested more than {DEEPEST} levels deep")
+            raise SchemaError(f"nested more than {DEEPEST} levels deep")
         match value:
             case None | bool():
                 pass
             case int():
                 if not INT64_MIN <= value <= _UINT64_MAX:
-                    raise Misshapen("a number beyond 64 bits")
+                    raise SchemaError("a number beyond 64 bits")
             case float():
                 if not math.isfinite(value):
-                    raise Misshapen("a number beyond what 64 bits can hold")
+                    raise SchemaError("a number beyond what 64 bits can hold")
             case str():
                 _TEXT.read(value)
             case list() | dict() if len(value) > MOST_MEMBERS:
@@ -71,7 +71,7 @@ class AnythingKind:
     def _inside(self, step: str | int, member: object, depth: int) -> None:
         try:
             self._check(member, depth + 1)
-        except Misshapen as error:
+        except SchemaError as error:
             raise error.inside(step) from None
 
     def schema(self) -> dict[str, Any]:
@@ -85,7 +85,7 @@ class GoTimeKind:
 
     def read(self, value: object) -> str:
         if value == "":
-            raise Misshapen('expected a time like "2006-01-02T15:04:05Z" or null, got an empty text')
+            raise SchemaError('expected a time like "2006-01-02T15:04:05Z" or null, got an empty text')
         return self._time.read(value)
 
     def schema(self) -> dict[str, Any]:
@@ -109,7 +109,7 @@ class Checked:
     reads `modifytime` as ModifyTime), so other spellings of a known name are refused.
     """
 
-    def __init__(self, members: Mapping[str, Kind[Any]]) -> None:
+    def __init__(self, members: Mapping[str, Schema[Any]]) -> None:
         self.members = members
         self._names = {name.lower(): name for name in members}
 
@@ -121,10 +121,10 @@ class Checked:
         for name, member in value.items():
             try:
                 if name not in self.members and (meant := self._names.get(name.lower())):
-                    raise Misshapen(f"Go's clients would take it for {meant}: write it so, or leave it out")
+                    raise SchemaError(f"Go's clients would take it for {meant}: write it so, or leave it out")
                 _TEXT.read(name)
                 self.members.get(name, ANYTHING).read(member)
-            except Misshapen as error:
+            except SchemaError as error:
                 raise error.inside(name) from None
         return value
 
@@ -226,7 +226,7 @@ class AllocationKind:
 
     def read(self, value: object) -> Allocation:
         if value is None:
-            raise Misshapen("missing allocation definition: expected an object, got null")
+            raise SchemaError("missing allocation definition: expected an object, got null")
         stub = _STUB.read(value)
         return Allocation(
             id=stub.get("ID") or "",
@@ -266,7 +266,7 @@ class _ListedKind:
     def read(self, value: object) -> Listed:
         try:
             return ALLOCATION.read(value)
-        except Misshapen as error:
+        except SchemaError as error:
             id = value.get("ID") if isinstance(value, dict) else None
             return Malformed(printable(id, IDENTIFIER.longest) if isinstance(id, str) else "", error.path, error.text)
 
@@ -277,7 +277,7 @@ class _ListedKind:
 class ManyKind:
     """`{"Allocations": [{…}, …]}`, at least one."""
 
-    member: Kind[Listed] = _ListedKind()
+    member: Schema[Listed] = _ListedKind()
     _list = ListOf(member)
     list_name, most = "Allocations", _list.most
     names = Names(("Allocations",), REQUESTS)
@@ -288,16 +288,16 @@ class ManyKind:
         value = self.names.exact(value)
         try:
             allocations = self._list.read(value.get("Allocations"))
-        except Misshapen as error:
+        except SchemaError as error:
             raise error.inside("Allocations") from None
         if not allocations:
-            raise Misshapen('missing allocation definition: expected {"Allocations": [...]}')
+            raise SchemaError('missing allocation definition: expected {"Allocations": [...]}')
         return allocations
 
     def stored_values(self, member: Listed, text: bytes) -> int:
         return 0 if isinstance(member, Malformed) else min(weight_at_most(text), PIECE_WEIGHT)
 
-    def too_large(self, error: Misshapen) -> Listed:
+    def too_large(self, error: SchemaError) -> Listed:
         return Malformed("", (), error.text)
 
     def schema(self) -> dict[str, Any]:

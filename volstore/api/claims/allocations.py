@@ -37,7 +37,7 @@ from volstore.http.json.schema import path_text
 from volstore.http.limits.shares import has_quota
 from volstore.http.limits.slices import next_slice
 from volstore.http.server.call import Call, path_disagrees
-from volstore.http.server.declaration import Absent, Question, Read, Write
+from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.pieces import Pieces
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AllocationsTopic, AllocationTopic, Topic
@@ -149,11 +149,11 @@ class ReadAllocation(Struct, frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         allocation = state.allocation(self.id)
         if allocation is None:
-            raise Absent("alloc not found")
+            raise NotFound("alloc not found")
         return Reply(json=Json(encode(allocation_view(allocation))))
 
 
-def _list(call: Call) -> Question:
+def _list(call: Call) -> Query:
     query = call.query
     return ListAllocations(
         query.text("prefix"),
@@ -165,7 +165,7 @@ def _list(call: Call) -> Question:
     )
 
 
-def _read(call: Call) -> Question:
+def _read(call: Call) -> Query:
     return ReadAllocation(call.path_id(_MISSING))
 
 

@@ -30,7 +30,7 @@ from volstore.core.wording import for_people
 from volstore.http.auth.caller import Denied, permission_denied
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json
-from volstore.http.json.schema import Boolean, Integer, Misshapen, Nullable, Object, Text, expected, printable
+from volstore.http.json.schema import Boolean, Integer, Nullable, Object, SchemaError, Text, expected, printable
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Write
 from volstore.http.watch.topics import WorkTopic
@@ -91,8 +91,8 @@ class ModeKind:
         if isinstance(value, int) and not isinstance(value, bool) and 0 <= value < len(MODES):
             return value
         if isinstance(value, str):
-            raise Misshapen(f'unknown claim mode "{printable(value, 64)}", one of: {", ".join(MODES)}')
-        raise Misshapen(f"unknown claim mode {value}") if isinstance(value, int) else expected("a claim mode", value)
+            raise SchemaError(f'unknown claim mode "{printable(value, 64)}", one of: {", ".join(MODES)}')
+        raise SchemaError(f"unknown claim mode {value}") if isinstance(value, int) else expected("a claim mode", value)
 
     def schema(self) -> dict[str, Any]:
         return {"enum": [*MODES, *range(len(MODES))]}

@@ -18,7 +18,7 @@ from volstore.api.common.filters import chosen, compiled
 from volstore.api.common.views import encode_into
 from volstore.core.store.errors import ApiError
 from volstore.formats.filter.schema import Record
-from volstore.http.json.parameters import Query
+from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.limits.slices import next_slice
@@ -45,7 +45,7 @@ class Asked(Struct, frozen=True):
     filter: str = ""
 
 
-def wanted(query: Query, shape: Record) -> Asked:
+def wanted(query: Parameters, shape: Record) -> Asked:
     """Read the page's parameters from the query. An invalid filter is refused here, before any waiting. Raises
     ApiError."""
     want = Asked(query.per_page, query.text("next_token"), query.reverse, query.text("filter"))

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any
 
 from volstore.core.model import Capability, MountOptions, Topology, TopologyRequest
-from volstore.http.json.schema import ListOf, MapOf, Misshapen, Nullable, Object, Text, expected, printable
+from volstore.http.json.schema import ListOf, MapOf, Nullable, Object, SchemaError, Text, expected, printable
 
 LONGEST_ID = 256
 LONGEST_NAME = 1024
@@ -31,7 +31,7 @@ class TopologyKind:
         if not value or ("Segments" in value and not isinstance(value["Segments"], str)):
             try:
                 return Topology(segments=self._segments.read(value.get("Segments")))
-            except Misshapen as error:
+            except SchemaError as error:
                 raise error.inside("Segments") from None
         return Topology(segments=TEXT_MAP.read(value), flat=True)
 
@@ -75,7 +75,7 @@ class TimeKind:
                 raise ValueError
             datetime.fromisoformat(re.sub(r"\.\d+", "", value))
         except ValueError:
-            raise Misshapen(f'expected a time like "2006-01-02T15:04:05Z", got "{printable(value, 64)}"') from None
+            raise SchemaError(f'expected a time like "2006-01-02T15:04:05Z", got "{printable(value, 64)}"') from None
         return value
 
     def schema(self) -> dict[str, Any]:

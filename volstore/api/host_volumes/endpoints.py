@@ -48,11 +48,11 @@ from volstore.http.json.names import REQUESTS
 from volstore.http.json.parameters import BLOCKING
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Boolean, FlatOrWrapped, Integer, ListOf, Misshapen, Object, Text, printable
+from volstore.http.json.schema import Boolean, FlatOrWrapped, Integer, ListOf, Object, SchemaError, Text, printable
 from volstore.http.limits.slices import next_slice
 from volstore.http.limits.turns import SLICE
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Absent, Question, Read, Write
+from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import HostVolumesTopic, HostVolumeTopic, Topic
 
@@ -70,7 +70,7 @@ _CAPABILITIES: ListOf[Capability] = ListOf(CAPABILITY, most=64)
 
 def _volume(override: bool = False, **members: Any) -> HostVolume:
     if override:
-        raise Misshapen("PolicyOverride: volstore has no Sentinel policies that could be overridden")
+        raise SchemaError("PolicyOverride: volstore has no Sentinel policies that could be overridden")
     plugin_id = members.pop("plugin_id", "") or DEFAULT_PLUGIN
     return HostVolume(**{"id": "", "namespace": "", "node_pool": "", "plugin_id": plugin_id, **members})
 
@@ -82,7 +82,7 @@ class _VolumeKind(Object[HostVolume]):
 
     def read(self, value: object) -> HostVolume:
         if value is None:
-            raise Misshapen("missing volume definition")
+            raise SchemaError("missing volume definition")
         return Object.read(self, value)
 
 
@@ -228,7 +228,7 @@ class ReadHostVolume(Struct, frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         volume = state.host_volumes.get(self.id)
         if volume is None or self.namespace not in ("", EVERY, volume.namespace):
-            raise Absent("volume not found")
+            raise NotFound("volume not found")
 
         def begin() -> Render:
             shown = visible_users(state, self.call.caller.rights(state), volume)
@@ -240,7 +240,7 @@ class ReadHostVolume(Struct, frozen=True):
 HOST_VOLUME = shape_of(HostVolumeView, "structs.HostVolume")
 
 
-def list_host_volumes(call: Call) -> Question:
+def list_host_volumes(call: Call) -> Query:
     """Of `/v1/volumes?type=host`."""
     query = call.query
     return ListHostVolumes(
@@ -254,7 +254,7 @@ def list_host_volumes(call: Call) -> Question:
     )
 
 
-def _read(call: Call) -> Question:
+def _read(call: Call) -> Query:
     namespace = call.query.namespace if call.query.given("namespace") else ""
     return ReadHostVolume(call.path_id(MISSING), namespace, call)
 

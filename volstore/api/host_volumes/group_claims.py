@@ -20,7 +20,7 @@ from volstore.http.auth.rights import EVERY, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.replies import Reply
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Question, Read, Write
+from volstore.http.server.declaration import Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import GroupClaimsTopic, Topic
 
@@ -90,7 +90,7 @@ def claim_view(claim: GroupClaim) -> GroupClaimView:
     )
 
 
-def _list(call: Call) -> Question:
+def _list(call: Call) -> Query:
     query = call.query
     return ListGroupClaims(
         query.namespace,

@@ -30,7 +30,7 @@ from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Object, Text, printable
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Operation
+from volstore.http.server.declaration import Admin
 
 LONGEST_SUBJECT = 512
 SHARES = 64
@@ -210,7 +210,7 @@ async def _token_for(call: Call, method: AuthMethod, claims: Mapping[str, Any], 
     return Reply(json=body, headers={"X-Nomad-Index": str(outcome.index)})
 
 
-LOGIN = Operation(
+LOGIN = Admin(
     name="login",
     need=nothing,
     summary="Log in with a token that somebody else signed (JWT)",
@@ -220,7 +220,7 @@ LOGIN = Operation(
     reply=_login,
     quiet=True,
 )
-BEGIN = Operation(
+BEGIN = Admin(
     name="beginOidcLogin",
     need=nothing,
     summary="Where a browser logs in",
@@ -230,7 +230,7 @@ BEGIN = Operation(
     reply=_begin,
     quiet=True,
 )
-COMPLETE = Operation(
+COMPLETE = Admin(
     name="completeOidcLogin",
     need=nothing,
     summary="Complete a login with the code from the browser",

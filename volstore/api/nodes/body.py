@@ -19,11 +19,11 @@ from volstore.http.json.schema import (
     Boolean,
     FlatOrWrapped,
     Integer,
-    Kind,
     ListOf,
     MapOf,
     Nullable,
     Object,
+    Schema,
     Text,
     expected,
 )
@@ -187,7 +187,7 @@ _RESERVED = Checked(
 )
 _HOST_NETWORK = Checked({"Name": _TEXT, "CIDR": _TEXT, "Interface": _TEXT, "ReservedPorts": _TEXT})
 
-DETAILS: dict[str, Kind[Any]] = {
+DETAILS: dict[str, Schema[Any]] = {
     "CgroupParent": _TEXT,
     "Drivers": MapOf(_DRIVER, key=NAME),
     "HostNetworks": MapOf(_HOST_NETWORK, key=NAME),

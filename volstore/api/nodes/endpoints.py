@@ -44,7 +44,7 @@ from volstore.http.json.reader import PIECE_BYTES, read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, Integer, Nullable, Object, Text, printable
 from volstore.http.server.call import Call, path_disagrees
-from volstore.http.server.declaration import Absent, AtOnce, Local, Operation, Question, Read, Write
+from volstore.http.server.declaration import Admin, AtOnce, Local, NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AllocationsTopic, NodesTopic, NodeTopic, Topic
 
@@ -99,7 +99,7 @@ class ReadNode(Struct, frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         node = state.node(self.id)
         if node is None:
-            raise Absent("node not found")
+            raise NotFound("node not found")
         return Reply(json=Json(encode(node_view(node))))
 
 
@@ -112,12 +112,12 @@ class ReadMeta(AtOnce):
     async def answer(self, state: State, contact: Contact) -> Reply:
         node = state.node(self._id)
         if node is None:
-            raise Absent("node not found")
+            raise NotFound("node not found")
         meta = node_view(node).meta or {}
         return Reply(json=Json(encode(NodeMetaView(dynamic={}, meta=meta, static=meta))))
 
 
-def _read_meta(call: Call) -> Question:
+def _read_meta(call: Call) -> Query:
     if not call.query.text("node_id"):
         raise ApiError(400, "validation: a server is no node: name one with ?node_id=ID (-node-id)")
     return ReadMeta(call.query.text("node_id"))
@@ -127,14 +127,14 @@ def _apply_meta(call: Call) -> Reply:
     raise ApiError(501, "a node reports its own Meta: set it with `volstore node run --meta KEY=VALUE` on the node")
 
 
-def _list(call: Call) -> Question:
+def _list(call: Call) -> Query:
     os, resources = (
         call.query.field_flag(name, doing="Failed to parse node list fields: ") for name in ("os", "resources")
     )
     return ListNodes(call.query.text("prefix"), wanted(call.query, NODE), os, resources)
 
 
-def _read(call: Call) -> Question:
+def _read(call: Call) -> Query:
     return ReadNode(call.path_id(_MISSING))
 
 
@@ -287,7 +287,7 @@ SET_STATUS = Write(
     command=_set_status,
     render=_reported,
 )
-HEARTBEAT = Operation(
+HEARTBEAT = Admin(
     name="heartbeat",
     need=_is_node,
     summary="Send a node's heartbeat",
@@ -382,7 +382,7 @@ ELIGIBILITY_REQUEST: Object[EligibilityRequest] = Object(
 )
 
 
-def _allocations(call: Call) -> Question:
+def _allocations(call: Call) -> Query:
     return NodeAllocations(call.path_id(_MISSING), wanted(call.query, ALLOCATION), call.caller)
 
 

@@ -16,7 +16,7 @@ from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Absent, Question, Read
+from volstore.http.server.declaration import NotFound, Query, Read
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import ALL_PLUGINS, PluginTopic, Topic
 
@@ -51,12 +51,12 @@ class ReadPlugin(Struct, frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         plugin = state.plugin(self.id)
         if plugin is None:
-            raise Absent("plugin not found")
+            raise NotFound("plugin not found")
         begin = partial(plugin_view, state, plugin, self.call.caller.rights(state).acl)
         return await self.call.large_reply(state, PluginTopic(self.id), begin)
 
 
-def _list(call: Call) -> Question | Reply:
+def _list(call: Call) -> Query | Reply:
     want = wanted(call.query, PLUGIN)
     kind = call.query.text("type")
     if kind not in ("", "csi"):
@@ -64,7 +64,7 @@ def _list(call: Call) -> Question | Reply:
     return ListPlugins(call.query.text("prefix"), want) if kind == "csi" else Reply(json=Json(b"[]"))
 
 
-def _read(call: Call) -> Question:
+def _read(call: Call) -> Query:
     return ReadPlugin(call.path_id("missing plugin ID"), call)
 
 

@@ -32,7 +32,7 @@ from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, Nullable, Object, Text
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Absent, Question, Read, Write
+from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import NodesTopic, PoolsTopic, Topic
 
@@ -81,7 +81,7 @@ class ReadPool(Struct, frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         pool = state.pools.get(self.name)
         if pool is None:
-            raise Absent("node pool not found")
+            raise NotFound("node pool not found")
         return Reply(json=Json(encode(pool_view(pool))))
 
 
@@ -101,7 +101,7 @@ class PoolNodes(Struct, frozen=True):
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         if state.pools.get(self.name) is None:
-            raise Absent("node pool not found")
+            raise NotFound("node pool not found")
         if self.name == ALL_NODES:
             found = list(state.nodes())
         else:
@@ -142,15 +142,15 @@ BODY: Object[NodePool] = Object(
 )
 
 
-def _list(call: Call) -> Question:
+def _list(call: Call) -> Query:
     return ListPools(call.query.text("prefix"), wanted(call.query, POOL))
 
 
-def _read(call: Call) -> Question:
+def _read(call: Call) -> Query:
     return ReadPool(call.path_id(_MISSING))
 
 
-def _nodes(call: Call) -> Question:
+def _nodes(call: Call) -> Query:
     os, resources = (
         call.query.field_flag(name, doing="Failed to parse node list fields: ") for name in ("os", "resources")
     )

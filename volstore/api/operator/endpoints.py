@@ -28,9 +28,9 @@ from volstore.http.auth.rights import Need, management, nothing
 from volstore.http.json.names import REQUESTS
 from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Boolean, Integer, Kind, Object, Text
+from volstore.http.json.schema import Boolean, Integer, Object, Schema, Text
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import AtOnce, Local, Operation, Read, Write
+from volstore.http.server.declaration import Admin, AtOnce, Local, Read, Write
 from volstore.http.server.members import MemberUnreachable
 from volstore.http.server.registry import Contact, ServerView
 from volstore.http.server.router import Route
@@ -134,7 +134,7 @@ _AUTOPILOT: dict[str, Any] = {
 """volstore's fixed behaviour as settings of Nomad's autopilot. Only the first one depends on a setting."""
 
 
-def _setting(value: Any) -> Kind[Any]:
+def _setting(value: Any) -> Schema[Any]:
     return Boolean() if isinstance(value, bool) else Integer() if isinstance(value, int) else Text(longest=64)
 
 
@@ -191,7 +191,7 @@ class _On:
         self.remove_peer = _change(
             "removeRaftPeer", "Remove a member by its ID, name or address", self._remove_peer, ("id", "address")
         )
-        self.add_peer = Operation(
+        self.add_peer = Admin(
             name="addRaftPeer",
             need=management,
             summary="Add a member that waits for it, with a vote once it caught up, or move one to another address",
@@ -210,7 +210,7 @@ class _On:
             answer=dict[str, Any],
             reply=lambda call: _json({**self._autopilot(), "CreateIndex": 1, "ModifyIndex": 1}),
         )
-        self.set_autopilot = Operation(
+        self.set_autopilot = Admin(
             name="setAutopilotConfiguration",
             need=management,
             summary="Accepts the present settings, and refuses changes",
@@ -219,7 +219,7 @@ class _On:
             body=_AUTOPILOT_BODY,
             reply=self._set_autopilot,
         )
-        self.autopilot_health = Operation(
+        self.autopilot_health = Admin(
             name="autopilotHealth",
             need=Need(area=("operator", "read")),
             summary="The members' health as the leader sees it (429 when it is bad)",
@@ -235,7 +235,7 @@ class _On:
             answer=dict[str, Any],
             reply=self._node,
         )
-        self.health = Operation(
+        self.health = Admin(
             name="operatorHealth",
             need=Need(area=("operator", "read")),
             summary="The state of every server, and the problems in words",
@@ -421,8 +421,8 @@ def _change(
     reply: Callable[[Call], Awaitable[Reply]],
     parameters: tuple[str, ...],
     answer: Any = None,
-) -> Operation:
-    return Operation(
+) -> Admin:
+    return Admin(
         name=name,
         need=management,
         summary=summary,
@@ -489,7 +489,7 @@ def compact_route(compact: Callable[[bool], Awaitable[Compacted]]) -> Route:
     async def reply(call: Call) -> Reply:
         return Reply(json=Json(encode(await compact(call.query.flag("forget_past")))))
 
-    endpoint = Operation(
+    endpoint = Admin(
         name="compactNode",
         need=management,
         summary="Write a new snapshot and log on this node, and remove older data",
@@ -511,7 +511,7 @@ def gc_route(sweep: Callable[[], Awaitable[None]]) -> Route:
         await sweep()
         return Reply()
 
-    endpoint = Operation(
+    endpoint = Admin(
         name="collectGarbage",
         need=management,
         summary="Remove abandoned claims and nodes now, as the sweep does every minute",

@@ -26,7 +26,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volumes.register import reads_as_init_writes
 from volstore.http.json.names import REQUESTS, Names
 from volstore.http.json.reader import InvalidBody, in_one_turn, read_json
-from volstore.http.json.schema import Integer, Kind, ListOf, Misshapen, Nullable, Object, Text, expected, printable
+from volstore.http.json.schema import Integer, ListOf, Nullable, Object, Schema, SchemaError, Text, expected, printable
 from volstore.http.json.typed import Typed
 
 
@@ -64,7 +64,7 @@ class _VolumeKind(Object[Volume]):
 
     def read(self, value: object) -> Volume:
         if value is None:
-            raise Misshapen("missing volume definition: expected an object, got null")
+            raise SchemaError("missing volume definition: expected an object, got null")
         volume = Object.read(self, value)
         empty = tuple(sorted(_empty_in(value))) if isinstance(value, dict) else ()
         if not volume.access_mode:  # only a volume with top-level modes loses fields so
@@ -128,25 +128,25 @@ class RegisterKind:
     """The whole body, read as a list of at least one volume."""
 
     list_name, most = "Volumes", _VOLUMES.most
-    member: Kind[Volume] = VOLUME
+    member: Schema[Volume] = VOLUME
     names = Names(("Volumes",), _BESIDE, with_namespace=True)
 
     def read(self, value: object) -> tuple[Volume, ...]:
         if value is None:
-            raise Misshapen(f'{_MISSING}: expected {{"Volumes": [...]}}')
+            raise SchemaError(f'{_MISSING}: expected {{"Volumes": [...]}}')
         if not isinstance(value, dict):
             raise expected("an object", value)
         if not self.names.any_of(value):
             if VOLUME.names.any_of(value):
                 return (VOLUME.read(value),)
-            raise Misshapen(f'{_MISSING}: expected {{"Volumes": [...]}} or the fields of a volume')
+            raise SchemaError(f'{_MISSING}: expected {{"Volumes": [...]}} or the fields of a volume')
         value = self.names.exact(value)
         try:
             volumes = _VOLUMES.read(value["Volumes"])
-        except Misshapen as error:
+        except SchemaError as error:
             raise error.inside("Volumes") from None
         if not volumes:
-            raise Misshapen(f"{_MISSING}: Volumes is empty")
+            raise SchemaError(f"{_MISSING}: Volumes is empty")
         return volumes
 
     def stored_values(self, member: Volume, text: bytes) -> int:
@@ -156,7 +156,7 @@ class RegisterKind:
         flat = member.context, member.parameters, member.secrets, member.requested_capabilities, flags, topologies
         return sum(map(len, flat)) + sum(len(one.segments or ()) for one in topologies)
 
-    def too_large(self, error: Misshapen) -> Volume:
+    def too_large(self, error: SchemaError) -> Volume:
         raise error
 
     def schema(self) -> dict[str, Any]:

@@ -57,7 +57,7 @@ from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.limits.slices import next_slice
 from volstore.http.server.call import Call, path_disagrees
-from volstore.http.server.declaration import Absent, Local, Question, Read, Write
+from volstore.http.server.declaration import Local, NotFound, Query, Read, Write
 from volstore.http.server.pieces import Pieces
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import Topic, VolumeTopic
@@ -113,7 +113,7 @@ class ReadVolume(Struct, frozen=True):
     async def answer(self, state: State, contact: Contact) -> Reply:
         volume = state.volume(self.namespace, self.id)
         if volume is None:
-            raise Absent(not_found(state, self.namespace, self.id))
+            raise NotFound(not_found(state, self.namespace, self.id))
         rights = self.call.caller.rights(state)
         json = self.call.service.renderer.view(state, volume, rights)
         if json is None:
@@ -122,7 +122,7 @@ class ReadVolume(Struct, frozen=True):
         return Reply(json=Json(with_attachments(state, volume, json) if state.attachments.rows.rows else json))
 
 
-def _list(call: Call) -> Question | Reply:
+def _list(call: Call) -> Query | Reply:
     query = call.query
     namespace, kind = query.namespace, query.text("type")
     since = _since(call) if query.flag("changes") else 0
@@ -163,7 +163,7 @@ def _start(token: str) -> Key:
     return namespace, id
 
 
-def _read(call: Call) -> Question:
+def _read(call: Call) -> Query:
     if call.query.text("as_of"):
         return ReadPast(call.query.namespace, call.path_id(MISSING_ID), past_moment(call.query.text("as_of")))
     return ReadVolume(call.query.namespace, call.path_id(MISSING_ID), call)

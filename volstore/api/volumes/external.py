@@ -22,7 +22,7 @@ from volstore.http.auth.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_n
 from volstore.http.json.parameters import READS
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Absent, Question, Read
+from volstore.http.server.declaration import NotFound, Query, Read
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import Topic, WorkTopic
 
@@ -70,7 +70,7 @@ class ExternalVolumes(Struct, frozen=True):
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         if state.plugin(self.plugin_id) is None:
-            raise Absent("no such plugin")
+            raise NotFound("no such plugin")
         acl = self.caller.rights(state).acl
         visible = visible_namespaces(state, acl, LIST_VOLUMES)
         rows = _rows(state, VolumeQuery(namespace=self.namespace, plugin_id=self.plugin_id), self.start, visible)
@@ -123,7 +123,7 @@ def _view(state: State, acl: Acl, volume: Volume) -> ExternalVolumeView:
     )
 
 
-def _ask(call: Call) -> Question:
+def _ask(call: Call) -> Query:
     query = call.query
     plugin_id = query.text("plugin_id")
     if not plugin_id:

@@ -16,7 +16,7 @@ from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Object, Text
 from volstore.http.limits.bodies import QUICK, apart
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Operation
+from volstore.http.server.declaration import Admin
 
 LONGEST = 32 * 1024
 """The most characters of a file."""
@@ -55,7 +55,7 @@ def _parsed(call: Call) -> Reply:
     return Reply(json=Json(encode(ParsedView(parsed.keeps_secrets, parsed.volumes, parsed.warnings))))
 
 
-PARSE = Operation(
+PARSE = Admin(
     name="parseVolumeFile",
     need=may_register,
     summary="Read a volume file, in HCL or JSON, into the volumes that a register takes; nothing is registered",

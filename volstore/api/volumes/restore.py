@@ -24,7 +24,7 @@ from volstore.http.auth.caller import permission_denied
 from volstore.http.json.replies import Json, Reply
 from volstore.http.limits.shares import has_quota
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Operation
+from volstore.http.server.declaration import Admin
 
 _EXISTS = 412
 
@@ -42,7 +42,7 @@ def _may_register(call: Call, state: State, rights: Rights) -> bool:
     return rights.acl.allows(WRITE_VOLUME, call.query.namespace) and rights.acl.allows_area("plugin", "read")
 
 
-def restore_volume(admin: ClusterAdmin) -> Operation:
+def restore_volume(admin: ClusterAdmin) -> Admin:
     async def reply(call: Call) -> Reply:
         registry, settings, now = call.service.registry, call.service.settings, asyncio.get_running_loop().time
         namespace, id = call.query.namespace, call.path_id(MISSING_ID)
@@ -58,7 +58,7 @@ def restore_volume(admin: ClusterAdmin) -> Operation:
         view = RestoredVolumeView(index, id, outcome.index, namespace)
         return Reply(json=Json(encode(view)), headers={"X-Nomad-Index": str(outcome.index)})
 
-    return Operation(
+    return Admin(
         name="restoreVolume",
         need=_may_register,
         summary="Register a removed volume again, with its secrets",

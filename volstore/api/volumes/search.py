@@ -25,7 +25,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
-from volstore.http.json.parameters import BLOCKING, Query
+from volstore.http.json.parameters import BLOCKING, Parameters
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
@@ -362,7 +362,7 @@ def _find(call: Call) -> FindVolumes:
     )
 
 
-def _states(query: Query) -> int:
+def _states(query: Parameters) -> int:
     wanted = 0
     for state in filter(None, query.text("state").split(",")):
         if state not in STATES:

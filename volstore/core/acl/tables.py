@@ -26,7 +26,7 @@ from volstore.core.events import AccessChanged, Event
 from volstore.core.model import Node
 from volstore.core.store.logtime import Timers
 from volstore.core.store.tables import Ordered, Table, grown
-from volstore.core.store.tombstones import Departures
+from volstore.core.store.tombstones import Tombstones
 
 # The tables that identify a caller: tokens, one-time tokens and nodes' secrets. They know nothing of rights.
 #
@@ -57,7 +57,7 @@ class Credentials:
         "tokens",
     )
 
-    def __init__(self, left: Departures, timers: Timers, note: Callable[[Event], None]) -> None:
+    def __init__(self, left: Tombstones, timers: Timers, note: Callable[[Event], None]) -> None:
         self.tokens: Table[str, AclToken] = Table(
             "acl-tokens", AclToken, lambda row: row.accessor_id, grown(AclToken, GrantedToken)
         )
@@ -238,7 +238,7 @@ class Access(Credentials):
 
     __slots__ = ("_acls", "_role_names", "bootstraps", "keys", "methods", "policies", "roles", "rules")
 
-    def __init__(self, left: Departures, timers: Timers, note: Callable[[Event], None]) -> None:
+    def __init__(self, left: Tombstones, timers: Timers, note: Callable[[Event], None]) -> None:
         super().__init__(left, timers, note)
         self.policies: Table[str, AclPolicy] = Table(
             "acl-policies", AclPolicy, lambda row: row.name, grown(AclPolicy, JobPolicy)

@@ -22,7 +22,7 @@ from volstore.core.attachments.rows import (
     LEAVING,
     QUEUED,
     Attachment,
-    ControllerCall,
+    Operation,
     WatchedAttachment,
 )
 from volstore.core.rules import Refusal
@@ -85,7 +85,7 @@ def settle(state: State, row: Attachment) -> None:
         attachments.put(row, state.index)
 
 
-def _lose(state: State, row: Attachment, call: ControllerCall | None) -> None:
+def _lose(state: State, row: Attachment, call: Operation | None) -> None:
     """The node no longer has anything of the volume, or is off."""
     attachments = state.attachments
     if call is not None and call.kind == ATTACH and call.state == QUEUED:
@@ -107,7 +107,7 @@ def _queue(state: State, row: Attachment, kind: str) -> None:
         number += 1
     attachments.put(replace(row, operation_id=id), state.index)
     attachments.put_call(
-        ControllerCall(id=id, kind=kind, plugin_id=row.plugin_id, external_id=row.external_id, node_id=row.node_id),
+        Operation(id=id, kind=kind, plugin_id=row.plugin_id, external_id=row.external_id, node_id=row.node_id),
         state.index,
     )
     assign(state, row.plugin_id)
@@ -115,7 +115,7 @@ def _queue(state: State, row: Attachment, kind: str) -> None:
 
 def assign(state: State, plugin_id: str) -> None:
     """Assign the plugin's next due call to a node, unless another one is running or no node can make it."""
-    due: ControllerCall | None = None
+    due: Operation | None = None
     for call in state.attachments.calls_of(plugin_id):
         if call.state == ASSIGNED:
             return
@@ -126,7 +126,7 @@ def assign(state: State, plugin_id: str) -> None:
         _begin_attempt(state, due, executor)
 
 
-def _begin_attempt(state: State, due: ControllerCall, executor: str) -> None:
+def _begin_attempt(state: State, due: Operation, executor: str) -> None:
     state.attachments.put_call(
         replace(
             due,
@@ -180,7 +180,7 @@ def check_outcome(state: State, command: ReportOutcome) -> Refusal | None:
     return None
 
 
-def _succeeded(call: ControllerCall, command: ReportOutcome) -> bool:
+def _succeeded(call: Operation, command: ReportOutcome) -> bool:
     """In CSI a detach's NOT_FOUND says that the volume may still be attached. Commands before level 9 take it as OK."""
     lenient = call.kind == DETACH and not isinstance(command, FinishAttempt)
     return command.code == "OK" or (lenient and command.code == "NOT_FOUND")
@@ -211,12 +211,12 @@ def take_outcome(state: State, command: ReportOutcome) -> Refusal | None:
     return None
 
 
-def _own_node_may_know(state: State, call: ControllerCall) -> bool:
+def _own_node_may_know(state: State, call: Operation) -> bool:
     """Some drivers run a controller on each host that knows only this host (measured: hostpath, mock)."""
     return call.state == ASSIGNED and call.executor != call.node_id and _can_call(state, call.node_id, call.plugin_id)
 
 
-def _succeed(state: State, call: ControllerCall, row: Attachment, command: ReportOutcome) -> None:
+def _succeed(state: State, call: Operation, row: Attachment, command: ReportOutcome) -> None:
     attachments = state.attachments
     if call.kind == ATTACH:
         attachments.remove_call(call.id, state.index)
@@ -239,9 +239,7 @@ def _succeed(state: State, call: ControllerCall, row: Attachment, command: Repor
     attachments.remove(row.key, state.index)
 
 
-def _fail(
-    state: State, call: ControllerCall, row: Attachment, code: str, message: str, *, unanswered: bool = True
-) -> None:
+def _fail(state: State, call: Operation, row: Attachment, code: str, message: str, *, unanswered: bool = True) -> None:
     """Repeat a failed call. Undo an attach that is no longer needed."""
     attachments = state.attachments
     if unanswered and call.kind == ATTACH and code not in _CERTAIN and isinstance(row, WatchedAttachment):
@@ -266,7 +264,7 @@ def _fail(
     settle(state, row)
 
 
-def _words(call: ControllerCall, code: str, message: str) -> str:
+def _words(call: Operation, code: str, message: str) -> str:
     verb = "attached to" if call.kind == ATTACH else "detached from"
     return f"can't be {verb} node {call.node_id} (try {call.attempt}, by node {call.executor}): {code}: {message}"[
         :_SHOWN
@@ -321,7 +319,7 @@ def end_attempts(state: State, node_id: str) -> None:
         assign(state, call.plugin_id)
 
 
-def cancel(state: State, call: ControllerCall) -> None:
+def cancel(state: State, call: Operation) -> None:
     """Treat a detach as done."""
     state.attachments.remove_call(call.id, state.index)
     state.attachments.remove(call.attachment_key, state.index)

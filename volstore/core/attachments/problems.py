@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from volstore.common.text import command_line, shortened
-from volstore.core.attachments.rows import ATTACH, ATTACHING, DETACHING, LEAVING, Attachment, ControllerCall, HostClaim
+from volstore.core.attachments.rows import ATTACH, ATTACHING, DETACHING, LEAVING, Attachment, HostClaim, Operation
 from volstore.core.backups.restored import silence, unchecked, waits
 from volstore.core.claims.holders import claims_of
 from volstore.core.model import DEFAULT_NAMESPACE, Key, Plugin, Volume
@@ -182,7 +182,7 @@ def _is_fresh(state: State, claim: HostClaim, now: int) -> bool:
     return any(abs(now - one.taken_at) < MOUNT_SECONDS * 10**9 for one in claims)
 
 
-def _of_call(state: State, call: ControllerCall) -> Iterator[Problem]:
+def _of_call(state: State, call: Operation) -> Iterator[Problem]:
     if call.failures < FAILURES:
         return
     help = "" if call.kind == ATTACH else f"; if that was done by other means: {command_line('node cancel', call.id)}"

@@ -106,7 +106,7 @@ class WatchedAttachment(Attachment, frozen=True, kw_only=True):
     attach_by: str = ""
 
 
-class ControllerCall(Frozen, frozen=True, kw_only=True):
+class Operation(Frozen, frozen=True, kw_only=True):
     """An operation: a call to a plugin's controller, repeated until it succeeds.
 
     `attempt` counts from 1, 0 before the first. `executors` are the nodes that made attempts, the present one last.

@@ -14,9 +14,9 @@ from volstore.core.attachments.rows import (
     ASSIGNED,
     Attachment,
     AttachmentKey,
-    ControllerCall,
     Host,
     Loss,
+    Operation,
     WatchedAttachment,
 )
 from volstore.core.events import Event, HostChanged
@@ -58,7 +58,7 @@ class Attachments:
         self.rows: Table[AttachmentKey, Attachment] = Table(
             "attachments", Attachment, lambda row: row.key, grown(Attachment, WatchedAttachment)
         )
-        self.calls: Table[str, ControllerCall] = Table("operations", ControllerCall, lambda row: row.id)
+        self.calls: Table[str, Operation] = Table("operations", Operation, lambda row: row.id)
         self.losses: Table[str, Loss] = Table("losses", Loss, lambda row: "")
         self._note = note
         self._by_node: dict[str, dict[AttachmentKey, None]] = {}
@@ -119,13 +119,13 @@ class Attachments:
     def get(self, key: AttachmentKey) -> Attachment | None:
         return self.rows.get(key)
 
-    def call(self, id: str) -> ControllerCall | None:
+    def call(self, id: str) -> Operation | None:
         return self.calls.get(id)
 
-    def assigned_to(self, node_id: str) -> list[ControllerCall]:
+    def assigned_to(self, node_id: str) -> list[Operation]:
         return [self.calls.rows[id] for id in self._assigned.get(node_id, ())]
 
-    def calls_of(self, plugin_id: str) -> Iterator[ControllerCall]:
+    def calls_of(self, plugin_id: str) -> Iterator[Operation]:
         """Oldest first."""
         return (self.calls.rows[id] for id in self._by_plugin.get(plugin_id, ()))
 
@@ -189,7 +189,7 @@ class Attachments:
         _discard(self._by_volume, (row.plugin_id, row.external_id), key)
         self.touch(row.node_id, index)
 
-    def put_call(self, call: ControllerCall, index: int) -> None:
+    def put_call(self, call: Operation, index: int) -> None:
         old = self.calls.put(call)
         for one in {old.executor if old else "", call.executor} - {""}:
             self.touch(one, index)
@@ -217,7 +217,7 @@ class Attachments:
         self._by_node.setdefault(row.node_id, {})[row.key] = None
         self._by_volume.setdefault((row.plugin_id, row.external_id), {})[row.key] = None
 
-    def _index_call(self, call: ControllerCall) -> None:
+    def _index_call(self, call: Operation) -> None:
         self._by_plugin.setdefault(call.plugin_id, {})[call.id] = None
         if call.state == ASSIGNED:
             self._assigned.setdefault(call.executor, {})[call.id] = None

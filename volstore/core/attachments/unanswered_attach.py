@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import asdict, replace
 
-from volstore.core.attachments.rows import ATTACH, QUEUED, Attachment, ControllerCall, WatchedAttachment
+from volstore.core.attachments.rows import ATTACH, QUEUED, Attachment, Operation, WatchedAttachment
 from volstore.core.state import State
 
 LATE = 600 * 10**9
@@ -19,7 +19,7 @@ COMING = (
 )
 
 
-def watched(state: State, call: ControllerCall, row: Attachment) -> WatchedAttachment:
+def watched(state: State, call: Operation, row: Attachment) -> WatchedAttachment:
     """The row with the fields for unanswered attaches. A doubt from an earlier level may be one."""
     if isinstance(row, WatchedAttachment):
         return row
@@ -28,13 +28,13 @@ def watched(state: State, call: ControllerCall, row: Attachment) -> WatchedAttac
     return WatchedAttachment(**asdict(row), attach_until=until, attach_by=by if until else "")
 
 
-def unanswered(state: State, call: ControllerCall, row: WatchedAttachment) -> WatchedAttachment:
+def unanswered(state: State, call: Operation, row: WatchedAttachment) -> WatchedAttachment:
     """The last attempt may still attach the volume."""
     alone = row.attach_by == call.executor or row.attach_until <= state.log_time
     return replace(row, attach_until=state.counted_from + LATE, attach_by=call.executor if alone else "")
 
 
-def answered(call: ControllerCall, row: WatchedAttachment, attempt: int) -> WatchedAttachment:
+def answered(call: Operation, row: WatchedAttachment, attempt: int) -> WatchedAttachment:
     """An attempt attached the volume. A driver executes calls for one volume in turn, so its earlier ones have ended.
     Calls of another node's driver may still run."""
     place = len(call.executors) - 1 - (call.attempt - attempt)

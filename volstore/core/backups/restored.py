@@ -12,7 +12,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from volstore.common.text import command_line
-from volstore.core.attachments.rows import ATTACHED, DETACH, Attachment, ControllerCall
+from volstore.core.attachments.rows import ATTACHED, DETACH, Attachment, Operation
 from volstore.core.model import Key, Node, dates
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
@@ -97,7 +97,7 @@ def set_up_waits(state: State, row: Attachment) -> str:
     return _unheard(state, row.plugin_id, but=row.node_id, controllers=False)
 
 
-def call_waits(state: State, call: ControllerCall) -> str:
+def call_waits(state: State, call: Operation) -> str:
     """The reason why a controller's call must wait: it may be outdated, or collide with another one for the same disk.
     "" if it needn't wait."""
     row = state.attachments.get(call.attachment_key)

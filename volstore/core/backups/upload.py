@@ -36,7 +36,7 @@ class Piece(Frozen, frozen=True, kw_only=True):
         return f"Piece({self.id}, {self.number})"
 
 
-class Staging:
+class Upload:
     """At most one restore at a time, and its pieces in order."""
 
     __slots__ = ("_hash", "_received", "rebuilding", "table")

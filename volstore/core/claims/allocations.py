@@ -10,7 +10,7 @@ from itertools import islice
 from volstore.core.model import Allocation
 from volstore.core.store import recent, tombstones
 from volstore.core.store.tables import Ordered, Sizes, Table, with_prefix
-from volstore.core.store.tombstones import Departure, Departures
+from volstore.core.store.tombstones import Tombstone, Tombstones
 
 
 class Allocations:
@@ -18,7 +18,7 @@ class Allocations:
 
     __slots__ = ("_departures", "_ids", "_recent", "_touched", "sizes", "table")
 
-    def __init__(self, left: Departures) -> None:
+    def __init__(self, left: Tombstones) -> None:
         self.sizes = Sizes()
         self.table: Table[str, Allocation] = Table("allocations", Allocation, lambda row: row.id, sizes=self.sizes)
         self._ids: defaultdict[str, Ordered[str]] = defaultdict(Ordered)
@@ -76,7 +76,7 @@ class Allocations:
             gone.id.startswith(prefix) and namespace in (None, gone.namespace) for gone in self._gone_since(index)
         )
 
-    def _gone_since(self, index: int) -> Iterator[Departure]:
+    def _gone_since(self, index: int) -> Iterator[Tombstone]:
         return (gone for gone in self._departures.since(index) if gone.kind == tombstones.ALLOCATION)
 
     def _left(self, old: Allocation, index: int) -> None:

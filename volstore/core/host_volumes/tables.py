@@ -9,7 +9,7 @@ from volstore.core.host_volumes.rows import GroupClaim, HostVolume
 from volstore.core.model import Allocation
 from volstore.core.store import tombstones
 from volstore.core.store.tables import Sizes, Table
-from volstore.core.store.tombstones import Departures
+from volstore.core.store.tombstones import Tombstones
 from volstore.core.volumes.queries import Keys
 
 
@@ -31,7 +31,7 @@ class HostVolumes:
         "volumes",
     )
 
-    def __init__(self, left: Departures, note: Callable[[Event], None]) -> None:
+    def __init__(self, left: Tombstones, note: Callable[[Event], None]) -> None:
         self.sizes, self.claim_sizes = Sizes(), Sizes()
         self.volumes: Table[str, HostVolume] = Table("host_volumes", HostVolume, lambda row: row.id, sizes=self.sizes)
         self.claims: Table[str, GroupClaim] = Table(

@@ -9,7 +9,7 @@ from volstore.core.nodes.instances import Instances
 from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, NodePool, ReportedNode
 from volstore.core.store import tombstones
 from volstore.core.store.tables import Ordered, Table, grown, with_prefix
-from volstore.core.store.tombstones import Departures
+from volstore.core.store.tombstones import Tombstones
 
 
 class NodePools:
@@ -90,7 +90,7 @@ class Nodes:
 
     __slots__ = ("_departures", "_draining", "_ids", "_touched", "instances", "pools", "table")
 
-    def __init__(self, left: Departures, draining: Draining) -> None:
+    def __init__(self, left: Tombstones, draining: Draining) -> None:
         self.table: Table[str, Node] = Table("nodes", Node, lambda row: row.id, grown(Node, ReportedNode))
         self.instances = Instances()
         self.pools = NodePools()

@@ -24,7 +24,7 @@ HOST_VOLUME = "host_volume"
 GROUP_CLAIM = "group_claim"
 
 
-class Departure(Frozen, frozen=True, kw_only=True):
+class Tombstone(Frozen, frozen=True, kw_only=True):
     """A removal at FSM index `index`: of a volume, plugin, node or allocation, or of a volume's last claims on some
     nodes. `number` counts departures from 1. `plugin_id` and `node_ids`: the filters that the volume matched before.
     """
@@ -38,13 +38,13 @@ class Departure(Frozen, frozen=True, kw_only=True):
     node_ids: tuple[str, ...] = ()
 
 
-class Departures:
+class Tombstones:
     """The newest `KEPT` departures. `floor` is the index of the newest one dropped, 0 if none was."""
 
     __slots__ = ("_latest", "_latest_of", "_newest", "floor", "table")
 
     def __init__(self) -> None:
-        self.table: Table[int, Departure] = Table("departures", Departure, lambda row: row.number)
+        self.table: Table[int, Tombstone] = Table("departures", Tombstone, lambda row: row.number)
         self.floor = 0
         self._newest = 0
         self._latest: dict[tuple[str, str, str], int] = {}
@@ -53,7 +53,7 @@ class Departures:
     def record(
         self, index: int, kind: str, id: str, *, namespace: str = "", plugin_id: str = "", node_ids: Iterable[str] = ()
     ) -> None:
-        row = Departure(
+        row = Tombstone(
             number=self._newest + 1,
             index=index,
             kind=kind,
@@ -88,7 +88,7 @@ class Departures:
             return max(self._latest_of.get((kind, namespace), 0), self.floor)
         return max(self.floor, *(index for (of, _), index in self._latest_of.items() if of == kind), 0)
 
-    def since(self, index: int) -> Iterator[Departure]:
+    def since(self, index: int) -> Iterator[Tombstone]:
         """The known departures after `index`, newest first."""
         rows = self.table.rows
         for number in range(self._newest, self._newest - len(rows), -1):
@@ -96,7 +96,7 @@ class Departures:
                 return
             yield rows[number]
 
-    def _note(self, row: Departure) -> None:
+    def _note(self, row: Tombstone) -> None:
         self._newest = row.number
         self._latest[row.kind, row.namespace, row.id] = row.index
         self._latest_of[row.kind, row.namespace] = row.index

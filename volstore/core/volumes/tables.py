@@ -13,7 +13,7 @@ from volstore.core.nodes.tables import Draining
 from volstore.core.store import recent, tombstones
 from volstore.core.store.interning import shared
 from volstore.core.store.tables import Sizes, Table, grown
-from volstore.core.store.tombstones import Departure, Departures
+from volstore.core.store.tombstones import Tombstone, Tombstones
 from volstore.core.volumes.queries import VolumeIndex, VolumeQuery
 
 _decode = grown(Volume, DatedVolume, StatedVolume)
@@ -48,7 +48,7 @@ class Volumes:
         "table",
     )
 
-    def __init__(self, plugins: Table[str, Plugin], left: Departures) -> None:
+    def __init__(self, plugins: Table[str, Plugin], left: Tombstones) -> None:
         self.sizes = Sizes()
         self.table: Table[Key, Volume] = Table(
             "volumes", Volume, lambda row: (row.namespace, row.id), lambda encoded: shared(_decode(encoded)), self.sizes
@@ -226,7 +226,7 @@ class Volumes:
         )
 
 
-def _concerns(departure: Departure, query: VolumeQuery) -> bool:
+def _concerns(departure: Tombstone, query: VolumeQuery) -> bool:
     """Whether a volume that may have matched `query` has left."""
     return (
         departure.kind == tombstones.VOLUME

@@ -22,7 +22,7 @@ from volstore.common.audit_file import AuditFile
 from volstore.common.text import shortened
 from volstore.core.store.errors import ApiError, NoLeader
 from volstore.http.auth.caller import HttpCaller
-from volstore.http.json.parameters import Query
+from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Reply
 from volstore.http.limits.addresses import client_of
 
@@ -221,7 +221,7 @@ class AuditedRequest:
         self._is_outside = False
         """Whether access control has yet to let the request do anything."""
 
-    def begins(self, action: str, caller: HttpCaller, ids: tuple[str, ...], query: Query, *, always: bool) -> None:
+    def begins(self, action: str, caller: HttpCaller, ids: tuple[str, ...], query: Parameters, *, always: bool) -> None:
         """`always`: the request gets an entry in any case; otherwise only if it is denied."""
         if self._log is None:
             return

@@ -5,7 +5,7 @@ from __future__ import annotations
 from volstore.core.acl.check import PERMISSION_DENIED
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.rights import EVERY, LIST_VOLUMES, Need
-from volstore.http.json.parameters import Query
+from volstore.http.json.parameters import Parameters
 from volstore.http.server.declaration import Endpoint
 
 _GONE = "404"
@@ -61,7 +61,7 @@ _OF = {
 """The needed rights by the endpoint's name, if they can't be derived from its declaration."""
 
 
-def text_of(error: ApiError, endpoint: Endpoint, query: Query) -> str:
+def text_of(error: ApiError, endpoint: Endpoint, query: Parameters) -> str:
     """The error's text, with the needed right if that is the reason."""
     if (error.status, error.text) != PERMISSION_DENIED:
         return error.text

@@ -6,7 +6,7 @@ from volstore.common.text import printable as escaped
 from volstore.common.text import shortened
 
 
-class Misshapen(Exception):
+class SchemaError(Exception):
     """A value that is not of its kind; `path` grows from the inside out while the reader unwinds."""
 
     def __init__(self, text: str) -> None:
@@ -14,7 +14,7 @@ class Misshapen(Exception):
         self.text = text
         self.path: tuple[str | int, ...] = ()
 
-    def inside(self, step: str | int) -> Misshapen:
+    def inside(self, step: str | int) -> SchemaError:
         self.path = (step, *self.path)
         return self
 
@@ -23,7 +23,7 @@ class Misshapen(Exception):
         return f"{place}: {self.text}" if place else self.text
 
 
-class TooLarge(Misshapen):
+class TooLarge(SchemaError):
     """A document with too many bytes or values. It wasn't decoded."""
 
 

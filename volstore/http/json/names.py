@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from volstore.http.json.errors import Misshapen
+from volstore.http.json.errors import SchemaError
 from volstore.http.json.unknown import LENIENCE, NearMisses
 
 
@@ -29,7 +29,7 @@ class Names:
         self._near: NearMisses | None = None
 
     def exact(self, value: Mapping[str, Any]) -> Mapping[str, Any]:
-        """`value` with only the members, each under its exact name. Raises Misshapen."""
+        """`value` with only the members, each under its exact name. Raises SchemaError."""
         if value.keys() <= self._members:
             return value
         found: dict[str, Any] = {}
@@ -39,11 +39,11 @@ class Names:
                 if not _says_nothing(member):
                     try:
                         self._unknown(name, member)
-                    except Misshapen as error:
+                    except SchemaError as error:
                         raise error.inside(name) from None
             elif meant in self._members:
                 if meant in found or (meant != name and meant in value):
-                    raise Misshapen(f"the field {meant} is there twice, in two spellings").inside(name)
+                    raise SchemaError(f"the field {meant} is there twice, in two spellings").inside(name)
                 found[meant] = member
         return found
 
@@ -54,7 +54,7 @@ class Names:
         if lenience is not None and self._with_namespace and name.lower() == "namespace":
             lenience.namespace(value)
         elif lenience is None or not lenience.field(name, value, self._near):
-            raise Misshapen(f"unknown field, expected one of: {self._expected}")
+            raise SchemaError(f"unknown field, expected one of: {self._expected}")
 
     def any_of(self, value: Mapping[str, Any]) -> bool:
         """Whether the object has any of the members, in any case."""

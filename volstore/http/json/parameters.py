@@ -25,7 +25,7 @@ _INT32_MAX = 2**31 - 1
 _DIGITS = re.compile(r"[0-9]{1,10}")
 
 
-class Query:
+class Parameters:
     """A decoded query string. Only `topic` may be repeated with different values."""
 
     __slots__ = ("_members", "_topics")

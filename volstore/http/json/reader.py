@@ -13,7 +13,7 @@ import msgspec
 from volstore.common.text import shortened
 from volstore.core.store.errors import ApiError
 from volstore.http.json.errors import TooLarge
-from volstore.http.json.schema import INT64_MAX, INT64_MIN, Batch, Kind, Misshapen, printable, too_many
+from volstore.http.json.schema import INT64_MAX, INT64_MIN, Batch, Schema, SchemaError, printable, too_many
 from volstore.http.json.typed import has_repeated_keys
 
 # Scans a JSON document before it is decoded: its depth, its number of values, and the places of a list's members.
@@ -36,14 +36,14 @@ _SPACES = re.compile(rb"[ \t\r\n]*+")
 _SCALAR = re.compile(rb'"(?:[^"\\]++|\\.)*+"|[-+.\w]++')
 
 
-def too_heavy(most: int) -> Misshapen:
+def too_heavy(most: int) -> SchemaError:
     return TooLarge(
         f"too many values: at most {most} are taken (an object or an array counts as {CONTAINER_WEIGHT} of them)"
     )
 
 
-def too_deep() -> Misshapen:
-    return Misshapen(f"the JSON document is nested too deeply: at most {DEEPEST} levels are taken")
+def too_deep() -> SchemaError:
+    return SchemaError(f"the JSON document is nested too deeply: at most {DEEPEST} levels are taken")
 
 
 def weight_at_most(body: bytes) -> int:
@@ -68,7 +68,7 @@ class Outline:
 
 def outline(body: bytes, found: Outline, most: int, name: str = "", most_members: int = 0) -> Iterator[None]:
     """Fill `found`; yields after each CHUNK. `name`: find this member of the outermost object, an array. Raises
-    Misshapen if the document is deeper than DEEPEST or heavier than `most`, or if the array has more than
+    SchemaError if the document is deeper than DEEPEST or heavier than `most`, or if the array has more than
     `most_members`.
     """
     # If the name is spelled differently or repeated, the second list isn't found here; the reader handles it.
@@ -119,7 +119,7 @@ def outline(body: bytes, found: Outline, most: int, name: str = "", most_members
 
 def places(body: bytes, found: Outline, name: str, longest: int) -> Iterator[tuple[int, int]]:
     """The places of all members of the list: those in `found`, and the strings, numbers and words of up to `longest`
-    bytes between them. Raises Misshapen for anything else."""
+    bytes between them. Raises SchemaError for anything else."""
     ends, last = dict(found.members), found.list_end - 1
     at, number = _after_space(body, found.list_start + 1), 0
     while at < last:
@@ -128,7 +128,7 @@ def places(body: bytes, found: Outline, name: str, longest: int) -> Iterator[tup
         if end is None and (scalar := _SCALAR.match(body, start, min(last, start + longest))):
             end = scalar.end()
         if end is None or (number and body[at : at + 1] != b","):
-            raise Misshapen("expected objects with commas between them").inside(number).inside(name)
+            raise SchemaError("expected objects with commas between them").inside(number).inside(name)
         yield start, end
         at, number = _after_space(body, end), number + 1
 
@@ -192,7 +192,7 @@ class InvalidBody(ApiError):
         super().__init__(400, f"{head + ': ' if head else ''}validation: {shortened(text, LONGEST_TEXT)}")
 
 
-class _NotJson(Misshapen):
+class _NotJson(SchemaError):
     """`head` as in InvalidBody."""
 
     def __init__(self, text: str, head: str = "") -> None:
@@ -200,11 +200,11 @@ class _NotJson(Misshapen):
         self.head = head
 
 
-def _invalid_body(error: Misshapen) -> InvalidBody:
+def _invalid_body(error: SchemaError) -> InvalidBody:
     return InvalidBody(str(error), error.head if isinstance(error, _NotJson) else "")
 
 
-class _Twice(Misshapen):
+class _Twice(SchemaError):
     """A repeated key in the object at this place."""
 
     def __str__(self) -> str:
@@ -221,13 +221,13 @@ class _RepeatedKey(dict[str, object]):
     key = ""
 
 
-def read_json(body: bytes, kind: Kind[T]) -> T:
+def read_json(body: bytes, kind: Schema[T]) -> T:
     """Read `body` as `kind`. Raises InvalidBody with the place and the expected kind. Text after the document is
     reported last, as Go's clients expect errors in the document first.
     """
     try:
         return _read(body, kind)
-    except Misshapen as error:
+    except SchemaError as error:
         raise _invalid_body(error) from None
 
 
@@ -261,7 +261,7 @@ def read_batch(body: bytes, kind: Batch[T], cuts: list[int] | None = None) -> Ge
             return _read(body, kind)
         envelope = _read(around, AS_IT_IS)
         if not isinstance(envelope, dict) or envelope.get(name) != []:
-            raise Misshapen(f"expected an object with the array {name}")
+            raise SchemaError(f"expected an object with the array {name}")
         kind.names.exact(envelope)
         for start, end in places(body, found, name, PIECE_BYTES):
             if len(read) == most:
@@ -272,7 +272,7 @@ def read_batch(body: bytes, kind: Batch[T], cuts: list[int] | None = None) -> Ge
                 begins.append(so_far)
             try:
                 read.append(_member(body, start, end, kind))
-            except Misshapen as error:
+            except SchemaError as error:
                 raise error.inside(len(read)).inside(name) from None
             text = body[start : min(end, start + PIECE_BYTES)]
             times = 1 if text.isascii() and b"\\u" not in text else 2
@@ -287,7 +287,7 @@ def read_batch(body: bytes, kind: Batch[T], cuts: list[int] | None = None) -> Ge
         if cuts is not None and (len(read) > kind.most or size > BATCH_BYTES or values > BATCH_VALUES):
             cuts += [members for members, _, _ in begins[1:]]
         return tuple(read)
-    except Misshapen as error:
+    except SchemaError as error:
         raise _invalid_body(error) from None
 
 
@@ -320,7 +320,7 @@ def _around(body: bytes, found: Outline, name: str) -> bytes:
             raise _NotJson(f"not JSON: {name} ends with another bracket than it began with")
         around = body[: found.list_start] + b"[]" + body[found.list_end :]
     if len(around) > PIECE_BYTES:
-        raise Misshapen(f"{len(around)} bytes are too long, at most {PIECE_BYTES} are taken beside the array {name}")
+        raise SchemaError(f"{len(around)} bytes are too long, at most {PIECE_BYTES} are taken beside the array {name}")
     return around
 
 
@@ -335,8 +335,8 @@ class _AsItIs:
 AS_IT_IS = _AsItIs()
 
 
-def _read(body: bytes, kind: Kind[T]) -> T:
-    """Raises Misshapen; _NotJson where it is none."""
+def _read(body: bytes, kind: Schema[T]) -> T:
+    """Raises SchemaError; _NotJson where it is none."""
     try:
         value = _read_quickly(body)
     except _NotQuickly:
@@ -381,7 +381,7 @@ def _check(value: object, levels: int) -> None:
             _check(member, levels - 1)
 
 
-def _read_strictly(body: bytes, kind: Kind[T]) -> T:
+def _read_strictly(body: bytes, kind: Schema[T]) -> T:
     try:
         text = body.decode()
     except UnicodeDecodeError as error:
@@ -437,7 +437,7 @@ def _marked(pairs: list[tuple[str, object]]) -> dict[str, object]:
     return result
 
 
-def _repeated(value: object) -> Misshapen:
+def _repeated(value: object) -> SchemaError:
     """Raises the error for the first object in `value` with a repeated key. Keeps only the present path in memory."""
     path: list[str | int] = []
     todo: list[Iterable[tuple[str | int, object]]] = [iter(((0, value),))]
@@ -459,18 +459,18 @@ def _repeated(value: object) -> Misshapen:
 
 def _integer(digits: str) -> int:
     if len(digits) > LONGEST_NUMBER:
-        raise Misshapen(f"a number of {len(digits)} digits is too long")
+        raise SchemaError(f"a number of {len(digits)} digits is too long")
     return int(digits)
 
 
 def _float(digits: str) -> float:
     if len(digits) > LONGEST_NUMBER:
-        raise Misshapen(f"a number of {len(digits)} characters is too long")
+        raise SchemaError(f"a number of {len(digits)} characters is too long")
     return float(digits)
 
 
 def _constant(name: str) -> NoReturn:
-    raise Misshapen(f"{name} is not a JSON number")
+    raise SchemaError(f"{name} is not a JSON number")
 
 
 def _decoder_with(hook: Any) -> json.JSONDecoder:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Generic, Protocol, TypeVar
 
-from volstore.http.json.errors import Misshapen as Misshapen
+from volstore.http.json.errors import SchemaError as SchemaError
 from volstore.http.json.errors import path_text as path_text
 from volstore.http.json.errors import printable as printable
 from volstore.http.json.names import REQUESTS, Names
@@ -26,20 +26,20 @@ MOST_MEMBERS = 1000
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
-class Kind(Protocol[T_co]):
-    """Reads one JSON value. `read` raises Misshapen; `schema` is a JSON schema (draft 2020-12) of what it takes."""
+class Schema(Protocol[T_co]):
+    """Reads one JSON value. `read` raises SchemaError; `schema` is a JSON schema (draft 2020-12) of what it takes."""
 
     def read(self, value: object) -> T_co: ...
 
     def schema(self) -> dict[str, Any]: ...
 
 
-def expected(what: str, value: object) -> Misshapen:
-    return Misshapen(f"expected {what}, got {_name(value)}")
+def expected(what: str, value: object) -> SchemaError:
+    return SchemaError(f"expected {what}, got {_name(value)}")
 
 
-def too_many(what: str, most: int) -> Misshapen:
-    return Misshapen(f"{what} are too many, at most {most} are taken")
+def too_many(what: str, most: int) -> SchemaError:
+    return SchemaError(f"{what} are too many, at most {most} are taken")
 
 
 def _name(value: object) -> str:
@@ -78,13 +78,13 @@ class Text:
             try:
                 size = len(value.encode())
             except UnicodeEncodeError as error:
-                raise Misshapen(f"half a surrogate pair (character {error.start}) is not text") from None
+                raise SchemaError(f"half a surrogate pair (character {error.start}) is not text") from None
         else:
             size = len(value)
         if size > self.longest:
-            raise Misshapen(f"{size} bytes are too long, at most {self.longest} are taken")
+            raise SchemaError(f"{size} bytes are too long, at most {self.longest} are taken")
         if self.one_line and not value.isprintable() and (found := _CONTROL.search(value)):
-            raise Misshapen(f"control character U+{ord(found[0]):04X} is not allowed here")
+            raise SchemaError(f"control character U+{ord(found[0]):04X} is not allowed here")
         return value
 
     def schema(self) -> dict[str, Any]:
@@ -104,9 +104,9 @@ class Integer:
         if value is None:
             return 0
         if isinstance(value, bool) or not isinstance(value, int):
-            raise Misshapen("expected a whole number") if isinstance(value, float) else expected("a number", value)
+            raise SchemaError("expected a whole number") if isinstance(value, float) else expected("a number", value)
         if not self.minimum <= value <= self.maximum:
-            raise Misshapen(f"{value} is out of range, expected {self.minimum} to {self.maximum}")
+            raise SchemaError(f"{value} is out of range, expected {self.minimum} to {self.maximum}")
         return value
 
     def schema(self) -> dict[str, Any]:
@@ -130,7 +130,7 @@ class Boolean:
 class MapOf(Generic[T]):
     """An object with free keys."""
 
-    member: Kind[T]
+    member: Schema[T]
     key: Text = field(default_factory=lambda: Text(longest=1024, one_line=True))
     most: int = MOST_MEMBERS
 
@@ -145,7 +145,7 @@ class MapOf(Generic[T]):
         for name, member in value.items():
             try:
                 result[self.key.read(name)] = self.member.read(member)
-            except Misshapen as error:
+            except SchemaError as error:
                 raise error.inside(name) from None
         return result
 
@@ -159,7 +159,7 @@ class MapOf(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class ListOf(Generic[T]):
-    member: Kind[T]
+    member: Schema[T]
     most: int = MOST_MEMBERS
 
     def read(self, value: object) -> tuple[T, ...]:
@@ -173,7 +173,7 @@ class ListOf(Generic[T]):
         for place, member in enumerate(value):
             try:
                 result.append(self.member.read(member))
-            except Misshapen as error:
+            except SchemaError as error:
                 raise error.inside(place) from None
         return tuple(result)
 
@@ -188,7 +188,7 @@ class Object(Generic[T]):
     """
 
     build: Callable[..., T]
-    members: Mapping[str, tuple[str, Kind[Any]]]
+    members: Mapping[str, tuple[str, Schema[Any]]]
     passed: Collection[str] | None = ()
     names: Names = field(init=False)
 
@@ -213,14 +213,14 @@ class Object(Generic[T]):
                     argument, kind = members[name]
                     found[argument] = kind.read(given)
             return found
-        except Misshapen:
+        except SchemaError:
             # Read again, in our own order, so that the reported error doesn't depend on the client's order of fields.
             pass
         for name, (argument, kind) in members.items():
             if name in value:
                 try:
                     found[argument] = kind.read(value[name])
-                except Misshapen as error:
+                except SchemaError as error:
                     raise error.inside(name) from None
         return found
 
@@ -235,7 +235,7 @@ class Object(Generic[T]):
 class Nullable(Generic[T]):
     """`kind`, but null is read as None."""
 
-    kind: Kind[T]
+    kind: Schema[T]
 
     def read(self, value: object) -> T | None:
         return None if value is None else self.kind.read(value)
@@ -249,7 +249,7 @@ class FlatOrWrapped(Generic[T]):
     """A value of this kind, or an object with it as the member `name`."""
 
     name: str
-    kind: Kind[T]
+    kind: Schema[T]
     names: Names = field(init=False)
 
     def __post_init__(self) -> None:
@@ -263,7 +263,7 @@ class FlatOrWrapped(Generic[T]):
         value = self.names.exact(value)
         try:
             return self.kind.read(value[self.name])
-        except Misshapen as error:
+        except SchemaError as error:
             raise error.inside(self.name) from None
 
     def schema(self) -> dict[str, Any]:
@@ -276,11 +276,11 @@ class FlatOrWrapped(Generic[T]):
         }
 
 
-class Batch(Kind[tuple[T, ...]], Protocol[T]):
+class Batch(Schema[tuple[T, ...]], Protocol[T]):
     """A body with a list whose members can be read one by one: `{list_name: [member, …]}`."""
 
     list_name: str
-    member: Kind[T]
+    member: Schema[T]
     most: int
     names: Names
     """The names of the members beside the list."""
@@ -289,5 +289,5 @@ class Batch(Kind[tuple[T, ...]], Protocol[T]):
         """The number of values that a member, which was read from `text`, keeps in maps and lists."""
         ...
 
-    def too_large(self, error: Misshapen) -> T:
+    def too_large(self, error: SchemaError) -> T:
         """The placeholder for a member that is too large to be read. Raises `error` if that refuses the whole body."""

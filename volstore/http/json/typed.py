@@ -15,7 +15,7 @@ from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import astuple
 
 from volstore.core.store.interning import remembering
-from volstore.http.json.schema import Boolean, Integer, Kind, ListOf, MapOf, Misshapen, Nullable, Object, Text
+from volstore.http.json.schema import Boolean, Integer, ListOf, MapOf, Nullable, Object, Schema, SchemaError, Text
 
 T = TypeVar("T")
 
@@ -78,7 +78,7 @@ class Typed(Generic[T]):
             return None
         try:
             return tuple(map(self._take, astuple(found)[0]))
-        except Misshapen:
+        except SchemaError:
             return None
 
 
@@ -89,7 +89,7 @@ _SCALAR = bool | int | str | None
 _EMPTY = Literal["", None]
 
 
-def _typed(kind: Kind[Any]) -> tuple[Any, _Take]:
+def _typed(kind: Schema[Any]) -> tuple[Any, _Take]:
     """The struct's type for a member of this kind. Absent members and null both give the kind's empty value."""
     match kind:
         case Text():

@@ -78,11 +78,11 @@ class Lenience(Protocol):
     """Judges the unknown fields of one request's body."""
 
     def field(self, name: str, value: object, near: NearMisses) -> bool:
-        """Whether the field is ignored. `near` has the known fields of its object. Raises Misshapen."""
+        """Whether the field is ignored. `near` has the known fields of its object. Raises SchemaError."""
         ...
 
     def namespace(self, value: object) -> None:
-        """Take the namespace that the body names for its whole request. Raises Misshapen."""
+        """Take the namespace that the body names for its whole request. Raises SchemaError."""
 
 
 LENIENCE: ContextVar[Lenience | None] = ContextVar("lenience", default=None)

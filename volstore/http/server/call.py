@@ -19,7 +19,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest
 from volstore.http.auth.caller import ANYBODY, HttpCaller
-from volstore.http.json.parameters import Query
+from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Reply
 from volstore.http.json.schema import printable
 from volstore.http.limits.limits import WARNINGS_A_SECOND, RequestRate
@@ -68,7 +68,7 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     """
 
     service: Service
-    query: Query
+    query: Parameters
     ids: tuple[str, ...] = ()
     body: bytes = b""
     origin: Origin = NO_ORIGIN

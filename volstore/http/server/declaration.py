@@ -15,21 +15,21 @@ from volstore.http.auth.rights import Rule, management
 from volstore.http.json.parameters import EVERYWHERE, READS, WRITING
 from volstore.http.json.reader import PIECE_BYTES
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Batch, Kind
+from volstore.http.json.schema import Batch, Schema
 from volstore.http.server.call import Call
 from volstore.http.server.pieces import Pieces
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import Topic
 
 
-class Absent(ApiError):
+class NotFound(ApiError):
     """A 404 that carries the index: blocking queries wait for removals too."""
 
     def __init__(self, text: str) -> None:
         super().__init__(404, text)
 
 
-class Question(Protocol):
+class Query(Protocol):
     """A query of the state. Each method gets the present state, and must not store it."""
 
     def topic(self, state: State) -> tuple[Topic, str]:
@@ -69,7 +69,7 @@ class Endpoint:
     answer: Any = None
     parameters: tuple[str, ...] = ()
     statuses: tuple[int, ...] = ()
-    body: Kind[Any] | None = None
+    body: Schema[Any] | None = None
     largest_body: int = 0
     """The most bytes of a body that isn't JSON; 0: there is no such body."""
     batch: Batch[Any] | None = None
@@ -105,7 +105,7 @@ class Read(Endpoint):
     """parse → authorize → barrier → query → wait? → render. `ask` makes the query from the call. None: there is nothing
     to ask (an unknown type)."""
 
-    ask: Callable[[Call], Question | Reply]
+    ask: Callable[[Call], Query | Reply]
     blocking: bool = True
     gives_leases: bool = False
     """Its answer must be current when it leaves: to be linearizable isn't enough after a long wait."""
@@ -171,7 +171,7 @@ class Streaming(Endpoint):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Operation(Endpoint):
+class Admin(Endpoint):
     """An operator's request to a node that doesn't concern the state: no barrier, no index. `on_leader`: the leader
     executes it, and other nodes forward it. `quiet`: it needs no audit entry: it changes nothing, or makes its own
     entry.
@@ -185,6 +185,6 @@ class Operation(Endpoint):
 
 def is_noted(endpoint: Endpoint, method: str) -> bool:
     """Whether each request gets an audit entry: writes, operators' changes, and reads of secrets do."""
-    if isinstance(endpoint, Operation) and method not in ("GET", "HEAD"):
+    if isinstance(endpoint, Admin) and method not in ("GET", "HEAD"):
         return not endpoint.quiet
     return endpoint.reveals or isinstance(endpoint, Write)

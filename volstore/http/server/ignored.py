@@ -10,8 +10,8 @@ from typing import Any
 import msgspec
 
 from volstore.core.store.errors import ApiError
-from volstore.http.json.errors import Misshapen, printable
-from volstore.http.json.parameters import BLOCKING, LISTING, NARROWING, WRITING, Query
+from volstore.http.json.errors import SchemaError, printable
+from volstore.http.json.parameters import BLOCKING, LISTING, NARROWING, WRITING, Parameters
 from volstore.http.json.reader import AS_IT_IS, InvalidBody, read_json
 from volstore.http.json.replies import WARNING, Json, Reply
 from volstore.http.json.schema import Text
@@ -38,7 +38,7 @@ class Ignored:
 
     __slots__ = ("_endpoint", "_fields", "_ids", "_method", "_query", "_route", "_texts")
 
-    def __init__(self, endpoint: Endpoint, method: str, route: str, ids: tuple[str, ...], query: Query) -> None:
+    def __init__(self, endpoint: Endpoint, method: str, route: str, ids: tuple[str, ...], query: Parameters) -> None:
         self._endpoint, self._route, self._ids, self._query = endpoint, route, ids, query
         self._method = method
         self._fields: dict[tuple[str, NearMisses], None] = {}
@@ -87,7 +87,7 @@ class Ignored:
             if self._grants or is_condition(name) or plain(name) == "filter" or near.meant_by(name):
                 return False
             if len(self._fields) == MOST_UNKNOWN:
-                raise Misshapen(f"more than {MOST_UNKNOWN} unknown fields are too many")
+                raise SchemaError(f"more than {MOST_UNKNOWN} unknown fields are too many")
             self._fields[name, near] = None
         return True
 
@@ -102,7 +102,7 @@ class Ignored:
         if value == self._query.namespace or not self._is_namespaced():
             return
         if not self._query.text("namespace"):
-            raise Misshapen("it is not read here: name the namespace in the query, as ?namespace=NAME")
+            raise SchemaError("it is not read here: name the namespace in the query, as ?namespace=NAME")
         text = "the Namespace of the body is ignored: the query names another"
         if text not in self._texts:
             self._texts.append(text)

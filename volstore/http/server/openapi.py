@@ -12,7 +12,7 @@ from volstore.http.auth.rights import nothing
 from volstore.http.json.parameters import PARAMETERS
 from volstore.http.json.replies import JSON, Json, Reply, indented
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Endpoint, Operation, Read, Write
+from volstore.http.server.declaration import Admin, Endpoint, Read, Write
 from volstore.http.server.router import Route
 
 _REASONS = {
@@ -56,7 +56,7 @@ def document_route(version: str, served: tuple[Route, ...]) -> Route:
                 held[pretty] = await asyncio.to_thread(make, pretty)
         return Reply(json=held[pretty])
 
-    endpoint = Operation(name="openapi", need=nothing, summary="This document", answer=dict[str, Any], reply=reply)
+    endpoint = Admin(name="openapi", need=nothing, summary="This document", answer=dict[str, Any], reply=reply)
     route = Route("/v1/openapi.json", {"GET": endpoint})
     return route
 

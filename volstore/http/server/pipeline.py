@@ -29,7 +29,7 @@ from volstore.http.limits.limits import WRITTEN_A_SECOND, RequestRate, WaitersOf
 from volstore.http.limits.pace import LIGHT
 from volstore.http.limits.shares import has_quota, is_repeated, key_of
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Absent, Endpoint, Local, Operation, Question, Read, Streaming, Write
+from volstore.http.server.declaration import Admin, Endpoint, Local, NotFound, Query, Read, Streaming, Write
 from volstore.http.server.forward import on_leader
 from volstore.http.server.pieces import Pieces
 from volstore.http.server.registry import Contact
@@ -85,7 +85,7 @@ class Pipeline:
                 if reply.stream is not None and self._waiters.most:
                     reply.stream = self._waiters.stream(call.caller.name(call.service.registry.state), reply.stream)
                 return reply
-            case Operation():
+            case Admin():
                 await self._authorize_here(call, endpoint)
                 await call.audited.attempted()
                 with call.in_slices():
@@ -132,7 +132,7 @@ class Pipeline:
                         await indent(reply)
             else:
                 reply = await question.answer(state, contact)
-        except Absent as error:
+        except NotFound as error:
             reply = refusal(error)
         reply.headers = {**reply.headers, **headers} if reply.headers else headers
         return reply
@@ -166,7 +166,7 @@ class Pipeline:
             return False
         return True
 
-    async def _wait(self, endpoint: Read, question: Question, index: int, until: float, call: Call) -> Contact | None:
+    async def _wait(self, endpoint: Read, question: Query, index: int, until: float, call: Call) -> Contact | None:
         """Wait until the answer to `question`, or the caller's view of it, changes after `index`, or until `until`.
         Returns the barrier for the answer; None if it didn't wait. Nothing is awaited between the check of the state
         and joining the waiters, so no change is missed.

@@ -29,7 +29,7 @@ from volstore.http.auth.cors import shared_with
 from volstore.http.auth.csrf import BOOTSTRAP, refuse_strangers
 from volstore.http.auth.denials import never_as_gone, text_of
 from volstore.http.auth.rights import nothing
-from volstore.http.json.parameters import Query
+from volstore.http.json.parameters import Parameters
 from volstore.http.json.reader import PIECE_BYTES, is_small_batch, read_batch
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.json.unknown import LENIENCE
@@ -190,7 +190,7 @@ class HttpServer:
             reply = await self._reply(request, route, ids, path, raw_query, audited)
         except ApiError as error:
             if error.status == 403 and route is not None:
-                error.text = text_of(error, route.endpoint(request.method), Query(raw_query))
+                error.text = text_of(error, route.endpoint(request.method), Parameters(raw_query))
             reply, failure = refusal(error), error
             if "%0a" in target_of(request).lower():  # Some texts have lines, but a quoted target must not add any.
                 reply.text = reply.text.replace("\n", "\\n")
@@ -257,7 +257,7 @@ class HttpServer:
         if method == "OPTIONS":
             return Reply(status=204, headers={"Allow": ", ".join(route.allow)})
         endpoint = route.endpoint(method)
-        query = Query(raw_query)
+        query = Parameters(raw_query)
         ignored = Ignored(endpoint, method, route.path, ids, query)
         if raw_query and not endpoint.any_query and (unknown := query.keep(endpoint.known)):
             ignored.parameters(unknown)

@@ -11,7 +11,7 @@ from aiohttp.web_request import BaseRequest
 from volstore.backup.archive import LAYOUT_HEADER
 from volstore.core.log_format import Idempotency
 from volstore.core.store.errors import ApiError
-from volstore.http.json.parameters import Query
+from volstore.http.json.parameters import Parameters
 from volstore.http.json.reader import PIECE_BYTES
 from volstore.http.limits.bodies import MUCH, Share
 from volstore.http.server.call import Origin
@@ -49,7 +49,7 @@ def target_of(request: Incoming) -> str:
     return target.partition("#")[0] if target.startswith("/") else request.rel_url.raw_path_qs
 
 
-def idempotency_keys(request: Incoming, query: Query) -> list[str]:
+def idempotency_keys(request: Incoming, query: Parameters) -> list[str]:
     """All of the request's Idempotency-Keys: from headers and from `idempotency_token`, which Nomad's clients send."""
     keys = request.headers.getall("Idempotency-Key", ())
     token = query.text("idempotency_token")

@@ -20,7 +20,7 @@ from volstore.node.frontends.claiming import Claiming, Failed, NothingMade, Step
 from volstore.node.host import host, user_path
 from volstore.node.reconcile import orphans
 from volstore.node.reconcile.paths import VolumeKey
-from volstore.node.reconcile.reconciler import Agent
+from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE, STARTED, Target
 from volstore.node.reconcile.reporting import COMING, PUBLISHED, UNPUBLISHING
 from volstore.node.reconcile.steps import STAGING
@@ -57,7 +57,7 @@ class Claimed(NamedTuple):
 class _Reasons:
     """Tells a caller each reason for waiting once."""
 
-    def __init__(self, agent: Agent) -> None:
+    def __init__(self, agent: Reconciler) -> None:
         self._agent = agent
         self._key: VolumeKey | None = None
         self._said = ""
@@ -83,7 +83,7 @@ class _Reasons:
 class Mounting:
     """`problem`: why this node's registration failed, "" if it didn't."""
 
-    def __init__(self, agent: Agent, registry: Registry, problem: Callable[[], str], node_name: str) -> None:
+    def __init__(self, agent: Reconciler, registry: Registry, problem: Callable[[], str], node_name: str) -> None:
         self._agent = agent
         self._problem = problem
         self._allocations = Allocations(registry, node_name)
@@ -185,7 +185,7 @@ class Mounting:
         """Whether the agent's last report is from such work."""
         return self._agent.seen is not None and self._agent.seen.work_index >= index
 
-    def unclaimed(self) -> list[tuple[orphans.Remnant, str]]:
+    def unclaimed(self) -> list[tuple[orphans.Orphan, str]]:
         """The volumes that are here without a claim, with the reasons."""
         return [(one, self._with_call(one.key, orphans.why(self._agent, one))) for one in orphans.remains(self._agent)]
 

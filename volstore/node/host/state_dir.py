@@ -21,11 +21,11 @@ _MACHINE = (Path("/sys/class/dmi/id/product_uuid"), Path("/etc/machine-id"))
 """The first of these that can be read: clones often keep the second."""
 
 
-class WrongPlace(Exception):
+class WrongStateDir(Exception):
     """The agent must not run with this directory; the text says what to do."""
 
 
-class Place(msgspec.Struct, frozen=True, kw_only=True):
+class StateDirOwner(msgspec.Struct, frozen=True, kw_only=True):
     """`machine` is empty if it is unknown."""
 
     machine: str
@@ -46,23 +46,25 @@ def machine() -> str:
     return ""
 
 
-def check(state_dir: Path, here: Place, table: MountTable) -> None:
+def check(state_dir: Path, here: StateDirOwner, table: MountTable) -> None:
     """Compare the directory with this host, and store the host in it. Call this before an identity is drawn. Raises
     WrongPlace and OSError."""
     file = state_dir / "place.json"
     _refuse_newer(file)
     if not (state_dir / NODE_ID).exists():
         if left := [point for part in ("s", "p") for point in table.below(f"{here.base_dir}/{part}")]:
-            raise WrongPlace(
+            raise WrongStateDir(
                 f"{state_dir} is new, and another agent's volumes are still mounted here ({', '.join(left[:3])}): "
                 "bring back that agent's state_dir. If it is lost, stop their users, unmount them, and fence the old "
                 "node"
             )
     elif file.exists():
         try:
-            before = msgspec.json.decode(file.read_bytes(), type=Place)
+            before = msgspec.json.decode(file.read_bytes(), type=StateDirOwner)
         except msgspec.DecodeError as error:
-            raise WrongPlace(f"{file} can't be read ({error}): remove it if {state_dir} is this host's own") from None
+            raise WrongStateDir(
+                f"{file} can't be read ({error}): remove it if {state_dir} is this host's own"
+            ) from None
         _compare(state_dir, before, here)
     state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     replace_private(file, msgspec.json.encode({"version": VERSION, **msgspec.structs.asdict(here)}) + b"\n")
@@ -74,20 +76,20 @@ def _refuse_newer(file: Path) -> None:
     except (FileNotFoundError, msgspec.DecodeError):
         return  # `check` deals with both
     if version > VERSION:
-        raise WrongPlace(
+        raise WrongStateDir(
             f"{file.parent} is a state directory of version {version}, and this volstore reads up to version "
             f"{VERSION}: a newer node agent wrote it; run that one"
         )
 
 
-def _compare(state_dir: Path, before: Place, here: Place) -> None:
+def _compare(state_dir: Path, before: StateDirOwner, here: StateDirOwner) -> None:
     if before.machine and here.machine and before.machine != here.machine:
-        raise WrongPlace(
+        raise WrongStateDir(
             f"{state_dir} comes from another machine, whose node this one would be, too: empty it, and this host "
             "becomes a node of its own"
         )
     if before.base_dir != here.base_dir and any((state_dir / "volumes").glob("*.json")):
-        raise WrongPlace(
+        raise WrongStateDir(
             f"volumes are still mounted below {before.base_dir}: start with that base_dir, and unmount them before it "
             "becomes another"
         )

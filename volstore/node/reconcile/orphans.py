@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from volstore.node.reconcile.paths import VolumeKey
-from volstore.node.reconcile.reconciler import Agent
+from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import ABSENT, UNDOING, Record, Target
 from volstore.node.reconcile.steps import STAGING
 
 
-class Remnant(NamedTuple):
+class Orphan(NamedTuple):
     """`item` is a target's, or STAGING. Then `target` is a former one, or stands for one if there was none."""
 
     key: VolumeKey
@@ -18,15 +18,15 @@ class Remnant(NamedTuple):
     target: Target
 
 
-def remains(agent: Agent) -> list[Remnant]:
+def remains(agent: Reconciler) -> list[Orphan]:
     return [one for record in agent.records.values() for one in _of(agent, record)]
 
 
-def _of(agent: Agent, record: Record) -> list[Remnant]:
+def _of(agent: Reconciler, record: Record) -> list[Orphan]:
     desired = agent.wanted.get(record.key)
     listed = {claim.allocation_id for claim in desired.claims} if desired else set()
     found = [
-        Remnant(record.key, item, target)
+        Orphan(record.key, item, target)
         for item, target in record.targets.items()
         if target.progress.phase != ABSENT and item not in listed
     ]
@@ -34,10 +34,10 @@ def _of(agent: Agent, record: Record) -> list[Remnant]:
         return found
     namespace, name = (desired.namespace, desired.volume_id) if desired else ("", "")
     nameless = Target(allocation_id="", namespace=namespace, volume_id=name or record.external_id, read_only=False)
-    return [Remnant(record.key, STAGING, next(reversed(record.targets.values()), nameless))]
+    return [Orphan(record.key, STAGING, next(reversed(record.targets.values()), nameless))]
 
 
-def named(agent: Agent, what: str, namespace: str) -> list[Remnant]:
+def named(agent: Reconciler, what: str, namespace: str) -> list[Orphan]:
     """Those at a path, or of a volume."""
     return [
         one
@@ -48,7 +48,7 @@ def named(agent: Agent, what: str, namespace: str) -> list[Remnant]:
     ]
 
 
-def goes(agent: Agent, one: Remnant) -> bool:
+def goes(agent: Reconciler, one: Orphan) -> bool:
     """Whether the agent removes it on its own."""
     progress = agent.records[one.key].progress(one.item)
     undoing = progress is not None and (progress.phase == UNDOING or progress.force)
@@ -56,7 +56,7 @@ def goes(agent: Agent, one: Remnant) -> bool:
     return undoing or one.key in agent.revoked or (one.item == STAGING and one.key in agent.wanted)
 
 
-def why(agent: Agent, one: Remnant) -> str:
+def why(agent: Reconciler, one: Orphan) -> str:
     """Why it is still here, and what helps."""
     if agent.work is None:
         return "no server has said yet whether it is claimed"
@@ -66,7 +66,7 @@ def why(agent: Agent, one: Remnant) -> str:
     return f"{reason} (volstore node adopt has it listed again, volstore unmount -force removes it)"
 
 
-def going(agent: Agent, key: VolumeKey) -> str | None:
+def going(agent: Reconciler, key: VolumeKey) -> str | None:
     """The reason for waiting while the agent removes remains of a volume, "" without one; None once they are gone."""
     record = agent.records.get(key)
     left = [one for one in _of(agent, record) if goes(agent, one)] if record is not None else []

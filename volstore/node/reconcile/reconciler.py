@@ -30,7 +30,7 @@ from volstore.node.reconcile.observe import look
 from volstore.node.reconcile.operations import Operations
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import ABSENT, Record, Seen
-from volstore.node.reconcile.record_store import Journal
+from volstore.node.reconcile.record_store import RecordStore
 from volstore.node.reconcile.steps import (
     BIND,
     FINAL_REASONS,
@@ -196,13 +196,13 @@ REGISTRY_RETRY = Backoff(0.2, 10)
 log = structlog.get_logger()
 
 
-class Agent:
+class Reconciler:
     """`clock` is monotonic, in seconds. `on_report` gets each report before anybody else does."""
 
     def __init__(
         self,
         host: Host,
-        journal: Journal,
+        journal: RecordStore,
         plugins: Callable[[Callable[[str], None]], Plugins],
         source: WorkSource,
         reports: Reports,

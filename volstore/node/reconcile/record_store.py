@@ -25,11 +25,11 @@ class _Versioned(msgspec.Struct):
     version: int = 1
 
 
-class JournalError(Exception):
+class RecordStoreError(Exception):
     """The directory can't be used; the text says why."""
 
 
-class Journal:
+class RecordStore:
     """The records below a directory. `damaged`: the names of unreadable files, which are renamed."""
 
     def __init__(self, directory: Path) -> None:
@@ -42,7 +42,7 @@ class Journal:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
-            raise JournalError(f"{directory} can't be used for the agent's records: {error.strerror}") from None
+            raise RecordStoreError(f"{directory} can't be used for the agent's records: {error.strerror}") from None
 
     def load(self) -> dict[VolumeKey, Record]:
         """All records. A file that can't be read is renamed to `*.damaged` and named in `damaged`.
@@ -96,7 +96,7 @@ def _refuse_newer(file: Path) -> None:
     except msgspec.DecodeError:
         return  # `load` sets it aside as damaged
     if version > VERSION:
-        raise JournalError(
+        raise RecordStoreError(
             f"{file} is a record of version {version}, and this volstore reads up to version {VERSION}: a newer node "
             "agent wrote it; run that one"
         )

@@ -17,7 +17,7 @@ from volstore.node.plugins.plugins import Plugin
 from volstore.node.reconcile import requests, transitions
 from volstore.node.reconcile.paths import NAMELESS
 from volstore.node.reconcile.record import ABSENT, Progress, Record, Seen
-from volstore.node.reconcile.record_store import Journal
+from volstore.node.reconcile.record_store import RecordStore
 from volstore.node.reconcile.steps import (
     BIND,
     CHECK_FREE,
@@ -62,7 +62,7 @@ class Worker:
     `calling` surrounds each call, and may end it by TimeoutError."""
 
     host: Host
-    journal: Journal
+    journal: RecordStore
     call_seconds: float
     secrets: tuple[str, ...] = field(repr=False)
     calling: Callable[[str], AbstractAsyncContextManager[None]]

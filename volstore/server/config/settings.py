@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from volstore.backup.destinations import S3, PlaceError, place
+from volstore.backup.destinations import S3, DestinationError, place
 from volstore.common.text import host_and_port
 from volstore.common.units import parse_duration, parse_size
 
@@ -109,7 +109,7 @@ def backup_place(text: str) -> str:
         return str(path(text))
     try:
         place(text)
-    except PlaceError as error:
+    except DestinationError as error:
         raise ValueError(str(error)) from None
     return text
 

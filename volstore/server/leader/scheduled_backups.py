@@ -13,7 +13,7 @@ from typing import Any
 import structlog
 
 from volstore.api.operator.cluster_admin import BackupSchedule
-from volstore.backup.destinations import PlaceError, new_name
+from volstore.backup.destinations import DestinationError, new_name
 from volstore.backup.pruning import Owner
 from volstore.core.store.errors import ApiError, NoLeader
 
@@ -73,7 +73,7 @@ class ScheduledBackups:
                     else:
                         await self._save()
                         due = now() + self._every
-                except (PlaceError, ApiError, NoLeader) as error:
+                except (DestinationError, ApiError, NoLeader) as error:
                     self._fault = str(error)
                     _log.error("backup_failed", to=self._to, reason=self._fault)
                     due = now() + min(self._every, TRY_AGAIN)
@@ -85,7 +85,7 @@ class ScheduledBackups:
         """Somebody may have moved the backups that were a problem."""
         try:
             await self._deposit()
-        except PlaceError as error:
+        except DestinationError as error:
             _log.warning("backups_not_listed", to=self._to, reason=str(error))
 
     async def _save(self) -> None:
@@ -125,17 +125,17 @@ class ScheduledBackups:
         try:
             process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, stderr=pipe)
         except OSError as error:  # no more processes, descriptors or memory
-            raise PlaceError(f"{self._to}: no process can be started for it: {error.strerror}") from None
+            raise DestinationError(f"{self._to}: no process can be started for it: {error.strerror}") from None
         try:
             async with asyncio.timeout(PATIENCE):
                 out, told = await process.communicate(content)
         except TimeoutError:
-            raise PlaceError(f"{self._to}: it took longer than {PATIENCE:g} s") from None
+            raise DestinationError(f"{self._to}: it took longer than {PATIENCE:g} s") from None
         finally:
             if process.returncode is None:
                 process.kill()
                 await process.wait()
         if process.returncode != 0:
             lines = told.decode(errors="replace").strip().splitlines()
-            raise PlaceError(lines[-1] if lines else f"its process ended with exit code {process.returncode}")
+            raise DestinationError(lines[-1] if lines else f"its process ended with exit code {process.returncode}")
         return out.decode()
