@@ -1,1 +1,2 @@
-"""One file per resource, with the bodies it takes and the views it answers."""
+"""The HTTP API, one place for each resource: its endpoints, the bodies that they take and the views that they
+answer."""

@@ -1,1 +1,1 @@
-"""The registry's HTTP API: Nomad's Volumes API and volstore's additions."""
+"""Carries a request from the socket to its endpoint, and the answer back. The endpoints are in `volstore.api`."""

@@ -1,1 +1,1 @@
-"""A running node: connects the replicated log to the registry and its HTTP API."""
+"""A running server: connects the replicated log to the registry and its HTTP API."""

@@ -38,9 +38,9 @@ Reload = Callable[[], AgentConfig]
 EXIT_WITHIN = 5.0
 """Seconds after which the process of a failed node ends in any case, for example with a hanging disk."""
 
-_OF_CONNECTIONS = ("volstore.http.", "cluster.net.tcp")
+_OF_CONNECTIONS = ("volstore.http.", "volstore.api.", "cluster.net.tcp")
 """Modules in which an uncaught exception concerns one connection only, mostly a stranger's."""
-_OF_THE_NODE = ("volstore.http.watch.waiters", "volstore.http.watch.waiters")
+_OF_THE_NODE = ("volstore.http.watch.waiters",)
 """Modules among those that serve all connections: nothing would wake a waiter any more."""
 
 _log = structlog.get_logger("volstore.agent")

@@ -1,0 +1,1 @@
+"""An import path that releases offered. The server is in `volstore.server`."""
