@@ -123,7 +123,7 @@ async def add_samples_fleet(session, url):
     await put(session, f"{url}/v1/allocation/on-foo", {**ALLOCATION, "ID": "on-foo", "NodeID": "foo"})
 
 
-@pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
+@pytest.mark.skipif(not shutil.which("curl"), reason="there is no curl")
 async def test_the_samples_work_as_printed_on_each_server(tmp_path):
     ca = authority(tmp_path / "ca")
     (tmp_path / "payload.json").write_text(json.dumps(PAYLOAD, indent=2))
