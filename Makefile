@@ -143,7 +143,7 @@ zipapp: dist
 try-deb: deb
 	@deploy/packages/try-deb
 
-# All that deploy/README.md shows, on machines in namespaces; `make test` walks a part of it.
+# The manual's steps for a cluster, on machines in namespaces; `make test` walks a part of it.
 try-guide: $(READY)
 	WHOLE_GUIDE=1 $(BIN)/python -m pytest tests/deploy/test_guide.py
 

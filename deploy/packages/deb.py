@@ -28,9 +28,7 @@ _COMPLETIONS = {
 _DOCUMENTS = (
     "CHANGELOG.md",
     "LICENSE",
-    "deploy/README.md",
-    "deploy/access.md",
-    "deploy/security.md",
+    "docs",
     "deploy/prometheus",
     "deploy/proxy",
 )

@@ -89,7 +89,7 @@ def main() -> int:
     parser.add_argument("--kills", type=int, default=10)
     parser.add_argument("--largest", type=int, default=1_000_000, help="volumes of the bench of growth")
     parser.add_argument("--json", type=Path, help="where the JSON goes; after the table if absent")
-    parser.add_argument("--write", action="store_true", help="also put the table into tests/bench/README.md")
+    parser.add_argument("--write", action="store_true", help="also put the table into docs/performance.md")
     given = parser.parse_args()
     if ensure():
         return 2

@@ -8,7 +8,7 @@ blocking query each, and 500 an event stream. These volumes get 300 claims and r
 for a host's volumes or for a page of 100. After a third of the run 100 hosts are drained at once. After two thirds the
 leader is killed and started again. Latencies leave out the time from a second before the kill until it is ready again.
 A wake-up counts from the moment at which its claim was sent. --scale multiplies all numbers and rates.
---write puts the figures into tests/bench/README.md.
+--write puts the figures into docs/performance.md.
 """
 
 from __future__ import annotations

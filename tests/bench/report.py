@@ -12,7 +12,7 @@ from typing import Any
 
 from tests.bench.budgets import BUDGETS, UNITS, Figures
 
-README = Path(__file__).with_name("README.md")
+PAGE = Path(__file__).parents[2] / "docs/performance.md"
 _HEAD = (
     "case",
     "volstore",
@@ -85,28 +85,28 @@ def machine() -> dict[str, Any]:
     """The machine and the versions of the figures."""
     names = Path("/proc/cpuinfo").read_text() if Path("/proc/cpuinfo").exists() else ""
     models = [line.partition(":")[2].strip() for line in names.splitlines() if line.startswith("model name")]
-    described = ["git", "-C", str(README.parent), "describe", "--always", "--dirty"]
+    described = ["git", "-C", str(PAGE.parent), "describe", "--always", "--dirty"]
     return {
         "commit": subprocess.run(described, capture_output=True, text=True).stdout.strip() or "unknown",
         "cores": os.cpu_count(),
         "processor": models[0] if models else platform.machine(),
         "kernel": platform.release(),
         "load_before": round(os.getloadavg()[0], 2),
-        # How it was built matters by up to a sixth (NOTES.md), and its version alone doesn't tell.
+        # How it was built matters by up to a sixth, and its version alone doesn't tell.
         "python": f"{platform.python_version()}, built {platform.python_build()[1]} with {platform.python_compiler()}",
         **{name: version(name) for name in ("volstore", "aiohttp", "pysyncobj", "uvloop", "msgspec")},
     }
 
 
 def publish(setting: dict[str, Any], rows: list[Row], command: str, *, write: bool) -> None:
-    """Print the rows as a table. `write`: also put it into README, between the two marks that name `command`."""
+    """Print the rows as a table. `write`: also put it into PAGE, between the two marks that name `command`."""
     lines = [_line(*_HEAD), "|---" * len(_HEAD) + "|", *(row.markdown() for row in rows)]
     table = "; ".join(f"{name} {value}" for name, value in setting.items()) + "\n\n" + "\n".join(lines) + "\n\n"
     print(table, end="", flush=True)
     if write:
         mark = f"<!-- written by {command} -->\n"
-        before, _, after = README.read_text().split(mark)
-        README.write_text(mark.join((before, table, after)))
+        before, _, after = PAGE.read_text().split(mark)
+        PAGE.write_text(mark.join((before, table, after)))
 
 
 def _line(*cells: str) -> str:

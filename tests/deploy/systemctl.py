@@ -1,6 +1,6 @@
-"""As much of `systemctl` as volstore's guide needs, where no systemd runs: it starts a unit as its file says.
+"""As much of `systemctl` as volstore's manual needs, where no systemd runs: it starts a unit as its file says.
 
-Called as `systemctl.py UNITS start|stop|restart|enable NAME`, where UNITS is the folder of the unit files.
+Called as `systemctl.py UNITS start|stop|restart|reload|enable NAME`, where UNITS is the folder of the unit files.
 """
 
 from __future__ import annotations
@@ -29,6 +29,9 @@ def main(units: Path, verb: str, name: str) -> str:
     service = {key: value for key, _, value in settings if not key.startswith("#")}
     files = [value.removeprefix("-") for key, _, value in settings if key == "EnvironmentFile"]
     running = STATE / f"{name}.pid"
+    if verb == "reload":
+        command = service["ExecReload"].replace("$MAINPID", running.read_text())
+        return subprocess.run(shlex.split(command), capture_output=True, text=True, check=False).stderr
     if verb in ("stop", "restart") and running.exists():
         _end(int(running.read_text()))
         running.unlink()

@@ -1,10 +1,12 @@
-"""Follows the guide from a clone to a cluster, word by word: its commands work, and print the shown output."""
+"""Follows the manual from a clone to a cluster, word by word: its commands work, and print the shown output."""
 
 from __future__ import annotations
 
 import os
 import re
+import shlex
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,20 +17,29 @@ import pytest
 from tests.deploy.machines import ROOT, Machines, NoMachines
 from volstore.drill.targets.namespaces import missing
 
-GUIDE = ROOT / "deploy/README.md"
-WALKED = ["A new cluster", "Backups", "One more machine"]
-if os.environ.get("WHOLE_GUIDE"):  # `make try-guide`: each start of a node costs seconds of the processor
-    WALKED[1:1] = ["Restarts and upgrades", "A lost disk: the same name again"]
+DOCS = ROOT / "docs"
+WALKED = [
+    ("install", "The Debian package"),
+    ("cluster", "Create a cluster"),
+    ("backups", "A backup every hour"),
+    ("certificates", "Renew certificates"),
+    ("cluster", "Add a server"),
+    ("cluster", "Replace or remove a server"),
+    ("certificates", "Revoke a certificate"),
+]
+if os.environ.get("WHOLE_GUIDE"):  # `make try-guide`: each start of a server costs seconds of the processor
+    WALKED[2:2] = [("upgrades", "Restart all servers"), ("recovery", "A lost disk")]
 _BLOCK = re.compile(r"^```(sh)?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "-- done\n"
 _HOME = "/home/you"
+_SERVED = "import ssl; print(ssl.get_server_certificate(('10.0.0.1', 4646)))"
 
 
-def blocks(*sections: str) -> Iterator[tuple[bool, str]]:
-    """The blocks of these sections: whether each one is commands, and its text."""
-    for section in sections:
-        _, found, rest = GUIDE.read_text().partition(f"\n## {section}\n")
-        assert found, f"the guide has no section {section!r}"
+def blocks(*sections: tuple[str, str]) -> Iterator[tuple[bool, str]]:
+    """The blocks of these pages' sections: whether each one is commands, and its text."""
+    for page, section in sections:
+        _, found, rest = (DOCS / f"{page}.md").read_text().partition(f"\n## {section}\n")
+        assert found, f"{page}.md has no section {section!r}"
         for kind, text in _BLOCK.findall(rest.partition("\n## ")[0]):
             yield kind == "sh", text
 
@@ -80,6 +91,7 @@ def test_the_guide_leads_from_a_clone_to_a_cluster(tmp_path: Path) -> None:
         pytest.skip(why)
     clone = tmp_path / "clone"
     clone.mkdir()
+    certificate, issued = tmp_path / "cluster/tls/server-s1.pem", ""
     try:
         machines = Machines(tmp_path, "10.0.0.100", [f"10.0.0.{number}" for number in (1, 2, 3, 4)])
         with machines, shell(machines, clone) as terminal:
@@ -90,8 +102,11 @@ def test_the_guide_leads_from_a_clone_to_a_cluster(tmp_path: Path) -> None:
                     continue
                 assert shape(printed.replace(str(tmp_path), _HOME)) == shape(text)
                 # "Run the commands that it prints."
-                if following := [line for line in printed.splitlines() if line.startswith("  ")]:
-                    printed = paste(terminal, "\n".join(following))
+                for command in [line for line in printed.splitlines() if line.startswith("  ")]:
+                    printed = paste(terminal, command)
+                issued = issued or certificate.read_text()
+            served = paste(terminal, f"{sys.executable} -c {shlex.quote(_SERVED)}")
+            assert served.strip() == certificate.read_text().strip() != issued.strip(), "it wasn't renewed"
     except NoMachines as error:
         pytest.skip(str(error))
     assert not list(clone.rglob("*.pem")), "`git add` would publish keys in the clone, and `make clean` remove them"

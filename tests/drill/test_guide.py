@@ -17,7 +17,7 @@ from volstore.http.server.metrics import Figures, families
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.tls.certificates import create_authority
 
-GUIDE = (Path(__file__).parents[2] / "deploy" / "drills" / "README.md").read_text(encoding="utf-8")
+GUIDE = (Path(__file__).parents[2] / "docs" / "drills.md").read_text(encoding="utf-8")
 
 
 def section(title: str) -> str:
@@ -29,13 +29,10 @@ def rows(title: str) -> list[list[str]]:
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines[1:]]
 
 
-def example(title: str, first: str) -> str:
-    """The indented block that begins with that line."""
-    lines = section(title).splitlines()
-    start = next(n for n, line in enumerate(lines) if line.strip() == first or line.strip().startswith(first))
-    indent = len(lines[start]) - len(lines[start].lstrip())
-    end = next((n for n in range(start, len(lines)) if lines[n] and not lines[n].startswith(" " * indent)), len(lines))
-    return "\n".join(line[indent:] for line in lines[start:end])
+def example(title: str) -> str:
+    """The section's block of TOML."""
+    (block,) = re.findall(r"^```toml\n(.*?)^```$", section(title), re.MULTILINE | re.DOTALL)
+    return block
 
 
 def test_the_table_has_every_scenario_with_its_objectives() -> None:
@@ -52,7 +49,7 @@ def test_the_table_has_every_scenario_with_its_objectives() -> None:
 
 
 def test_the_example_of_a_scenario_is_one() -> None:
-    scenario = read("example", "README.md", example("Writing a scenario", "about ="))
+    scenario = read("example", "drills.md", example("Writing a scenario"))
     assert scenario.faults() == {FaultKind.PAUSE, FaultKind.KILL}
     assert [step.heals for step in scenario.steps] == [False, False, False, False, True]
 
@@ -61,7 +58,7 @@ def test_the_example_of_a_cluster_is_one(tmp_path: Path) -> None:
     create_authority(tmp_path, now=datetime.now(UTC))
     (tmp_path / "drill.token").write_text("c07ba3b6-2a4f-4b43-9b9f-1c3a5d8c0d5e\n")
     file = tmp_path / "cluster.toml"
-    file.write_text(example("A game day", "token_file ="))
+    file.write_text(example("A game day"))
     made = cluster_file.read(file, {})
     assert [node.name for node in made.nodes] == ["s1", "s2", "s3"]
 

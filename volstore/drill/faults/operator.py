@@ -48,7 +48,7 @@ class Operator:
 
 
 class Replace:
-    """Kills a node and wipes its disk. Healing replaces it with an empty node of its name, as in deploy/README.md."""
+    """Kills a node and wipes its disk. Healing replaces it with an empty node of its name, as in docs/recovery.md."""
 
     def __init__(self, nodes: Mapping[str, LocalNode], operator: Operator) -> None:
         self._nodes = nodes

@@ -1,0 +1,77 @@
+"""The manual's pages for operators: their sessions give the shown output, and what they name exists."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import click
+import pytest
+import yaml
+
+from tests.pasted import Step, outputs, steps
+from tests.process.agents import free_ports
+from volstore.cli import volstore
+
+ROOT = Path(__file__).parents[2]
+PAGES = (
+    *("install", "cluster", "upgrades", "recovery", "backups", "certificates"),
+    *("access", "security", "monitoring", "drills", "performance"),
+)
+_COMMAND = re.compile(r"(?:`|^ *|^\$ |\| |-- )volstore ([a-z][^`|#;\n]*)", re.MULTILINE)
+_BOOTSTRAP = """\
+timeout 60 sh -c 'until curl -sf $VOLSTORE_ADDR/v1/agent/health/ready; do sleep 0.1; done'
+volstore acl bootstrap --secret-file token && export VOLSTORE_TOKEN=$(cat token)"""
+
+
+def text_of(page: str) -> str:
+    return (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
+
+
+@pytest.mark.parametrize("page", ["access", "backups"])
+def test_sessions_show_what_a_server_with_access_control_answers(page: str, tmp_path: Path) -> None:
+    port, raft = free_ports(2)
+    command = [sys.executable, "-m", "volstore", "agent", "--name", "s1", "--data-dir", "data"]
+    command += ["--http-addr", f"127.0.0.1:{port}", "--raft-addr", f"127.0.0.1:{raft}"]
+    command += ["--acl-enabled", "--audit-file", "audit.jsonl"]
+    session = steps(text_of(page))
+    assert session
+    with subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.DEVNULL) as server:
+        try:
+            _, *answers = outputs([Step(0, _BOOTSTRAP, ""), *session], f"127.0.0.1:{port}", tmp_path)
+        finally:
+            server.terminate()
+    for step, answer in zip(session, answers, strict=True):
+        assert step.agrees(answer), f"{page}.md, line {step.line}: {step.command}\n{answer}"
+
+
+def unknown_in(words: list[str]) -> list[str]:
+    """The words of a command line that should be a command or one of its options, and aren't."""
+    command: click.Command = volstore
+    context = click.Context(command)
+    while isinstance(command, click.Group) and words and not words[0].startswith("-"):
+        name, *words = words
+        if (found := command.get_command(context, name)) is None:
+            return [name]
+        command = found
+    options = {option for parameter in command.get_params(context) for option in parameter.opts}
+    return [word for word in words if word.startswith("--") and word not in options]
+
+
+@pytest.mark.parametrize("file", [*(f"docs/{page}.md" for page in PAGES), "CHANGELOG.md"])
+def test_commands_and_their_options_exist(file: str) -> None:
+    for line in _COMMAND.findall((ROOT / file).read_text(encoding="utf-8").replace("\\\n", "")):
+        assert not unknown_in(line.split()), line
+
+
+def test_wrong_commands_and_options_are_found() -> None:
+    assert unknown_in(["operator", "heal"]) == ["heal"]
+    assert unknown_in(["operator", "health", "--watch", "--wach"]) == ["--wach"]
+
+
+def test_the_table_of_alerts_has_each_one_with_its_severity() -> None:
+    (group,) = yaml.safe_load((ROOT / "deploy/prometheus/rules.yaml").read_text())["groups"]
+    listed = dict(re.findall(r"^\| `(Volstore\w+)` \| (\w+) \|", text_of("monitoring"), re.MULTILINE))
+    assert listed == {rule["alert"]: rule["labels"]["severity"] for rule in group["rules"]}
