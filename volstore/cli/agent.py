@@ -1,4 +1,4 @@
-"""`volstore agent`: runs a node, configured by flags, variables and a file."""
+"""`volstore agent`: runs a server, configured by flags, variables and a file."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
 @click.option(
     "--dev",
     is_flag=True,
-    help=f"Run one node for experiments, on loopback, with a sample plugin; data in {DEV_DEFAULTS['data_dir']}.",
+    help=f"Run one server for experiments, on loopback, with a sample plugin; data in {DEV_DEFAULTS['data_dir']}.",
 )
 @click.option("--fresh", is_flag=True, help="With --dev: wipe its data first.")
 @click.option("--with-node", is_flag=True, help="With --dev, as root: a node agent, a small real plugin, and a volume.")
@@ -57,7 +57,7 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
 def agent(
     config_file: str | None, dev: bool, fresh: bool, with_node: bool, **flags: str | tuple[str, ...] | None
 ) -> int:
-    """Run a node.
+    """Run a server.
 
     Each setting is a flag, a variable and a key of the file; the brackets name them. Flags take precedence over
     variables, and variables over the file. An unknown key in the file is an error. A repeated flag is a list in the

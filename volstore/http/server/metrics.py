@@ -58,14 +58,16 @@ class _Durations(HistogramMetricFamily):
 
 def families(node: NodeView, state: State, waiters: int, figures: Figures) -> Iterator[Metric]:
     """All metrics, as of now."""
-    yield gauge("up", "1 while the node answers", 1, version=node.version)
-    yield gauge("uptime_seconds", "Since the node started", time.monotonic() - figures.started)
+    yield gauge("up", "1 while the server answers", 1, version=node.version)
+    yield gauge("uptime_seconds", "Time since the server started", time.monotonic() - figures.started)
     if figures.certificate_expires is not None:
         yield gauge(
-            "tls_certificate_expires", "When this node's certificate does (since 1970)", figures.certificate_expires
+            "tls_certificate_expires",
+            "When this server's certificate, or an authority of it, expires (since 1970)",
+            figures.certificate_expires,
         )
     if node.last_backup is not None:
-        yield gauge("last_backup_seconds", "When this node last made a backup (since 1970)", node.last_backup)
+        yield gauge("last_backup_seconds", "When this server last made a backup (since 1970)", node.last_backup)
     yield from _raft(node)
     yield from _peers(node)
     yield _Durations("raft_sync_seconds", "Syncs of the log to disk").add(figures.syncs)
@@ -75,7 +77,7 @@ def families(node: NodeView, state: State, waiters: int, figures: Figures) -> It
     )
     yield counts(
         "cluster_events",
-        "Events of the replicated log, by their names in the node's log",
+        "Events of the replicated log, by their names in the server's log",
         ("event",),
         (((name,), count) for name, count in sorted(figures.events.items())),
     )
@@ -115,24 +117,24 @@ def counts(name: str, help: str, labels: tuple[str, ...], series: Series) -> Met
 def _raft(node: NodeView) -> Iterator[Metric]:
     yield gauge("raft_term", "Raft's term", node.term)
     yield gauge("raft_is_leader", "1 on the leader", node.role == "leader")
-    yield gauge("raft_has_leader", "1 while this node knows a leader", bool(node.leader))
-    yield gauge("raft_role", "1 for the role that this node has", 1, role=node.role)
+    yield gauge("raft_has_leader", "1 while this server knows a leader", bool(node.leader))
+    yield gauge("raft_role", "1 for the role that this server has", 1, role=node.role)
     yield gauge("raft_first_index", "The first entry that is still in the log", node.first_index)
     yield gauge("raft_last_index", "The last entry in the log", node.last_index)
     yield gauge("raft_commit_index", "The last entry known to be on a majority of disks", node.commit_index)
     yield gauge("raft_applied_index", "The last entry that was applied", node.applied_index)
     yield gauge("raft_snapshot_index", "The last entry in the newest snapshot", node.snapshot_index)
-    yield gauge("raft_last_contact_seconds", "Since the leader was heard, 0 on the leader", node.last_contact)
+    yield gauge("raft_last_contact_seconds", "Time since the leader was heard, 0 on the leader", node.last_contact)
     yield gauge("raft_last_sync_seconds", "Duration of the latest sync of the log", node.last_sync_seconds)
-    yield gauge("raft_fault", "1 while this node acknowledges nothing", bool(node.fault))
-    yield counter("log_lines_dropped", "Lines of the node's log that could not be written", node.log_dropped)
-    yield gauge("log_fault", "1 while the node's log can't be written, or lately couldn't", bool(node.log_fault))
-    yield gauge("disk_free_bytes", "Free where the data directory is", node.disk_free_bytes)
+    yield gauge("raft_fault", "1 while this server acknowledges nothing", bool(node.fault))
+    yield counter("log_lines_dropped", "Lines of the server's log that could not be written", node.log_dropped)
+    yield gauge("log_fault", "1 while the server's log can't be written, or lately couldn't", bool(node.log_fault))
+    yield gauge("disk_free_bytes", "Free bytes of the file system with the data directory", node.disk_free_bytes)
     yield gauge("disk_bytes", "Size of the file system with the data directory", node.disk_bytes)
-    yield gauge("disk_free_inodes", "Files that can still be made there", node.disk_free_inodes)
-    yield gauge("disk_inodes", "Files that the file system can have", node.disk_inodes)
+    yield gauge("disk_free_inodes", "Files that can still be made in the data directory", node.disk_free_inodes)
+    yield gauge("disk_inodes", "Files that the file system with the data directory can have", node.disk_inodes)
     yield gauge("raft_has_reserve", "1 while the log has room in reserve on its disk", node.has_reserve)
-    yield gauge("raft_caught_up", "1 once this node has caught up since it started", node.caught_up)
+    yield gauge("raft_caught_up", "1 once this server has caught up since it started", node.caught_up)
     yield gauge("raft_voters", "Members with a vote", sum(peer.server.voter for peer in node.peers))
 
 
@@ -152,7 +154,7 @@ def _peers(node: NodeView) -> Iterator[Metric]:
     )
     yield gauges(
         "raft_peer_last_contact_seconds",
-        "Since the member was heard; on the leader only",
+        "Time since the member was heard; on the leader only",
         ("peer",),
         ((name, peer.last_contact) for peer, name in peers if peer.last_contact is not None),
     )
