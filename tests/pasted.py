@@ -84,6 +84,7 @@ def outputs(session: Sequence[Step], address: str, folder: Path, under: Sequence
     script = "\n".join(f"{step.command.replace(PORT, port)}\nprintf '\\0'" for step in session)
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_"))}
     environment |= {"VOLSTORE_ADDR": f"http://{address}", "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    environment["TMPDIR"] = str(folder)
     ran = subprocess.run(
         [*under, "bash", "-c", script],
         cwd=folder,

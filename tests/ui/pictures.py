@@ -1,4 +1,4 @@
-"""Makes the README's pictures of the console, `deploy/console/*.png`, over three real nodes.
+"""Makes the manual's pictures of the console, `docs/images/*.png`, over three real nodes.
 
     python -m tests.ui.pictures
 
@@ -21,7 +21,7 @@ from tests.drill.browser import chromium
 from tests.process.agents import agents, leader
 from tests.ui.fleet import allocation_id, fill, volumes
 
-FOLDER = Path(__file__).parents[2] / "deploy" / "console"
+FOLDER = Path(__file__).parents[2] / "docs" / "images"
 SIZE: ViewportSize = {"width": 1320, "height": 820}
 """CSS pixels: from 1281 on a table has all its columns."""
 PATIENCE = 300_000

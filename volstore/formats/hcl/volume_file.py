@@ -1,7 +1,7 @@
 """Turns Nomad's volume specification (HCL or JSON, as `nomad volume register` takes it) into the API's volumes.
 
 The decoder's rules are those of Nomad's command/volume_register_csi.go. Nomad silently drops parts of some files. Here
-nothing is dropped: repeated blocks are merged, and unknown parts are refused (volstore/http/README.md).
+nothing is dropped: repeated blocks are merged, and unknown parts are refused (docs/volume-files.md).
 """
 
 from __future__ import annotations

@@ -1,0 +1,151 @@
+"""Writes the manual's pages of commands, settings and metrics from the code: `make docs`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+
+import click
+
+from tests.core.attachments.test_attachments import fleet
+from volstore.api.attachments import health
+from volstore.api.operator.cluster_admin import NodeView, PeerView
+from volstore.cli import volstore
+from volstore.http.limits.admission import Admission
+from volstore.http.limits.outgoing import Outgoing
+from volstore.http.server.metrics import Figures, Metric, families
+from volstore.http.server.registry import ServerView
+from volstore.http.server.request_metrics import RequestFigures
+from volstore.server.config.settings import SETTINGS
+
+DOCS = Path(__file__).parents[2] / "docs"
+_MARK = "<!-- Written by `make docs` from the code. Change the code's texts, not this file. -->"
+
+_COMMANDS = """\
+# Commands
+
+Each command begins with `volstore`. Add `--help` for its flags and an example. [The command line](cli.md) has what they
+share: addresses, output, times and exit codes.
+"""
+
+_SETTINGS = """\
+# Settings
+
+The server and the node agent each read a TOML file (`--config FILE`), variables and flags. Flags take precedence over
+variables, and variables over the file. An unknown key in the file is an error. A list is an array in the file, a
+repeated flag, or a variable with commas. [Times and sizes](cli.md#times-and-sizes) are written like `90s` and `4MiB`.
+"""
+
+_SERVER = """\
+## Server
+
+These are the settings of `volstore agent`. The key `http_addr` is also the flag `--http-addr` and the variable
+`VOLSTORE_HTTP_ADDR`; a flag with another name is given beside its key. Some settings can
+[change without a restart](cluster.md#change-settings).
+"""
+
+_NODE_AGENT = """\
+## Node agent
+
+These are the settings of `volstore node run`. The key `state_dir` is also the flag `--state-dir` and the variable
+`VOLSTORE_NODE_STATE_DIR`. In the file, `plugins` and `meta` may also be tables. A change needs a restart, during which
+volumes stay mounted.
+"""
+
+_METRICS = """\
+# Metrics
+
+Each server has these at `/v1/metrics?format=prometheus`; [Monitoring](monitoring.md#metrics-and-alerts) has the alerts.
+Counters and histograms begin at the server's start. The metrics of nodes, mounts and plugins describe the whole cluster
+on every server, so take their maximum and not their sum. Some metrics appear only once they apply: with TLS, after a
+backup, or with the first node agent.
+"""
+
+
+def pages() -> dict[str, str]:
+    """The text of each page, by the name of its file."""
+    parts = {
+        "commands.md": (_COMMANDS, *_commands()),
+        "settings.md": (_SETTINGS, _SERVER, _server_settings(), _NODE_AGENT, _node_settings()),
+        "metrics.md": (_METRICS, _table(("metric", "type", "labels", "meaning"), map(_metric_row, _metrics()))),
+    }
+    return {name: "\n".join((f"{_MARK}\n", *texts)) for name, texts in parts.items()}
+
+
+def _table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    lines = ["| " + " | ".join(cell.replace("|", r"\|") for cell in row) + " |" for row in (head, *rows)]
+    lines.insert(1, "|---" * len(head) + "|")
+    return "\n".join(lines) + "\n"
+
+
+def _commands() -> Iterator[str]:
+    """A section for the commands of one word, and one for each group."""
+    head, top = ("command", "what it does"), _inside(volstore)
+    groups = {name: command for name, command in top.items() if isinstance(command, click.Group)}
+    yield "## Single commands\n"
+    yield _table(head, (row for name, command in top.items() if name not in groups for row in _rows(name, command)))
+    for name, group in groups.items():
+        yield f"## {name}\n"
+        yield _table(head, _rows(name, group))
+
+
+def _inside(group: click.Group) -> dict[str, click.Command]:
+    context = click.Context(group)
+    found = {name: group.get_command(context, name) for name in group.list_commands(context)}
+    return {name: command for name, command in found.items() if command is not None and not command.hidden}
+
+
+def _rows(words: str, command: click.Command) -> Iterator[tuple[str, str]]:
+    if isinstance(command, click.Group):
+        for name, inner in _inside(command).items():
+            yield from _rows(f"{words} {name}", inner)
+        return
+    arguments = [piece for piece in command.collect_usage_pieces(click.Context(command)) if piece != "[OPTIONS]"]
+    yield f"`{' '.join((words, *arguments))}`", command.get_short_help_str(limit=1000)
+
+
+def _key(name: str, flag: str) -> str:
+    return f"`{name}`" if flag == "--" + name.replace("_", "-") else f"`{name}` (`{flag}`)"
+
+
+def _server_settings() -> str:
+    rows = (
+        (_key(one.name, one.option), one.default if one.default_is_prose else f"`{one.default}`", one.help)
+        for one in SETTINGS
+    )
+    return _table(("key", "default", "meaning"), rows)
+
+
+def _node_settings() -> str:
+    """From the help of the command's flags. That of a setting ends with its key and default, in brackets."""
+    rows = []
+    for option in _inside(_inside(volstore)["node"])["run"].params:
+        if found := re.fullmatch(rf"(.*?) ?\[{option.name}(?:; default: (.*))?\]", option.help or ""):
+            rows.append((_key(option.name, option.opts[0]), found[2] or "none", found[1]))
+    return _table(("key", "default", "meaning"), rows)
+
+
+def _metrics() -> list[Metric]:
+    """Those of a leader with TLS, a backup, a follower, a node agent and requests, so that each one has a series."""
+    follower = PeerView(ServerView("s2", "", "", "", "", False, True, "alive"), lag=0, last_contact=0.0)
+    leader = NodeView("s1", "", "", "leader", 1, "s1", 1, 1, 1, 1, 0, 1, "", 0, 0, 0, "", (follower,), last_backup=0)
+    requests, admission, state = RequestFigures(), Admission(1, None), fleet().state
+    requests.answered(None, "GET", 404, 0.0)
+    admission.refused[400] += 1
+    figures = Figures(
+        requests, events={"leadership": 1}, certificate_expires=0.0, admission=admission, outgoing=Outgoing()
+    )
+    found = [*families(leader, state, 0, figures), *health.families(state, health.Flapping())]
+    return sorted(found, key=lambda metric: metric.name)
+
+
+def _metric_row(metric: Metric) -> tuple[str, ...]:
+    name = f"{metric.name}_total" if metric.type == "counter" else metric.name
+    labels = (f"`{label}`" for label in metric.samples[0].labels if label != "le")
+    return f"`{name}`", metric.type, ", ".join(labels), metric.documentation
+
+
+if __name__ == "__main__":
+    for file, text in pages().items():
+        (DOCS / file).write_text(text, encoding="utf-8")

@@ -1,0 +1,27 @@
+"""The pages of commands, settings and metrics say what the code does."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.docs.generate import DOCS, pages
+from volstore.node.settings import NAMES
+
+
+@pytest.mark.parametrize("name", ["commands.md", "settings.md", "metrics.md"])
+def test_the_page_is_current(name):
+    assert (DOCS / name).read_text(encoding="utf-8") == pages()[name], "run `make docs`"
+
+
+def test_every_setting_of_the_node_agent_has_a_row():
+    section = pages()["settings.md"].partition("## Node agent")[2]
+    assert sorted(re.findall(r"^\| `(\w+)`", section, re.MULTILINE)) == sorted(NAMES)
+
+
+def test_every_metric_of_the_alerts_and_the_dashboard_has_a_row():
+    texts = "".join(file.read_text(encoding="utf-8") for file in (DOCS.parent / "deploy/prometheus").iterdir())
+    used = {re.sub(r"_(bucket|count|sum)$", "", name) for name in re.findall(r"\bvolstore_\w+", texts)}
+    assert used
+    assert used <= set(re.findall(r"^\| `(\w+)`", pages()["metrics.md"], re.MULTILINE))
