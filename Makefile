@@ -6,7 +6,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 
-.PHONY: setup run cluster drill test check lowest simulate nightly bench lint lint-ui lock pin-base image clean dist deb zipapp try-deb try-guide audit
+.PHONY: setup run cluster drill test check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
 
@@ -82,6 +82,10 @@ lint: $(READY)
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-cache
+
+# The manual's pages of commands, settings and metrics; a test fails while they differ from the code.
+docs: $(READY)
+	$(BIN)/python -m tests.docs.generate
 
 # The console's types and layout, with tools from npm; tests/ui also takes axe-core from there, if it is.
 UI_TOOLS := tests/ui/node_modules
