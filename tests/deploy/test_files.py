@@ -94,7 +94,7 @@ _FORBIDDEN_CALLS = {
 
 def test_the_servers_unit_allows_the_system_calls_that_the_server_makes() -> None:
     """Otherwise they fail only where the unit runs the server, as the rebuilding of earlier moments once did."""
-    packages = ("cluster", "volstore/agent", "volstore/http", "volstore/backup", "volstore/places")
+    packages = ("cluster", "volstore/server", "volstore/api", "volstore/http", "volstore/backup")
     sources = "".join(file.read_text() for package in packages for file in (DEPLOY.parent / package).rglob("*.py"))
     unit = (DEPLOY / "systemd/volstore.service").read_text()
     after = unit.rpartition("SystemCallFilter=~")[2]
