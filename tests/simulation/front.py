@@ -119,7 +119,7 @@ class Front:
         self.waiting[waiting] = None
         self._note(waiting)
         try:
-            reply = await self._pipeline.run(asked.read, call, None)
+            reply = await self._pipeline.run(asked.read, call)
             self._note(waiting)
             return reply, waiting
         finally:

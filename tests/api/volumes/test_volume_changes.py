@@ -56,7 +56,7 @@ async def _follow(steps: list[Command | Restore], every: int) -> None:
     pipeline = Pipeline(lambda: 0.0, WaitersOfCallers(0))
 
     async def ask(query: str) -> tuple[int, Any]:
-        reply = await pipeline.run(LIST, Call(service, Parameters(query)), None)
+        reply = await pipeline.run(LIST, Call(service, Parameters(query)))
         assert reply.json is not None
         return int(reply.headers["X-Nomad-Index"]), json.loads(reply.json.raw)
 

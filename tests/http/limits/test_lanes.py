@@ -82,12 +82,12 @@ async def test_a_caller_has_little_work_in_the_log_and_others_pass(
     finally:
         go_on.set()
         await asyncio.wait(sent)
-    assert not api.server._pipeline._lanes._lanes
+    assert not api.server._service.lanes._lanes
 
 
 async def test_a_report_without_a_token_counts_for_the_node_whose_secret_it_has(api: Api) -> None:
     """Otherwise each further address would give that node another lane."""
-    api.server._pipeline._lanes._rate.take(f"node {hash_secret(NODE_SECRET).hex()}", 600 * WRITTEN_A_SECOND)
+    api.server._service.lanes._rate.take(f"node {hash_secret(NODE_SECRET).hex()}", 600 * WRITTEN_A_SECOND)
     assert (await api.do("PUT", "/v1/node/n1", json=NODE))[0] == 429
 
 
@@ -137,4 +137,4 @@ async def test_without_a_leader_a_waiting_write_does_not_blame_its_caller(
     go_on.set()
     await first
     assert (status, text) == (503, "No cluster leader: the write was not applied")
-    assert not api.server._pipeline._lanes._lanes
+    assert not api.server._service.lanes._lanes

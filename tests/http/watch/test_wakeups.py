@@ -139,7 +139,7 @@ async def _play(steps: list[Command | Restore]) -> None:
 
     async def ask(question: tuple[Endpoint, str, tuple[str, ...]], index: int) -> Reply:
         endpoint, query, ids = question
-        return await pipeline.run(endpoint, Call(service, Parameters(f"{query}&index={index}&wait=10m"), ids), None)
+        return await pipeline.run(endpoint, Call(service, Parameters(f"{query}&index={index}&wait=10m"), ids))
 
     for command in BEGINNING:
         registry.apply(command)

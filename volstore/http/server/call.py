@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -15,6 +16,7 @@ from volstore.api.common.large_views import LargeViews, Moved, Render
 from volstore.api.volumes.catalog import VolumeCatalog
 from volstore.api.volumes.lists import VolumeLists
 from volstore.api.volumes.views import VolumeRenderer
+from volstore.core.log_format import Idempotency
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest
@@ -22,12 +24,17 @@ from volstore.http.auth.caller import ANYBODY, HttpCaller
 from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Reply
 from volstore.http.json.schema import printable
-from volstore.http.limits.limits import WARNINGS_A_SECOND, RequestRate
+from volstore.http.limits.lanes import Lanes
+from volstore.http.limits.limits import WARNINGS_A_SECOND, WRITTEN_A_SECOND, RequestRate, WaitersOfCallers
 from volstore.http.limits.pace import Pace
-from volstore.http.server.registry import Registry
+from volstore.http.server.registry import Contact, Registry
 from volstore.http.server.settings import HttpSettings
 
 _log = structlog.get_logger("volstore.http")
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +49,9 @@ class Service:
     catalog: VolumeCatalog = field(default_factory=VolumeCatalog)
     large: LargeViews = field(default_factory=LargeViews)
     warnings: RequestRate = field(default_factory=lambda: RequestRate(WARNINGS_A_SECOND, time.monotonic))
+    written: RequestRate = field(default_factory=lambda: RequestRate(WRITTEN_A_SECOND, _now, "bytes for the log"))
+    lanes: Lanes = field(default_factory=lambda: Lanes(_now))
+    waiters: WaitersOfCallers = field(default_factory=lambda: WaitersOfCallers(0))
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -86,6 +96,12 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     """The request has `If-None-Match: *`."""
     remarks: list[str] = msgspec.field(default_factory=list)
     """Warnings for the answer."""
+    idempotency: Idempotency | None = None
+    """The Idempotency-Key of a write."""
+
+    def barrier(self) -> Awaitable[Contact]:
+        """Wait until this server's state has every write that was acknowledged so far. Raises NoLeader."""
+        return self.service.registry.barrier(stale=False, deadline=_now() + self.service.settings.deadline)
 
     def turn(self) -> Awaitable[None]:
         """Wait for the caller's turn, before costly work."""

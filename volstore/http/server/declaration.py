@@ -133,8 +133,9 @@ class Write(Endpoint):
 
     need: Rule = management
     before_body: Rule = management
-    command: Callable[[Call], Command]
-    render: Callable[[Call, Command, Outcome], Json | None]
+    reply: Callable[[Call], Awaitable[Reply]] | None = None
+    command: Any = None
+    render: Any = None
     foresee: Callable[[State, Command], Refusal | None] | None = None
     index_only: bool = False
     apart: bool = False

@@ -24,15 +24,14 @@ from volstore.http.auth.rights import prepare_rights
 from volstore.http.json.parameters import WAIT_JITTER
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.limits.bodies import QUICK, apart
-from volstore.http.limits.lanes import Lanes
-from volstore.http.limits.limits import WRITTEN_A_SECOND, RequestRate, WaitersOfCallers
+from volstore.http.limits.limits import WaitersOfCallers
 from volstore.http.limits.pace import LIGHT
 from volstore.http.limits.shares import has_quota, is_repeated, key_of
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Admin, Endpoint, Local, NotFound, Query, Read, Streaming, Write
 from volstore.http.server.forward import on_leader
 from volstore.http.server.pieces import Pieces
-from volstore.http.server.registry import Contact
+from volstore.http.server.registry import Contact, freshness
 from volstore.http.wire.answers import indent
 
 Foresee = Callable[[State, Command], Refusal | None]
@@ -54,8 +53,6 @@ class Pipeline:
     def __init__(self, random: Callable[[], float], waiters: WaitersOfCallers) -> None:
         self._random = random
         self._waiters = waiters
-        self._written = RequestRate(WRITTEN_A_SECOND, _now, "bytes for the log")
-        self._lanes = Lanes(_now)
 
     async def admit(self, endpoint: Endpoint, call: Call) -> None:
         """Check the caller before its body is read, which may be large. The rights for a write are fully known only
@@ -63,8 +60,11 @@ class Pipeline:
         """
         await self._here(call, lambda state: admit(call, endpoint, state), patient=isinstance(endpoint, Read | Write))
 
-    def run(self, endpoint: Endpoint, call: Call, idempotency: Idempotency | None) -> Awaitable[Reply]:
+    def run(self, endpoint: Endpoint, call: Call) -> Awaitable[Reply]:
         if isinstance(endpoint, Write):
+            if endpoint.reply is not None:
+                return endpoint.reply(call)
+            idempotency = call.idempotency
             if endpoint.settled is not None and call.query.given("wait"):
                 return self._write_and_wait(endpoint, call, idempotency)
             return self._write(endpoint, call, idempotency)
@@ -241,7 +241,7 @@ class Pipeline:
                     with call.in_slices():
                         command = await endpoint.complete(call, command)
             if caller.restricted:
-                self._written.take(caller.name(registry.state), len(call.body))
+                call.service.written.take(caller.name(registry.state), len(call.body))
             await call.audited.attempted()
             light = 1 if len(call.body) <= LIGHT else 0
             call.service.pace.writes += light
@@ -287,7 +287,7 @@ class Pipeline:
         """Wait for room in the caller's lane. The checks of a command come afterwards, as they are costly, too."""
         registry = call.service.registry
         try:
-            return await self._lanes.enter(
+            return await call.service.lanes.enter(
                 call.caller.name(registry.state),
                 lambda: len(call.body) + effort_of(registry.state, command, REWRITTEN_BYTES),
                 call.service.settings.deadline,
@@ -403,12 +403,3 @@ def _allow(call: Call, endpoint: Endpoint, command: Command | None, state: State
     authorize(call, endpoint, state)
     if command is not None and not may(state, call.caller.rights(state), command):
         raise permission_denied()
-
-
-def freshness(index: int, contact: Contact) -> dict[str, str]:
-    """The three headers with the freshness of an answer."""
-    return {
-        "X-Nomad-Index": str(index),
-        "X-Nomad-KnownLeader": "true" if contact.known_leader else "false",
-        "X-Nomad-LastContact": str(contact.last_contact),
-    }

@@ -24,6 +24,15 @@ class Contact(Struct, frozen=True):
     known_leader: bool
 
 
+def freshness(index: int, contact: Contact) -> dict[str, str]:
+    """The three headers with the freshness of an answer."""
+    return {
+        "X-Nomad-Index": str(index),
+        "X-Nomad-KnownLeader": "true" if contact.known_leader else "false",
+        "X-Nomad-LastContact": str(contact.last_contact),
+    }
+
+
 @dataclass(frozen=True, slots=True)
 class ServerView:
     """A member of the cluster as the API shows it. Addresses are "HOST:PORT"; `status` alive, failed or left."""

@@ -37,7 +37,7 @@ from volstore.http.limits.addresses import client_of
 from volstore.http.limits.admission import Admission, Ticket
 from volstore.http.limits.bodies import MUCH, Bodies, Share
 from volstore.http.limits.crowds import HEALTH, has_costly_head, waits_first
-from volstore.http.limits.limits import RequestRate, WaitersOfCallers
+from volstore.http.limits.limits import RequestRate
 from volstore.http.limits.outgoing import Outgoing
 from volstore.http.limits.pace import LIGHT, LIGHT_QUERY
 from volstore.http.server.call import NO_ORIGIN, Call, Service
@@ -95,7 +95,7 @@ class HttpServer:
         self._registry = registry
         self._settings = settings
         self._service = Service(registry, settings, VolumeRenderer(), VolumeLists())
-        self._waiters = WaitersOfCallers(0)
+        self._waiters = self._service.waiters
         self.outgoing = Outgoing()
         self._pipeline = Pipeline(draw, self._waiters)
         self._pace = self._service.pace
@@ -303,10 +303,12 @@ class HttpServer:
             cuts: list[int] = []
             if endpoint.batch is not None and not is_small_batch(body, endpoint.batch):
                 has_all_rights = not restricted or caller.is_management(self._registry.state)
-                in_pieces = has_all_rights and isinstance(endpoint, Write) and endpoint.in_pieces is not None
-                batch = await self._bodies.in_turns(read_batch(body, endpoint.batch, cuts if in_pieces else None))
+                batch = await self._bodies.in_turns(read_batch(body, endpoint.batch, cuts if has_all_rights else None))
             elif endpoint.stepwise is not None and len(body) >= MUCH:
                 batch = (await self._bodies.in_turns(endpoint.stepwise(body)),)
+            idempotency = None
+            if isinstance(endpoint, Write) and (keys := idempotency_keys(request, query)):
+                idempotency = await idempotency_of(keys, request, path, raw_query, body)
             call = Call(
                 self._service,
                 query,
@@ -318,13 +320,11 @@ class HttpServer:
                 audited=audited,
                 cuts=cuts,
                 only_if_absent=wants_absence(request),
+                idempotency=idempotency,
             )
-            idempotency = None
-            if isinstance(endpoint, Write) and (keys := idempotency_keys(request, query)):
-                idempotency = await idempotency_of(keys, request, path, raw_query, body)
             if len(body) > LIGHT or len(raw_query) > LIGHT_QUERY or (restricted and waits_first(call, endpoint, path)):
                 await call.turn()
-            reply = await self._pipeline.run(endpoint, call, idempotency)
+            reply = await self._pipeline.run(endpoint, call)
         finally:
             if share is not None:
                 share.give_back()
