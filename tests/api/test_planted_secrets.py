@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from tests.http.conftest import Api, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, served, with_token
-from volstore.http.server.router import API, ENDLESS
+from tests.http.routes import API, ENDLESS
 
 MARK = "planted-"
 MANAGER = with_token(MANAGEMENT)

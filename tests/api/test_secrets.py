@@ -11,6 +11,7 @@ import pytest
 from tests.http.cluster_admin import OneNode
 from tests.http.conftest import SETTINGS, Api, stub, volume
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, make_token, served, with_token
+from tests.http.routes import API
 from volstore.api.operator.endpoints import operator_routes
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
@@ -19,7 +20,6 @@ from volstore.core.model import READ, Allocation, MountOptions, Node
 from volstore.core.model import Volume as Row
 from volstore.core.store.idempotency import TOO_MANY_OF_ONE
 from volstore.http.server.declaration import Write
-from volstore.http.server.router import API
 from volstore.http.server.server import HttpServer
 
 SECRET, FLAG = "hush", "password=hush-too"

@@ -40,6 +40,7 @@ from tests.http.guarded import MANAGEMENT
 from tests.http.json.hostile_bodies import FULL, SHAPES, VALID, stored_batches, unforeseen
 from tests.http.json.stuffed_bodies import stuffed
 from tests.http.registry import InProcessRegistry
+from tests.http.routes import API
 from volstore.api.operator.endpoints import operator_routes
 from volstore.core.acl.commands import PutAclToken
 from volstore.core.attachments.commands import PutManagedNode
@@ -48,7 +49,7 @@ from volstore.core.model import Fingerprint, Node
 from volstore.http.auth.caller import hash_secret
 from volstore.http.json.reader import PIECE_BYTES, weight_at_most
 from volstore.http.server.declaration import Endpoint
-from volstore.http.server.router import API, Route
+from volstore.http.server.router import Route
 from volstore.http.server.server import HttpServer
 from volstore.server import gc_policy
 

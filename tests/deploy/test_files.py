@@ -21,20 +21,22 @@ import yaml
 
 from tests.core.attachments.test_attachments import fleet
 from tests.http.cluster_admin import ONE_NODE
+from tests.http.routes import API
 from volstore.api.attachments import health
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.operator.metrics import metrics_route
+from volstore.api.unsupported import why_not
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.server.metrics import Figures, as_text, families
 from volstore.http.server.request_metrics import RequestFigures
-from volstore.http.server.router import API, Router
+from volstore.http.server.router import Router
 from volstore.node.settings import DEFAULT_SOCKET
 from volstore.server.config.config import load
 from volstore.tls.certificates import create_authority
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
-ROUTER = Router((*API, *operator_routes(ONE_NODE), metrics_route(list)))
+ROUTER = Router((*API, *operator_routes(ONE_NODE), metrics_route(list)), why_not)
 YAML = sorted(DEPLOY.rglob("*.yaml"))
 UNITS = sorted(DEPLOY.rglob("*.service")) + sorted(DEPLOY.rglob("*.timer"))
 

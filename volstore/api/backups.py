@@ -13,6 +13,7 @@ from hashlib import sha256
 import structlog
 
 from volstore.api.acl.views import go_time
+from volstore.api.common.parameters import AS_OF
 from volstore.api.common.views import View, encode
 from volstore.api.history import past_moment
 from volstore.api.operator.cluster_admin import ClusterAdmin, NodeView
@@ -37,6 +38,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.authorize import authorize
 from volstore.http.auth.rights import management
+from volstore.http.json.parameters import BOOLEAN, STALE, Parameter
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Admin
@@ -48,7 +50,12 @@ STEP_DEADLINE = 60.0
 """Seconds for each step of a restore: enough for several changes of leader."""
 
 _MOST_NAMES = 1000
-_OF_RESTORE = ("keep_tokens", "replace_tokens", "allow_unsealed", "hosts_checked")
+_OF_RESTORE = (
+    Parameter("keep_tokens", "Keep the present access control.", BOOLEAN),
+    Parameter("replace_tokens", "Take the backup's tokens even if nobody could manage them.", BOOLEAN),
+    Parameter("allow_unsealed", "Accept an unencrypted backup where backups are encrypted.", BOOLEAN),
+    Parameter("hosts_checked", "Each host that the backup lacks is off or reports here.", BOOLEAN),
+)
 
 UNAPPLIED = "X-Volstore-Unapplied"
 """Header of a backup made without a leader: the number of log entries of this node that it lacks."""
@@ -159,15 +166,23 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
 
     endpoints = (
         Admin(
+            route="GET /v1/operator/snapshot",
             name="saveSnapshot",
             need=_may_save,
+            denial='operator { capabilities = ["snapshot-save"] }',
             reveals=True,
             summary="A backup of the state",
-            parameters=("stale", "as_of", "transient", "from_log"),
+            parameters=(
+                STALE,
+                AS_OF,
+                Parameter("transient", "The caller won't keep it: it doesn't count as the last backup.", BOOLEAN),
+                Parameter("from_log", "First replay all of this node's log that is known to be committed.", BOOLEAN),
+            ),
             statuses=(410, 503),
             reply=save,
         ),
         Admin(
+            route="PUT /v1/operator/snapshot",
             name="restoreSnapshot",
             need=management,
             summary="Replace the state by a backup",
@@ -177,14 +192,17 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
             reply=restore,
         ),
         Admin(
+            route="GET /v1/operator/snapshot/reach",
             name="readSnapshotReach",
             need=_may_save,
+            denial='operator { capabilities = ["snapshot-save"] }',
             summary="The earliest moment of which this node can save a backup",
             answer=ReachView,
             statuses=(503,),
             reply=reach,
         ),
         Admin(
+            route="PUT /v1/operator/snapshot/preview",
             name="previewRestore",
             need=management,
             summary="What a restore of this backup would remove",

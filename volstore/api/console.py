@@ -9,6 +9,7 @@ from __future__ import annotations
 import gzip
 import hashlib
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import cache
 from html import escape
 from pathlib import Path
@@ -23,7 +24,7 @@ from volstore.http.json.replies import Reply
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Local
 from volstore.http.server.registry import ServerView
-from volstore.http.server.router import Route
+from volstore.http.server.router import routes_of
 
 _TYPES = {
     ".css": "text/css; charset=utf-8",
@@ -147,8 +148,11 @@ def _signing_in(call: Call) -> str:
     return f"#once={quote(once, safe='')}" if once else ""
 
 
-_PAGE_ITSELF = Local(name="console", need=nothing, summary="The web console", any_query=True, reply=_page)
+_PAGE_ITSELF = Local(
+    route="GET /ui/", name="console", need=nothing, summary="The web console", any_query=True, reply=_page
+)
 _FILE = Local(
+    route="GET /ui/{id}/{id}",
     name="consoleFile",
     need=nothing,
     summary="A file of the console",
@@ -157,6 +161,7 @@ _FILE = Local(
     reply=_one_file,
 )
 _LINK = Local(
+    route="GET /ui/{id}",
     name="consolePage",
     need=nothing,
     summary="From a link to Nomad's console to the same page of this one",
@@ -164,13 +169,18 @@ _LINK = Local(
     statuses=(404,),
     reply=_from_nomad,
 )
-_REDIRECT = Local(name="toConsole", need=nothing, summary="The way to the console", any_query=True, reply=_to_page)
-
-CONSOLE: tuple[Route, ...] = (
-    Route("/", {"GET": _REDIRECT}),
-    Route("/ui", {"GET": _REDIRECT}),
-    Route("/ui/", {"GET": _PAGE_ITSELF}),
-    Route("/ui/{id}", {"GET": _LINK}),
-    Route("/ui/{id}/{id}", {"GET": _FILE}),
-    Route("/ui/{id}/{id}/{id}", {"GET": _FILE}),
+_REDIRECT = Local(
+    route="GET /", name="toConsole", need=nothing, summary="The way to the console", any_query=True, reply=_to_page
 )
+
+CONSOLE = routes_of(
+    (
+        _REDIRECT,
+        replace(_REDIRECT, route="GET /ui"),
+        _PAGE_ITSELF,
+        _LINK,
+        _FILE,
+        replace(_FILE, route="GET /ui/{id}/{id}/{id}"),
+    )
+)
+"""Served only if the setting `ui` is on, and not in the OpenAPI document."""

@@ -24,7 +24,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import EVERY, READ_VOLUME, Need, visible_namespaces
-from volstore.http.json.parameters import BLOCKING
+from volstore.http.json.parameters import BLOCKING, NAMESPACE, NEXT_TOKEN, PER_PAGE, REVERSE, Parameter
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.limits.slices import next_slice
@@ -295,22 +295,24 @@ def _list(call: Call) -> Query:
     return ListHistory(call.query.namespace, _since(call), _asked(call), call.caller)
 
 
-_PAGES = ("since", "per_page", "next_token", "reverse")
+_PAGES = (Parameter("since", "Only changes after this index, or this time (RFC 3339)."), PER_PAGE, NEXT_TOKEN, REVERSE)
 
 READ = Read(
+    route="GET /v1/volume/csi/{id}/history",
     name="readVolumeHistory",
     need=Need(READ_VOLUME),
     summary="A volume's history, also of a removed one",
     answer=list[ChangeView],
-    parameters=("namespace", *_PAGES, *BLOCKING),
+    parameters=(NAMESPACE, *_PAGES, *BLOCKING),
     statuses=(404,),
     ask=_read,
 )
 LIST = Read(
+    route="GET /v1/volumes/history",
     name="listVolumeHistory",
     need=Need(READ_VOLUME),
     summary="The changes of all volumes, in order",
     answer=list[ChangeView],
-    parameters=("namespace", *_PAGES, *BLOCKING),
+    parameters=(NAMESPACE, *_PAGES, *BLOCKING),
     ask=_list,
 )

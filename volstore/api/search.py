@@ -21,7 +21,7 @@ from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import LIST_VOLUMES, Need, sees_namespace, visible_namespaces
 from volstore.http.json.names import REQUESTS
-from volstore.http.json.parameters import READS
+from volstore.http.json.parameters import NAMESPACE, READS
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Object, Text, printable
@@ -192,11 +192,12 @@ _ONE_OF = ("read-job", "list-jobs", "csi-list-volume", "csi-read-volume")
 SEARCHES = Need(_ONE_OF, area=("node", "read"))
 
 SEARCH = Read(
+    route="PUT /v1/search",
     name="search",
     need=SEARCHES,
     summary="Find IDs by their beginning",
     answer=SearchView,
-    parameters=("namespace", *READS),
+    parameters=(NAMESPACE, *READS),
     body=BODY,
     ask=_ask,
     blocking=False,
@@ -391,11 +392,12 @@ def _ask_fuzzy(call: Call) -> Query:
 
 
 FUZZY = Read(
+    route="PUT /v1/search/fuzzy",
     name="fuzzySearch",
     need=SEARCHES,
     summary="Find things by a part of their name or ID",
     answer=FuzzyView,
-    parameters=("namespace", *READS),
+    parameters=(NAMESPACE, *READS),
     body=FUZZY_BODY,
     ask=_ask_fuzzy,
     blocking=False,

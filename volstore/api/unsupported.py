@@ -8,10 +8,11 @@ from __future__ import annotations
 from msgspec import Struct
 
 from volstore.api.common.paging import wanted
+from volstore.api.common.parameters import TYPE
 from volstore.core.state import State
 from volstore.formats.filter.schema import Record
 from volstore.http.auth.rights import nothing
-from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.parameters import BLOCKING, BOOLEAN, LISTING, PREFIX, Parameter
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Query, Read
@@ -40,28 +41,39 @@ def _ask(call: Call) -> Query:
     return _NeverAny()
 
 
-def _list(name: str, *parameters: str) -> Read:
+def _list(route: str, name: str, *parameters: Parameter) -> Read:
     return Read(
+        route=route,
         name=name,
         need=nothing,
         summary="An empty list: volstore keeps volumes, and runs nothing",
         answer=list[None],
-        parameters=("prefix", *parameters, *LISTING, *BLOCKING),
+        parameters=(PREFIX, *parameters, *LISTING, *BLOCKING),
         ask=_ask,
     )
 
 
-EMPTY_LISTS = {
-    "/v1/allocation/{id}/services": _list("listServicesOfAllocation"),
-    "/v1/deployments": _list("listDeployments"),
-    "/v1/evaluations": _list("listEvaluations", "job", "status"),
-    "/v1/jobs": _list("listJobs", "meta"),
-    "/v1/jobs/statuses": _list("listJobStatuses", "include_children"),
-    "/v1/node/pool/{id}/jobs": _list("listJobsOfNodePool"),
-    "/v1/scaling/policies": _list("listScalingPolicies", "job", "type"),
-    "/v1/services": _list("listServices"),
-    "/v1/vars": _list("listVariables"),
-}
+_JOB = Parameter("job", "Only rows of this job; there are none.")
+EMPTY_LISTS = (
+    _list("GET /v1/allocation/{id}/services", "listServicesOfAllocation"),
+    _list("GET /v1/deployments", "listDeployments"),
+    _list(
+        "GET /v1/evaluations",
+        "listEvaluations",
+        _JOB,
+        Parameter("status", "Only rows with this status; there are none."),
+    ),
+    _list("GET /v1/jobs", "listJobs", Parameter("meta", "Show each job's Meta; there are none.", BOOLEAN)),
+    _list(
+        "GET /v1/jobs/statuses",
+        "listJobStatuses",
+        Parameter("include_children", "List jobs that others dispatched; there are none.", BOOLEAN),
+    ),
+    _list("GET /v1/node/pool/{id}/jobs", "listJobsOfNodePool"),
+    _list("GET /v1/scaling/policies", "listScalingPolicies", _JOB, TYPE),
+    _list("GET /v1/services", "listServices"),
+    _list("GET /v1/vars", "listVariables"),
+)
 
 _SCHEDULED = "a scheduler runs them, and reports its allocations with PUT /v1/allocations"
 _NO_JOBS = f"it has no jobs: {_SCHEDULED}"
@@ -108,7 +120,7 @@ _OF_ONE = {
 """The explanations for longer paths, by the first segment after the version and the last one."""
 
 
-def why_not(path: str, *, known: bool) -> str:
+def why_not(path: str, known: bool) -> str:
     """The text for an unknown path. `known`: its beginning is a known path."""
     segments = path.split("/")
     if segments[:2] == ["", "v1"] and len(segments) > 2:

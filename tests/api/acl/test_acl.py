@@ -23,6 +23,7 @@ from tests.http.guarded import (
     served,
     with_token,
 )
+from tests.http.routes import API
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.operator.metrics import metrics_route
 from volstore.api.unsupported import EMPTY_LISTS
@@ -39,7 +40,6 @@ from volstore.core.acl.rows import MethodConfig
 from volstore.http.auth.rights import management, nothing
 from volstore.http.server.declaration import Admin, Local, Read, Write
 from volstore.http.server.openapi import document_route, statuses
-from volstore.http.server.router import API
 
 
 @pytest.fixture
@@ -72,7 +72,7 @@ def test_every_endpoint_declares_its_rights() -> None:
         "listGroupClaims",
         "listAclPolicies",
         # There is nothing to see.
-        *(endpoint.name for endpoint in EMPTY_LISTS.values()),
+        *(endpoint.name for endpoint in EMPTY_LISTS),
         "applyNodeMeta",
         "listOwnAclPolicies",
         "listAclRoles",
@@ -105,7 +105,7 @@ def test_every_endpoint_declares_its_rights() -> None:
 @pytest.mark.parametrize(("kind", "member"), [(Read, "ask"), (Local, "reply"), (Admin, "reply")])
 def test_an_endpoint_without_a_need_cannot_be_declared(kind: Any, member: str) -> None:
     with pytest.raises(TypeError, match="'need'"):
-        kind(name="x", summary="x", **{member: None})
+        kind(route="GET /x", name="x", summary="x", **{member: None})
 
 
 # Tokens.

@@ -21,8 +21,8 @@ from tests.http.guarded import (
     served,
     with_token,
 )
+from tests.http.routes import API
 from volstore.http.server.declaration import Admin, Endpoint, Write
-from volstore.http.server.router import API
 
 
 @pytest.fixture

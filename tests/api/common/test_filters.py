@@ -14,6 +14,7 @@ import pytest
 from tests.http.conftest import SETTINGS, Api, serve, volume
 from tests.http.guarded import EVERYWHERE, MANAGEMENT, VOLUMES, client, served, with_token
 from tests.http.guarded import ids as ids_of
+from tests.http.routes import API
 from tests.process.agents import until
 from volstore.api.common import filters, paging
 from volstore.api.common.filter_schemas import LISTED_VOLUME, NODE, VOLUME
@@ -24,7 +25,6 @@ from volstore.core.nodes.rows import FullFingerprint, ReportedNode
 from volstore.core.state import State
 from volstore.http.json.parameters import NARROWING
 from volstore.http.server.openapi import document
-from volstore.http.server.router import API
 
 LISTS = ["/v1/volumes?type=csi", "/v1/plugins?type=csi", "/v1/nodes", "/v1/allocations", "/v1/namespaces"]
 

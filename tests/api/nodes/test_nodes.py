@@ -8,8 +8,8 @@ from urllib.parse import urlencode
 import pytest
 
 from tests.http.conftest import Api
+from tests.http.routes import API
 from volstore.api.nodes.endpoints import NO_NODES
-from volstore.http.server.router import API
 
 SECRET = "00000000-aaaa-bbbb-cccc-000000000000"
 FINGERPRINT: dict[str, Any] = {

@@ -10,11 +10,10 @@ import pytest
 from tests.http.cluster_admin import ONE_NODE
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import client, served, with_token
+from tests.http.routes import API
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.operator.metrics import metrics_route
-from volstore.http.auth import denials
 from volstore.http.auth.rights import Need, management, nothing
-from volstore.http.server.router import API
 
 NODES = 'node { policy = "write" }, or the secret of the node'
 
@@ -68,4 +67,4 @@ def test_only_what_is_managements_is_said_to_take_a_management_token() -> None:
     endpoints = [endpoint for route in routes for endpoint in route.endpoints.values()]
     ruled = {one.name for one in endpoints if not isinstance(one.need, Need) and one.need not in (management, nothing)}
     assert {"listVolumes", "saveSnapshot"} <= ruled
-    assert ruled <= set(denials._OF)
+    assert ruled <= {one.name for one in endpoints if one.denial}

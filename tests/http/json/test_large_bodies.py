@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 from tests.http.conftest import SETTINGS, Api, serve, stub, volume
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, NOT_FOUND, make_token, served, with_token
 from tests.http.json.hostile_bodies import FULL, SHAPES, stored_batches
+from tests.http.routes import API
 from tests.process.agents import until
 from volstore.api.claims.allocation_body import MANY, read_allocation, read_allocations
 from volstore.api.volumes.body import REGISTER, read_volumes
@@ -41,7 +42,6 @@ from volstore.http.limits.bodies import MUCH, SMALL, Bodies
 from volstore.http.limits.pace import Pace
 from volstore.http.limits.turns import Turns
 from volstore.http.server.declaration import Write
-from volstore.http.server.router import API
 from volstore.http.wire.connection import Connection
 
 

@@ -19,7 +19,7 @@ from volstore.http.json.replies import Json, Reply
 from volstore.http.limits import outgoing as module
 from volstore.http.limits.outgoing import Outgoing
 from volstore.http.server.declaration import Local
-from volstore.http.server.router import Route
+from volstore.http.server.router import route_of
 from volstore.http.server.server import HttpServer
 from volstore.http.wire.answers import answer_to
 
@@ -101,8 +101,10 @@ async def test_the_client_that_holds_most_makes_room_and_not_the_oldest() -> Non
 @pytest.fixture
 async def large() -> AsyncIterator[Api]:
     """Every answer of `/large` is a body of its own."""
-    endpoint = Local(name="large", need=nothing, summary="", reply=lambda call: Reply(content=bytes(SIZE)))
-    server = HttpServer(registry := InProcessRegistry(), SETTINGS, (Route("/large", {"GET": endpoint}),))
+    endpoint = Local(
+        route="GET /large", name="large", need=nothing, summary="", reply=lambda call: Reply(content=bytes(SIZE))
+    )
+    server = HttpServer(registry := InProcessRegistry(), SETTINGS, (route_of(endpoint),))
     server.outgoing.most = 2 * SIZE
     async with asyncio.timeout(60):
         yield Api(f"http://{await server.start('127.0.0.1', 0)}", registry, server, None)  # type: ignore[arg-type]

@@ -5,17 +5,21 @@ from __future__ import annotations
 import asyncio
 import gzip
 import json
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from tests.http.conftest import Api, serve, stub, volume
+from tests.http.routes import API, ENDLESS
 from volstore.core.host_volumes.commands import PutHostVolume
 from volstore.core.host_volumes.rows import HostVolume
+from volstore.http.auth.rights import nothing
+from volstore.http.json.replies import Reply
 from volstore.http.server import openapi
 from volstore.http.server.declaration import Admin, Endpoint, Local, Read, Write
 from volstore.http.server.openapi import document, statuses
-from volstore.http.server.router import API, ENDLESS, Route
+from volstore.http.server.router import Route, routes_of
 
 DOCUMENT = "/v1/openapi.json"
 PATHS = [*(route.path.replace("{id}", "v") for route in API), DOCUMENT]
@@ -47,6 +51,7 @@ BODIES: dict[str, Any] = {
     "drainNode": {"DrainSpec": {"Deadline": 0}},
     "setNodeEligibility": {"Eligibility": "ineligible"},
     "putNodePool": {"Description": "d"},
+    "setHistoryBounds": {"Days": 7},
     "putNamedNodePool": {"Name": "v"},
 }
 NOWHERE = "resource not found: GET /v1/openapi.json lists what is there"
@@ -299,3 +304,11 @@ async def test_the_document_is_indented_once_for_all_who_ask(api: Api, monkeypat
         async with api.request("GET", f"{DOCUMENT}?pretty") as response:
             assert (await response.text()).startswith('{\n    "')
             assert await response.json() == (await api.get(DOCUMENT))[2]
+
+
+def test_two_endpoints_for_one_method_and_path_are_refused() -> None:
+    put = Local(route="PUT /v1/x", name="put", summary="", need=nothing, reply=lambda call: Reply())
+    post = replace(put, route="POST /v1/x", name="post")
+    with pytest.raises(ValueError, match="put and post are both declared for POST /v1/x"):
+        routes_of((put, post))
+    assert routes_of((replace(put, by_post=False), post))[0].allow == ("OPTIONS", "POST", "PUT")

@@ -19,9 +19,10 @@ from tests.http.conftest import SETTINGS, stub, volume
 from tests.http.fuzzer import fuzz
 from tests.http.json.hostile_bodies import SHAPES, bodies
 from tests.http.registry import InProcessRegistry
+from tests.http.routes import API
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.server.openapi import document
-from volstore.http.server.router import API, Route
+from volstore.http.server.router import Route
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 

@@ -261,6 +261,7 @@ def _delete(call: Call) -> Command:
 
 
 LIST = Read(
+    route="GET /v1/acl/auth-methods",
     name="listAuthMethods",
     need=nothing,
     summary="List the ways to log in",
@@ -269,6 +270,7 @@ LIST = Read(
     ask=_list,
 )
 READ = Read(
+    route="GET /v1/acl/auth-method/{id}",
     name="readAuthMethod",
     need=management,
     summary="Read one auth method",
@@ -278,6 +280,7 @@ READ = Read(
     ask=_read,
 )
 MAKE = Write(
+    route="PUT /v1/acl/auth-method",
     name="makeAuthMethod",
     summary="Make or replace the auth method that the body names",
     answer=MethodView,
@@ -289,6 +292,7 @@ MAKE = Write(
     index_only=True,
 )
 CHANGE = Write(
+    route="PUT /v1/acl/auth-method/{id}",
     name="changeAuthMethod",
     summary="Make or replace an auth method",
     answer=MethodView,
@@ -300,6 +304,7 @@ CHANGE = Write(
     index_only=True,
 )
 DELETE = Write(
+    route="DELETE /v1/acl/auth-method/{id}",
     name="deleteAuthMethod",
     summary="Remove an auth method, and its binding rules",
     statuses=(404,),

@@ -153,6 +153,7 @@ def _delete(call: Call) -> Command:
 
 
 LIST = Read(
+    route="GET /v1/acl/binding-rules",
     name="listBindingRules",
     need=management,
     summary="List binding rules",
@@ -161,6 +162,7 @@ LIST = Read(
     ask=_list,
 )
 READ = Read(
+    route="GET /v1/acl/binding-rule/{id}",
     name="readBindingRule",
     need=management,
     summary="Read one binding rule",
@@ -170,6 +172,7 @@ READ = Read(
     ask=_read,
 )
 MAKE = Write(
+    route="PUT /v1/acl/binding-rule",
     name="makeBindingRule",
     summary="Make a binding rule, or change the one that the body names",
     answer=RuleView,
@@ -180,6 +183,7 @@ MAKE = Write(
     index_only=True,
 )
 CHANGE = Write(
+    route="PUT /v1/acl/binding-rule/{id}",
     name="changeBindingRule",
     summary="Change a binding rule",
     answer=RuleView,
@@ -190,6 +194,7 @@ CHANGE = Write(
     index_only=True,
 )
 DELETE = Write(
+    route="DELETE /v1/acl/binding-rule/{id}",
     name="deleteBindingRule",
     summary="Remove a binding rule",
     statuses=(404,),

@@ -26,7 +26,7 @@ from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import nothing, sees_namespace
 from volstore.http.json.names import REQUESTS
-from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import ListOf, MapOf, Nullable, Object, Schema, SchemaError, Text
@@ -184,16 +184,19 @@ def _sees(call: Call, state: State, rights: Rights) -> bool:
 
 
 LIST = Read(
+    route="GET /v1/namespaces",
     name="listNamespaces",
     need=nothing,
     summary="List namespaces",
     answer=list[NamespaceView],
-    parameters=("prefix", *LISTING, *BLOCKING),
+    parameters=(PREFIX, *LISTING, *BLOCKING),
     ask=_list,
 )
 READ = Read(
+    route="GET /v1/namespace/{id}",
     name="readNamespace",
     need=_sees,
+    denial="any capability in it",
     summary="Read one namespace",
     answer=NamespaceView,
     parameters=BLOCKING,
@@ -201,6 +204,7 @@ READ = Read(
     ask=_read,
 )
 PUT = Write(
+    route="PUT /v1/namespace/{id}",
     name="putNamespace",
     summary="Make or change a namespace",
     body=BODY,
@@ -209,6 +213,7 @@ PUT = Write(
     index_only=True,
 )
 PUT_UNNAMED = Write(
+    route="PUT /v1/namespace",
     name="putNamedNamespace",
     summary="Make or change the namespace that the body names",
     body=BODY,
@@ -217,6 +222,7 @@ PUT_UNNAMED = Write(
     index_only=True,
 )
 DELETE = Write(
+    route="DELETE /v1/namespace/{id}",
     name="deleteNamespace",
     summary="Remove a namespace that holds nothing",
     statuses=(404,),

@@ -21,7 +21,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import must_be_on, nothing
-from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Reply
 from volstore.http.server.call import Call
@@ -122,14 +122,16 @@ def _own(call: Call, state: State, rights: Rights) -> bool:
 
 
 LIST = Read(
+    route="GET /v1/acl/policies",
     name="listAclPolicies",
     need=nothing,
     summary="List policies: all for management, otherwise the caller's own",
     answer=list[AclPolicyItem],
-    parameters=("prefix", *LISTING, *BLOCKING),
+    parameters=(PREFIX, *LISTING, *BLOCKING),
     ask=_list_policies,
 )
 LIST_OWN = Read(
+    route="GET /v1/acl/policy/self",
     name="listOwnAclPolicies",
     need=nothing,
     summary="List the policies of the caller's own token",
@@ -138,8 +140,10 @@ LIST_OWN = Read(
     ask=_list_own,
 )
 READ = Read(
+    route="GET /v1/acl/policy/{id}",
     name="readAclPolicy",
     need=_own,
+    denial="a management token, or one that has this policy",
     summary="Read one policy",
     answer=AclPolicyView,
     parameters=BLOCKING,
@@ -147,6 +151,7 @@ READ = Read(
     ask=_read_policy,
 )
 PUT = Write(
+    route="PUT /v1/acl/policy/{id}",
     name="putAclPolicy",
     summary="Make or replace a policy",
     body=bodies.POLICY,
@@ -156,5 +161,10 @@ PUT = Write(
     index_only=True,
 )
 DELETE = Write(
-    name="deleteAclPolicy", summary="Remove a policy", command=_delete_policy, render=no_body, index_only=True
+    route="DELETE /v1/acl/policy/{id}",
+    name="deleteAclPolicy",
+    summary="Remove a policy",
+    command=_delete_policy,
+    render=no_body,
+    index_only=True,
 )

@@ -26,7 +26,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import must_be_on, nothing
-from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
@@ -155,16 +155,19 @@ def _own_named(call: Call, state: State, rights: Rights) -> bool:
 
 
 LIST = Read(
+    route="GET /v1/acl/roles",
     name="listAclRoles",
     need=nothing,
     summary="List roles: all for management, otherwise the caller's own",
     answer=list[AclRoleView],
-    parameters=("prefix", *LISTING, *BLOCKING),
+    parameters=(PREFIX, *LISTING, *BLOCKING),
     ask=_list,
 )
 READ = Read(
+    route="GET /v1/acl/role/{id}",
     name="readAclRole",
     need=_own,
+    denial="a management token, or one that has this role",
     summary="Read one role",
     answer=AclRoleView,
     parameters=BLOCKING,
@@ -172,8 +175,10 @@ READ = Read(
     ask=_read,
 )
 READ_NAMED = Read(
+    route="GET /v1/acl/role/name/{id}",
     name="readNamedAclRole",
     need=_own_named,
+    denial="a management token, or one that has this role",
     summary="Read the role of this name",
     answer=AclRoleView,
     parameters=BLOCKING,
@@ -181,6 +186,7 @@ READ_NAMED = Read(
     ask=_read_named,
 )
 MAKE = Write(
+    route="PUT /v1/acl/role",
     name="makeAclRole",
     summary="Make a role, or change the one that the body names",
     answer=AclRoleView,
@@ -191,6 +197,7 @@ MAKE = Write(
     index_only=True,
 )
 CHANGE = Write(
+    route="PUT /v1/acl/role/{id}",
     name="changeAclRole",
     summary="Change a role",
     answer=AclRoleView,
@@ -201,6 +208,7 @@ CHANGE = Write(
     index_only=True,
 )
 DELETE = Write(
+    route="DELETE /v1/acl/role/{id}",
     name="deleteAclRole",
     summary="Remove a role; its tokens lose the role's policies",
     statuses=(404,),

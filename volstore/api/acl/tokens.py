@@ -34,7 +34,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import Denied, HttpCaller, hash_secret
 from volstore.http.auth.rights import management, must_be_on, nothing
-from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.parameters import BLOCKING, BOOLEAN, LISTING, PREFIX, Parameter
 from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import SchemaError
@@ -258,16 +258,19 @@ def _own(call: Call, state: State, rights: Rights) -> bool:
 
 
 LIST = Read(
+    route="GET /v1/acl/tokens",
     name="listAclTokens",
     need=management,
     summary="List tokens",
     answer=list[AclTokenView],
-    parameters=("prefix", "global", *LISTING, *BLOCKING),
+    parameters=(PREFIX, Parameter("global", "Only global tokens.", BOOLEAN), *LISTING, *BLOCKING),
     ask=_list_tokens,
 )
 READ = Read(
+    route="GET /v1/acl/token/{id}",
     name="readAclToken",
     need=_own,
+    denial="a management token, or the token itself",
     reveals=True,
     summary="Read one token",
     answer=AclTokenView,
@@ -276,6 +279,7 @@ READ = Read(
     ask=_read_token,
 )
 READ_OWN = Read(
+    route="GET /v1/acl/token/self",
     name="readOwnAclToken",
     need=nothing,
     summary="Read the caller's own token",
@@ -284,6 +288,7 @@ READ_OWN = Read(
     ask=_read_own_token,
 )
 MAKE = Write(
+    route="PUT /v1/acl/token",
     name="makeAclToken",
     summary="Make a token; its secret is in this answer",
     answer=AclTokenView,
@@ -294,6 +299,7 @@ MAKE = Write(
     index_only=True,
 )
 CHANGE = Write(
+    route="PUT /v1/acl/token/{id}",
     name="changeAclToken",
     summary="Change a token",
     answer=AclTokenView,
@@ -303,7 +309,14 @@ CHANGE = Write(
     render=made,
     index_only=True,
 )
-DELETE = Write(name="deleteAclToken", summary="Remove a token", command=_delete_token, render=no_body, index_only=True)
+DELETE = Write(
+    route="DELETE /v1/acl/token/{id}",
+    name="deleteAclToken",
+    summary="Remove a token",
+    command=_delete_token,
+    render=no_body,
+    index_only=True,
+)
 
 
 # The bootstrap makes the first management token: once, or again if the operator allows it.
@@ -353,6 +366,7 @@ def _reset_index(call: Call) -> int:
 
 
 BOOTSTRAP = Write(
+    route="PUT /v1/acl/bootstrap",
     name="bootstrapAcl",
     need=nothing,
     summary="Make the first management token",
@@ -437,7 +451,9 @@ def _opened(call: Call, command: Command, outcome: Outcome) -> Json:
 
 
 OFFER = Write(
+    route="PUT /v1/acl/token/onetime",
     name="makeOneTimeToken",
+    denial="a token",
     summary="Make a token that is good for one session within ten minutes, with the rights of the caller's own",
     answer=OfferedView,
     command=_offer,
@@ -445,6 +461,7 @@ OFFER = Write(
     index_only=True,
 )
 OPEN = Write(
+    route="PUT /v1/acl/token/onetime/exchange",
     name="exchangeOneTimeToken",
     need=nothing,
     before_body=nothing,

@@ -16,7 +16,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import Denied, HttpCaller
 from volstore.http.auth.rights import READ_VOLUME, must_be_on, nothing
-from volstore.http.json.parameters import READS
+from volstore.http.json.parameters import READS, Parameter
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
@@ -122,11 +122,18 @@ def _ask(call: Call) -> Query:
 
 
 WHY = Read(
+    route="GET /v1/acl/why",
     name="whyAllowed",
     need=nothing,
+    denial="a management token: others may ask about their own",
     summary="Which rule of which policy allows or denies something: for one's own token, or (management) any",
     answer=WhyView,
-    parameters=("accessor", "capability", "volume", *READS),
+    parameters=(
+        Parameter("accessor", "A token by its AccessorID; absent: the caller's own."),
+        Parameter("capability", "A capability, or the level of an area, like plugin:read.", required=True),
+        Parameter("volume", "A volume of that namespace; 404 if it isn't there."),
+        *READS,
+    ),
     statuses=(404,),
     ask=_ask,
     blocking=False,

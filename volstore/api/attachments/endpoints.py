@@ -450,8 +450,10 @@ def _some_node(call: Call, state: State, rights: Rights) -> bool:
 
 
 WORK = Read(
+    route="GET /v1/node/{id}/work",
     name="readNodeWork",
     need=_own,
+    denial="the secret of the node",
     summary="The work of a node's agent; a blocking query, for that node alone",
     answer=WorkView,
     parameters=BLOCKING,
@@ -460,6 +462,7 @@ WORK = Read(
     gives_leases=True,
 )
 STATUS = Read(
+    route="GET /v1/node/{id}/volumes",
     name="readNodeVolumes",
     need=Need(area=("node", "read")),
     summary="The volumes of a node whose agent manages them",
@@ -469,8 +472,10 @@ STATUS = Read(
     ask=_host,
 )
 REPORT = Write(
+    route="PUT /v1/node/{id}/attachments",
     name="reportAttachments",
     before_body=_some_node,
+    denial="the secret of the node",
     stepwise=_read_report,
     summary="Report all volumes of a node",
     answer=ReportedView,
@@ -481,8 +486,10 @@ REPORT = Write(
     render=_reported,
 )
 OUTCOME = Write(
+    route="PUT /v1/operation/{id}/outcome",
     name="reportOutcome",
     before_body=_some_node,
+    denial="the secret of the node",
     summary="Report the result of an operation's attempt",
     answer=ReportedView,
     body=_OUTCOME,
@@ -490,6 +497,7 @@ OUTCOME = Write(
     render=_reported,
 )
 FENCE = Write(
+    route="PUT /v1/node/{id}/fence",
     name="fenceNode",
     summary="Declare that a node's host is off",
     statuses=(404,),
@@ -498,9 +506,15 @@ FENCE = Write(
     render=no_body,
 )
 UNFENCE = Write(
-    name="unfenceNode", summary="Let a node have volumes again", statuses=(404,), command=_unfence, render=no_body
+    route="DELETE /v1/node/{id}/fence",
+    name="unfenceNode",
+    summary="Let a node have volumes again",
+    statuses=(404,),
+    command=_unfence,
+    render=no_body,
 )
 CANCEL = Write(
+    route="DELETE /v1/operation/{id}",
     name="cancelOperation",
     summary="Treat a detach that doesn't succeed as done",
     statuses=(404,),
@@ -508,6 +522,7 @@ CANCEL = Write(
     render=no_body,
 )
 CONFIRM = Write(
+    route="PUT /v1/operator/hosts-checked",
     name="confirmHosts",
     summary="Declare after a recovery or restore that each host with an agent is off or known",
     command=lambda call: ConfirmHosts(),
@@ -545,6 +560,7 @@ class ListOperations(AtOnce):
 
 
 LIST = Read(
+    route="GET /v1/operations",
     name="listOperations",
     need=Need(area=("node", "read")),
     summary="The attaches and detaches that haven't succeeded yet",

@@ -10,7 +10,7 @@ from volstore.api.common.views import View, encode
 from volstore.core.attachments.problems import Problem, of_volume
 from volstore.core.state import State
 from volstore.http.auth.rights import READ_VOLUME, Need
-from volstore.http.json.parameters import READS
+from volstore.http.json.parameters import NAMESPACE, READS
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.declaration import AtOnce, NotFound, Read
 from volstore.http.server.registry import Contact
@@ -48,11 +48,12 @@ class ReadProblems(AtOnce):
 
 
 READ = Read(
+    route="GET /v1/volume/csi/{id}/problems",
     name="readVolumeProblems",
     need=Need(READ_VOLUME),
     summary="What is wrong with a volume now: its mounts, its nodes, its plugin",
     answer=list[ProblemView],
-    parameters=("namespace", *READS),
+    parameters=(NAMESPACE, *READS),
     statuses=(404,),
     ask=lambda call: ReadProblems(call.query.namespace, call.path_id("missing volume ID")),
     blocking=False,

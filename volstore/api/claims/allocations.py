@@ -16,6 +16,7 @@ from volstore.api.claims.allocation_body import MANY, ONE, Listed, Malformed, re
 from volstore.api.claims.allocation_views import allocation_view, stub_of
 from volstore.api.common.filter_schemas import ALLOCATION
 from volstore.api.common.paging import SORTED, Asked, Order, answer, by_index_and, wanted
+from volstore.api.common.parameters import RESOURCES
 from volstore.api.common.views import View, encode
 from volstore.api.volumes.endpoints import no_body
 from volstore.core.acl.apply import name_errors
@@ -29,8 +30,9 @@ from volstore.core.rules import Refusal, quoted, refused_parts
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import HttpCaller
+from volstore.http.auth.denials import NODE_WRITE_OR_SECRET
 from volstore.http.auth.rights import Need, allows_somewhere, speaks_for_nodes
-from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.parameters import BLOCKING, BOOLEAN, LISTING, NAMESPACE, PREFIX, Parameter
 from volstore.http.json.reader import InvalidBody
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import path_text
@@ -301,16 +303,26 @@ def _may_read(call: Call, state: State, rights: Rights) -> bool:
 
 
 LIST = Read(
+    route="GET /v1/allocations",
     name="listAllocations",
     need=Need(READ_JOB),
     summary="List allocations",
     answer=list[dict[str, Any]],
-    parameters=("namespace", "prefix", "resources", "task_states", *LISTING, *BLOCKING),
+    parameters=(
+        NAMESPACE,
+        PREFIX,
+        RESOURCES,
+        Parameter("task_states", "Show TaskStates; true when absent.", BOOLEAN),
+        *LISTING,
+        *BLOCKING,
+    ),
     ask=_list,
 )
 READ = Read(
+    route="GET /v1/allocation/{id}",
     name="readAllocation",
     need=_may_read,
+    denial="read-job in its namespace",
     summary="Read one allocation",
     answer=dict[str, Any],
     parameters=BLOCKING,
@@ -318,20 +330,24 @@ READ = Read(
     ask=_read,
 )
 PUT = Write(
+    route="PUT /v1/allocation/{id}",
     name="reportAllocation",
     before_body=speaks_for_nodes,
+    denial=f"{NODE_WRITE_OR_SECRET}, which places no new allocation",
     summary="Report an allocation",
-    parameters=("namespace",),
+    parameters=(NAMESPACE,),
     body=ONE,
     command=_put,
     render=no_body,
 )
 PUT_MANY = Write(
+    route="PUT /v1/allocations",
     name="reportAllocations",
     before_body=speaks_for_nodes,
+    denial=f"{NODE_WRITE_OR_SECRET}, which places no new allocation",
     summary="Report allocations; one that is malformed, lacks room or contradicts its claims is refused alone",
     answer=ReportedView,
-    parameters=("namespace",),
+    parameters=(NAMESPACE,),
     body=MANY,
     batch=MANY,
     command=_put_many,
@@ -342,5 +358,11 @@ PUT_MANY = Write(
     render=_stored,
 )
 DELETE = Write(
-    name="deleteAllocation", summary="Forget an allocation", statuses=(404,), command=_delete, render=no_body
+    route="DELETE /v1/allocation/{id}",
+    name="deleteAllocation",
+    denial=NODE_WRITE_OR_SECRET,
+    summary="Forget an allocation",
+    statuses=(404,),
+    command=_delete,
+    render=no_body,
 )

@@ -28,6 +28,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.wording import for_people
 from volstore.http.auth.caller import Denied, permission_denied
+from volstore.http.json.parameters import NAMESPACE, WAIT, Parameter
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json
 from volstore.http.json.schema import Boolean, Integer, Nullable, Object, SchemaError, Text, expected, printable
@@ -243,11 +244,13 @@ def _may_claim(call: Call, state: State, rights: Rights) -> bool:
 
 
 CLAIM = Write(
+    route="PUT /v1/volume/csi/{id}/claim",
     name="claimVolume",
     before_body=_may_claim,
+    denial='csi-mount-volume in {namespace} with plugin { policy = "read" }, or the secret of the node',
     summary="Claim a volume for an allocation, or release it",
     answer=ClaimedVolumeView,
-    parameters=("namespace", "wait"),
+    parameters=(NAMESPACE, WAIT),
     statuses=(404,),
     body=REQUEST,
     command=_claim,
@@ -257,9 +260,11 @@ CLAIM = Write(
     render=_claimed,
 )
 DETACH = Write(
+    route="DELETE /v1/volume/csi/{id}/detach",
     name="detachVolume",
+    denial='csi-mount-volume in {namespace} with plugin { policy = "read" }, or the secret of the node',
     summary="Release a volume's claims on a node where no claimant runs",
-    parameters=("namespace", "node"),
+    parameters=(NAMESPACE, Parameter("node", "The node to detach from.", required=True)),
     statuses=(404,),
     command=_detach,
     foresee=nothing_to_detach,

@@ -10,6 +10,7 @@ from volstore.api.events.topics import Topics
 from volstore.core.acl.callers import Rights
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader
+from volstore.http.json.parameters import INDEX, STALE, Parameter
 from volstore.http.json.replies import Reply
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Streaming
@@ -75,11 +76,13 @@ def _allowed(call: Call, state: State, rights: Rights) -> bool:
 
 
 STREAM = Streaming(
+    route="GET /v1/event/stream",
     name="streamEvents",
     need=_allowed,
+    denial="the right to read all that is asked for: csi-read-volume for CSIVolume, node:read for Node, …",
     summary="Follow changes: a line of JSON for each index",
     answer=LineView,
-    parameters=("topic", "index", "stale"),
+    parameters=(Parameter("topic", "TOPIC or TOPIC:KEY; repeat it for more. Absent: everything."), INDEX, STALE),
     statuses=(503,),
     open=_open,
 )

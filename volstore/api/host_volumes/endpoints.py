@@ -21,6 +21,7 @@ from volstore.api.attachments.views import Body, HostVolumeBody, ReportedView
 from volstore.api.common.filters import shape_of
 from volstore.api.common.large_views import AT_ONCE_BYTES, Render, encoded, stubs, weight
 from volstore.api.common.paging import Asked, Order, answer, wanted
+from volstore.api.common.parameters import FORCE
 from volstore.api.common.schemas import CAPABILITY, IDENTIFIER, NAME, TEXT_MAP
 from volstore.api.common.views import IndexView, encode
 from volstore.api.host_volumes.views import (
@@ -45,7 +46,7 @@ from volstore.formats.filter.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW, B
 from volstore.http.auth.caller import Denied, HttpCaller
 from volstore.http.auth.rights import EVERY, allows_somewhere
 from volstore.http.json.names import REQUESTS
-from volstore.http.json.parameters import BLOCKING
+from volstore.http.json.parameters import BLOCKING, NAMESPACE
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, FlatOrWrapped, Integer, ListOf, Object, SchemaError, Text, printable
@@ -439,17 +440,21 @@ def _some_node(call: Call, state: State, rights: Rights) -> bool:
 
 
 READ = Read(
+    route="GET /v1/volume/host/{id}",
     name="readHostVolume",
     need=_may_read,
+    denial="host-volume-read in its namespace",
     summary="Read one host volume",
     answer=HostVolumeView,
-    parameters=("namespace", *BLOCKING),
+    parameters=(NAMESPACE, *BLOCKING),
     statuses=(404,),
     ask=_read,
 )
 CREATE = Write(
+    route="PUT /v1/volume/host/create",
     name="createHostVolume",
     before_body=partial(_anywhere, HOST_VOLUME_CREATE),
+    denial="host-volume-create in its namespace",
     summary="Create a host volume on a node, or change one",
     answer=HostVolumePutView,
     statuses=(404,),
@@ -460,8 +465,10 @@ CREATE = Write(
     render=_answered,
 )
 REGISTER = Write(
+    route="PUT /v1/volume/host/register",
     name="registerHostVolume",
     before_body=partial(_anywhere, HOST_VOLUME_REGISTER),
+    denial="host-volume-register in its namespace",
     summary="Register a host volume that is on its node already",
     answer=HostVolumePutView,
     statuses=(404,),
@@ -470,21 +477,25 @@ REGISTER = Write(
     render=_answered,
 )
 DELETE = Write(
+    route="DELETE /v1/volume/host/{id}",
     name="deleteHostVolume",
+    denial="host-volume-delete in its namespace",
     summary="Delete a host volume",
     answer=IndexView,
-    parameters=("force",),
+    parameters=(FORCE,),
     statuses=(404,),
     command=_delete,
     complete=_in_its_namespace,
     settled=_until_removed,
     render=_index,
 )
-DELETE_SO = replaced(DELETE, name="deleteHostVolumeSo")
+DELETE_SO = replaced(DELETE, route="DELETE /v1/volume/host/{id}/delete", name="deleteHostVolumeSo")
 """The same by a longer path, which some clients use."""
 REPORT = Write(
+    route="PUT /v1/node/{id}/host-volume",
     name="reportHostVolume",
     before_body=_some_node,
+    denial="the secret of the node",
     summary="Report a node's result for one of its host volumes",
     answer=ReportedView,
     statuses=(404,),

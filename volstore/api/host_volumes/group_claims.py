@@ -17,7 +17,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import EVERY, nothing
-from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.parameters import BLOCKING, LISTING, NAMESPACE, PREFIX, Parameter
 from volstore.http.json.replies import Reply
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Query, Read, Write
@@ -117,15 +117,26 @@ async def _in_its_namespace(call: Call, command: Command) -> Command:
 
 
 LIST = Read(
+    route="GET /v1/volumes/claims",
     name="listGroupClaims",
     need=nothing,
     summary="List task groups' claims on host volumes",
     answer=list[GroupClaimView],
-    parameters=("namespace", "prefix", "job_id", "task_group", "volume_name", *LISTING, *BLOCKING),
+    parameters=(
+        NAMESPACE,
+        PREFIX,
+        Parameter("job_id", "Only claims of this job's groups."),
+        Parameter("task_group", "Only claims of groups of this name."),
+        Parameter("volume_name", "Only claims of volumes of this name."),
+        *LISTING,
+        *BLOCKING,
+    ),
     ask=_list,
 )
 DELETE = Write(
+    route="DELETE /v1/volumes/claim/{id}",
     name="deleteGroupClaim",
+    denial="host-volume-delete in its namespace",
     summary="Delete a task group's claim on a host volume",
     statuses=(404,),
     command=_delete,

@@ -211,6 +211,7 @@ async def _token_for(call: Call, method: AuthMethod, claims: Mapping[str, Any], 
 
 
 LOGIN = Admin(
+    route="PUT /v1/acl/login",
     name="login",
     need=nothing,
     summary="Log in with a token that somebody else signed (JWT)",
@@ -221,6 +222,7 @@ LOGIN = Admin(
     quiet=True,
 )
 BEGIN = Admin(
+    route="PUT /v1/acl/oidc/auth-url",
     name="beginOidcLogin",
     need=nothing,
     summary="Where a browser logs in",
@@ -231,6 +233,7 @@ BEGIN = Admin(
     quiet=True,
 )
 COMPLETE = Admin(
+    route="PUT /v1/acl/oidc/complete-auth",
     name="completeOidcLogin",
     need=nothing,
     summary="Complete a login with the code from the browser",

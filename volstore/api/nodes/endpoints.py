@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from volstore.api.claims.allocation_views import allocation_view
 from volstore.api.common.filter_schemas import ALLOCATION, NODE
 from volstore.api.common.paging import Asked, Order, answer, by_index_and, itself, wanted
+from volstore.api.common.parameters import NODE_ID, OS, RESOURCES
 from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.common.views import encode
 from volstore.api.nodes.body import REPORT, STATUS, TEXTS, read_node, read_status
@@ -37,9 +38,10 @@ from volstore.core.nodes.rows import Drain
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import HttpCaller
+from volstore.http.auth.denials import NODE_WRITE_OR_SECRET
 from volstore.http.auth.rights import Need, nothing, speaks_for_nodes
 from volstore.http.json.names import REQUESTS
-from volstore.http.json.parameters import BLOCKING, LISTING, READS
+from volstore.http.json.parameters import BLOCKING, BOOLEAN, LISTING, PREFIX, READS, Parameter
 from volstore.http.json.reader import PIECE_BYTES, read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, Integer, Nullable, Object, Text, printable
@@ -231,14 +233,16 @@ def _is_node(call: Call, state: State, rights: Rights) -> bool:
 
 
 LIST = Read(
+    route="GET /v1/nodes",
     name="listNodes",
     need=Need(area=("node", "read")),
     summary="List nodes",
     answer=list[NodeItem],
-    parameters=("prefix", "os", "resources", *LISTING, *BLOCKING),
+    parameters=(PREFIX, OS, RESOURCES, *LISTING, *BLOCKING),
     ask=_list,
 )
 READ = Read(
+    route="GET /v1/node/{id}",
     name="readNode",
     need=Need(area=("node", "read")),
     summary="Read one node",
@@ -248,27 +252,31 @@ READ = Read(
     ask=_read,
 )
 META = Read(
+    route="GET /v1/client/metadata",
     name="readNodeMeta",
     need=Need(area=("node", "read")),
     summary="Read the Meta of the node whose whole ID is node_id",
     answer=NodeMetaView,
-    parameters=("node_id", *READS),
+    parameters=(NODE_ID, *READS),
     statuses=(404,),
     blocking=False,
     ask=_read_meta,
 )
 APPLY_META = Local(
+    route="PUT /v1/client/metadata",
     name="applyNodeMeta",
     need=nothing,
     summary="Not supported",
-    parameters=("node_id",),
+    parameters=(NODE_ID,),
     largest_body=PIECE_BYTES,
     statuses=(501,),
     reply=_apply_meta,
 )
 PUT = Write(
+    route="PUT /v1/node/{id}",
     name="reportNode",
     before_body=_may_report,
+    denial=NODE_WRITE_OR_SECRET,
     summary="Replace a node's earlier report",
     answer=NodeReportedView,
     statuses=(403,),
@@ -278,8 +286,10 @@ PUT = Write(
     render=_reported,
 )
 SET_STATUS = Write(
+    route="PUT /v1/node/{id}/status",
     name="setNodeStatus",
     before_body=speaks_for_nodes,
+    denial=NODE_WRITE_OR_SECRET,
     summary="Set a node's status",
     answer=NodeReportedView,
     statuses=(404,),
@@ -288,15 +298,25 @@ SET_STATUS = Write(
     render=_reported,
 )
 HEARTBEAT = Admin(
+    route="PUT /v1/node/{id}/heartbeat",
     name="heartbeat",
     need=_is_node,
+    denial=NODE_WRITE_OR_SECRET,
     summary="Send a node's heartbeat",
     answer=NodeReportedView,
     statuses=(404, 429, 503),
     reply=_heartbeat,
     quiet=True,
 )
-DELETE = Write(name="deleteNode", summary="Remove a node", statuses=(404,), command=_delete, render=no_body)
+DELETE = Write(
+    route="DELETE /v1/node/{id}",
+    name="deleteNode",
+    denial=NODE_WRITE_OR_SECRET,
+    summary="Remove a node",
+    statuses=(404,),
+    command=_delete,
+    render=no_body,
+)
 
 
 # The operators' endpoints of a node, as in Nomad: drain, eligibility, purge, and its allocations.
@@ -446,6 +466,7 @@ def _writes_nodes(call: Call, state: State, rights: Rights) -> bool:
 
 
 ALLOCATIONS = Read(
+    route="GET /v1/node/{id}/allocations",
     name="listNodeAllocations",
     need=Need(area=("node", "read"), own_node=True),
     summary="List the allocations of a node, whole",
@@ -454,11 +475,13 @@ ALLOCATIONS = Read(
     ask=_allocations,
 )
 DRAIN = Write(
+    route="PUT /v1/node/{id}/drain",
     name="drainNode",
     before_body=_writes_nodes,
+    denial='node { policy = "write" }',
     summary="Release all volumes of a node, and refuse new ones; or end that",
     answer=NodeUpdatedView,
-    parameters=("enable",),
+    parameters=(Parameter("enable", "Drain it at once, or end its drain; there is no body then.", BOOLEAN),),
     statuses=(404,),
     body=DRAIN_REQUEST,
     command=_drain,
@@ -466,7 +489,9 @@ DRAIN = Write(
     render=_updated,
 )
 UNDRAIN = Write(
+    route="DELETE /v1/node/{id}/drain",
     name="undrainNode",
+    denial='node { policy = "write" }',
     summary="Let a node take volumes again",
     answer=NodeUpdatedView,
     statuses=(404,),
@@ -474,8 +499,10 @@ UNDRAIN = Write(
     render=_updated,
 )
 ELIGIBILITY = Write(
+    route="PUT /v1/node/{id}/eligibility",
     name="setNodeEligibility",
     before_body=_writes_nodes,
+    denial='node { policy = "write" }',
     summary="Set whether schedulers may place new allocations on a node",
     answer=NodeUpdatedView,
     statuses=(404,),
@@ -484,5 +511,12 @@ ELIGIBILITY = Write(
     render=_updated,
 )
 PURGE = Write(
-    name="purgeNode", summary="Remove a node", answer=NodeUpdatedView, statuses=(404,), command=_purge, render=_updated
+    route="PUT /v1/node/{id}/purge",
+    name="purgeNode",
+    denial=NODE_WRITE_OR_SECRET,
+    summary="Remove a node",
+    answer=NodeUpdatedView,
+    statuses=(404,),
+    command=_purge,
+    render=_updated,
 )

@@ -9,10 +9,11 @@ from msgspec import Struct
 
 from volstore.api.common.filter_schemas import PLUGIN
 from volstore.api.common.paging import Asked, Order, answer, wanted
+from volstore.api.common.parameters import TYPE
 from volstore.api.nodes.plugin_views import PluginItem, PluginView, plugin_item, plugin_view
 from volstore.core.state import State
 from volstore.http.auth.rights import Need
-from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
@@ -69,15 +70,17 @@ def _read(call: Call) -> Query:
 
 
 LIST = Read(
+    route="GET /v1/plugins",
     name="listPlugins",
     need=Need(area=("plugin", "list")),
     summary="List plugins",
     answer=list[PluginItem],
-    parameters=("type", "prefix", *LISTING, *BLOCKING),
+    parameters=(TYPE, PREFIX, *LISTING, *BLOCKING),
     statuses=(404,),
     ask=_list,
 )
 READ = Read(
+    route="GET /v1/plugin/csi/{id}",
     name="readPlugin",
     need=Need(area=("plugin", "read")),
     summary="Read one plugin",

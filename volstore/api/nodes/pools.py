@@ -15,6 +15,7 @@ from volstore.api.claims.allocation_body import Checked
 from volstore.api.common.filter_schemas import NODE
 from volstore.api.common.filters import shape_of
 from volstore.api.common.paging import Asked, Order, answer, itself, wanted
+from volstore.api.common.parameters import OS, RESOURCES
 from volstore.api.common.schemas import IDENTIFIER, NAME
 from volstore.api.common.views import View, encode
 from volstore.api.nodes.body import TEXTS
@@ -27,7 +28,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.rights import Need
 from volstore.http.json.names import REQUESTS
-from volstore.http.json.parameters import BLOCKING, LISTING
+from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, Nullable, Object, Text
@@ -176,14 +177,16 @@ def _delete(call: Call) -> Command:
 _READS = Need(area=("node", "read"))
 
 LIST = Read(
+    route="GET /v1/node/pools",
     name="listNodePools",
     need=_READS,
     summary="List node pools",
     answer=list[NodePoolView],
-    parameters=("prefix", *LISTING, *BLOCKING),
+    parameters=(PREFIX, *LISTING, *BLOCKING),
     ask=_list,
 )
 READ = Read(
+    route="GET /v1/node/pool/{id}",
     name="readNodePool",
     need=_READS,
     summary="Read one node pool",
@@ -193,15 +196,17 @@ READ = Read(
     ask=_read,
 )
 NODES = Read(
+    route="GET /v1/node/pool/{id}/nodes",
     name="listNodesOfPool",
     need=_READS,
     summary="List the nodes of a pool",
     answer=list[NodeItem],
-    parameters=("os", "resources", *LISTING, *BLOCKING),
+    parameters=(OS, RESOURCES, *LISTING, *BLOCKING),
     statuses=(404,),
     ask=_nodes,
 )
 PUT = Write(
+    route="PUT /v1/node/pool/{id}",
     name="putNodePool",
     summary="Make or change a node pool",
     body=BODY,
@@ -210,6 +215,7 @@ PUT = Write(
     index_only=True,
 )
 PUT_UNNAMED = Write(
+    route="PUT /v1/node/pools",
     name="putNamedNodePool",
     summary="Make or change the node pool that the body names",
     body=BODY,
@@ -218,6 +224,7 @@ PUT_UNNAMED = Write(
     index_only=True,
 )
 DELETE = Write(
+    route="DELETE /v1/node/pool/{id}",
     name="deleteNodePool",
     summary="Remove a node pool without nodes",
     statuses=(404,),

@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from volstore.api.common.parameters import NODE_ID, SERVER_ID, TYPE
 from volstore.api.common.views import View, encode
 from volstore.core.store.errors import ApiError, NoLeader
 from volstore.http.auth.rights import Need, nothing
@@ -174,36 +175,60 @@ def _view(call: Call) -> ClusterView:
 
 
 LEADER = Local(
-    name="leader", need=nothing, summary="Raft address of the leader", answer=str, statuses=(503,), reply=_leader
+    route="GET /v1/status/leader",
+    name="leader",
+    need=nothing,
+    summary="Raft address of the leader",
+    answer=str,
+    statuses=(503,),
+    reply=_leader,
 )
 PEERS = Local(
-    name="peers", need=nothing, summary="Raft addresses of the voters", answer=list[str], statuses=(503,), reply=_peers
+    route="GET /v1/status/peers",
+    name="peers",
+    need=nothing,
+    summary="Raft addresses of the voters",
+    answer=list[str],
+    statuses=(503,),
+    reply=_peers,
 )
 HEALTH = Local(
+    route="GET /v1/agent/health",
     name="health",
     need=nothing,
     summary="Whether this node can serve",
     answer=HealthView,
-    parameters=("type",),
+    parameters=(TYPE,),
     statuses=(503,),
     reply=_health,
 )
 MEMBERS = Local(
+    route="GET /v1/agent/members",
     name="members",
     need=Need(area=("node", "read")),
     summary="The cluster's servers",
     answer=MembersView,
     reply=_members,
 )
-SELF = Local(name="self", need=Need(area=("agent", "read")), summary="This server", answer=dict[str, Any], reply=_self)
+SELF = Local(
+    route="GET /v1/agent/self",
+    name="self",
+    need=Need(area=("agent", "read")),
+    summary="This server",
+    answer=dict[str, Any],
+    reply=_self,
+)
 SERVERS = Local(
+    route="GET /v1/agent/servers",
     name="servers",
     need=Need(area=("agent", "read")),
     summary="Raft addresses of the servers that this one knows",
     answer=list[str],
     reply=_servers,
 )
-REGIONS = Local(name="regions", need=nothing, summary="The one region", answer=list[str], reply=_regions)
+REGIONS = Local(
+    route="GET /v1/regions", name="regions", need=nothing, summary="The one region", answer=list[str], reply=_regions
+)
 
 
 # Facts about this node's host, as Nomad's agents give them: `/v1/agent/host` and `/v1/client/stats`.
@@ -294,19 +319,21 @@ def _percent(part: int, whole: int) -> float:
 
 
 HOST = Local(
+    route="GET /v1/agent/host",
     name="agentHost",
     need=Need(area=("agent", "read")),
     summary="This node's host: its system, and the disk of its data",
     answer=dict[str, Any],
-    parameters=("node_id", "server_id"),
+    parameters=(NODE_ID, SERVER_ID),
     reply=_host,
 )
 STATS = Local(
+    route="GET /v1/client/stats",
     name="clientStats",
     need=Need(area=("node", "read")),
     summary="Size and use of the host's memory, and of the disk with this node's data",
     answer=dict[str, Any],
-    parameters=("node_id",),
+    parameters=(NODE_ID,),
     statuses=(404,),
     reply=_host_stats,
 )

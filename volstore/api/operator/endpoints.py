@@ -26,6 +26,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.rights import Need, management, nothing
 from volstore.http.json.names import REQUESTS
+from volstore.http.json.parameters import BOOLEAN, Parameter
 from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, Integer, Object, Schema, Text
@@ -33,7 +34,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.declaration import Admin, AtOnce, Local, Read, Write
 from volstore.http.server.members import MemberUnreachable
 from volstore.http.server.registry import Contact, ServerView
-from volstore.http.server.router import Route
+from volstore.http.server.router import Route, route_of, routes_of
 
 # `/v1/operator/history`: the bounds of volumes' histories.
 
@@ -75,26 +76,24 @@ def _set(call: Call) -> Command:
     return BoundHistory(bounds)
 
 
-ROUTE = Route(
-    "/v1/operator/history",
-    {
-        "GET": Read(
-            name="readHistoryBounds",
-            need=Need(area=("operator", "read")),
-            summary="How much of volumes' histories is kept",
-            answer=BoundsView,
-            ask=lambda call: ReadBounds(),
-            blocking=False,
-        ),
-        "PUT": Write(
-            name="setHistoryBounds",
-            summary="Change how much of volumes' histories is kept",
-            body=BODY,
-            command=_set,
-            render=no_body,
-            index_only=True,
-        ),
-    },
+READ_BOUNDS = Read(
+    route="GET /v1/operator/history",
+    name="readHistoryBounds",
+    need=Need(area=("operator", "read")),
+    summary="How much of volumes' histories is kept",
+    answer=BoundsView,
+    ask=lambda call: ReadBounds(),
+    blocking=False,
+)
+SET_BOUNDS = Write(
+    route="PUT /v1/operator/history",
+    by_post=False,
+    name="setHistoryBounds",
+    summary="Change how much of volumes' histories is kept",
+    body=BODY,
+    command=_set,
+    render=no_body,
+    index_only=True,
 )
 
 
@@ -108,6 +107,7 @@ CHANGE_DEADLINE = 30.0
 """Seconds for a change of members. A new member that needs longer stays a learner and continues to catch up."""
 _ASK_SECONDS = 2.0
 _LARGEST_LAG = 250
+_A_MEMBER = (Parameter("id", "The server's ID, or its name."), Parameter("address", "The server's raft HOST:PORT."))
 _NAME = Text(longest=64, one_line=True)
 _NEW_PEER: Object[dict[str, Any]] = Object(
     dict,
@@ -151,37 +151,18 @@ def operator_routes(
     """The operators' routes of a node. `backup_keys` encrypt and decrypt its backups. `more_problems`: further
     problems, besides those of the members."""
     on = _On(admin, more_problems)
-    peer = {"DELETE": on.remove_peer, "PUT": on.add_peer, "POST": on.add_peer}
-    save, restore, reach, preview = backup_endpoints(admin, backup_keys or BackupKeys())
-    return (
-        Route("/v1/operator/raft/configuration", {"GET": on.configuration}),
-        Route("/v1/operator/raft/peer", peer),
-        Route("/v1/operator/raft/transfer-leadership", {"PUT": on.transfer, "POST": on.transfer}),
-        Route(
-            "/v1/operator/autopilot/configuration",
-            {"GET": on.autopilot, "PUT": on.set_autopilot, "POST": on.set_autopilot},
-        ),
-        Route("/v1/operator/autopilot/health", {"GET": on.autopilot_health}),
-        Route("/v1/operator/node", {"GET": on.node}),
-        Route("/v1/operator/health", {"GET": on.health}),
-        Route("/v1/operator/snapshot", {"GET": save, "PUT": restore, "POST": restore}),
-        Route("/v1/operator/snapshot/preview", {"PUT": preview, "POST": preview}),
-        Route("/v1/operator/snapshot/reach", {"GET": reach}),
-        Route("/v1/volume/csi/{id}/restore", dict.fromkeys(("PUT", "POST"), restore_volume(admin))),
-        ROUTE,
-        Route("/v1/agent/health/live", {"GET": on.live}),
-        Route("/v1/agent/health/ready", {"GET": on.ready}),
-        Route("/v1/agent/health/leader", {"GET": on.leads}),
-    )
+    backups = backup_endpoints(admin, backup_keys or BackupKeys())
+    return routes_of((*vars(on).values(), *backups, restore_volume(admin)))
 
 
 class _On:
-    """The endpoints over one node's admin."""
+    """The endpoints over one server's admin: each attribute that is one is served."""
 
     def __init__(self, admin: ClusterAdmin, more_problems: MoreProblems) -> None:
         self._admin = admin
         self._more_problems = more_problems
         self.configuration = Local(
+            route="GET /v1/operator/raft/configuration",
             name="raftConfiguration",
             need=management,
             summary="The members",
@@ -189,9 +170,14 @@ class _On:
             reply=self._configuration,
         )
         self.remove_peer = _change(
-            "removeRaftPeer", "Remove a member by its ID, name or address", self._remove_peer, ("id", "address")
+            "DELETE /v1/operator/raft/peer",
+            "removeRaftPeer",
+            "Remove a member by its ID, name or address",
+            self._remove_peer,
+            _A_MEMBER,
         )
         self.add_peer = Admin(
+            route="PUT /v1/operator/raft/peer",
             name="addRaftPeer",
             need=management,
             summary="Add a member that waits for it, with a vote once it caught up, or move one to another address",
@@ -201,9 +187,15 @@ class _On:
             on_leader=True,
         )
         self.transfer = _change(
-            "transferLeadership", "Hand leadership to a member", self._transfer, ("id", "address"), dict[str, Any]
+            "PUT /v1/operator/raft/transfer-leadership",
+            "transferLeadership",
+            "Hand leadership to a member",
+            self._transfer,
+            _A_MEMBER,
+            dict[str, Any],
         )
         self.autopilot = Local(
+            route="GET /v1/operator/autopilot/configuration",
             name="autopilotConfiguration",
             need=Need(area=("operator", "read")),
             summary="The settings of Nomad's autopilot; volstore has none",
@@ -211,15 +203,21 @@ class _On:
             reply=lambda call: _json({**self._autopilot(), "CreateIndex": 1, "ModifyIndex": 1}),
         )
         self.set_autopilot = Admin(
+            route="PUT /v1/operator/autopilot/configuration",
             name="setAutopilotConfiguration",
             need=management,
             summary="Accepts the present settings, and refuses changes",
             answer=bool,
-            parameters=("cas",),
+            parameters=(
+                Parameter(
+                    "cas", "The ModifyIndex that it was read with; it never moves.", {"type": "integer", "minimum": 0}
+                ),
+            ),
             body=_AUTOPILOT_BODY,
             reply=self._set_autopilot,
         )
         self.autopilot_health = Admin(
+            route="GET /v1/operator/autopilot/health",
             name="autopilotHealth",
             need=Need(area=("operator", "read")),
             summary="The members' health as the leader sees it (429 when it is bad)",
@@ -229,6 +227,7 @@ class _On:
             on_leader=True,
         )
         self.node = Local(
+            route="GET /v1/operator/node",
             name="operatorNode",
             need=Need(area=("operator", "read")),
             summary="This node's own figures",
@@ -236,15 +235,23 @@ class _On:
             reply=self._node,
         )
         self.health = Admin(
+            route="GET /v1/operator/health",
             name="operatorHealth",
             need=Need(area=("operator", "read")),
             summary="The state of every server, and the problems in words",
             answer=dict[str, Any],
             reply=self._health,
         )
-        self.live = _probe("live", "Whether the process works, and needn't be replaced", lambda: admin.failure)
-        self.ready = _probe("ready", "Whether requests should be sent here", self._unready)
-        self.leads = _probe("leads", "Whether this node leads", self._not_leading)
+        self.live = _probe(
+            "GET /v1/agent/health/live",
+            "live",
+            "Whether the process works, and needn't be replaced",
+            lambda: admin.failure,
+        )
+        self.ready = _probe(
+            "GET /v1/agent/health/ready", "ready", "Whether requests should be sent here", self._unready
+        )
+        self.leads = _probe("GET /v1/agent/health/leader", "leads", "Whether this node leads", self._not_leading)
 
     # Reads.
 
@@ -416,13 +423,15 @@ def _moved(node: NodeView) -> str:
 
 
 def _change(
+    route: str,
     name: str,
     summary: str,
     reply: Callable[[Call], Awaitable[Reply]],
-    parameters: tuple[str, ...],
+    parameters: tuple[Parameter, ...],
     answer: Any = None,
 ) -> Admin:
     return Admin(
+        route=route,
         name=name,
         need=management,
         summary=summary,
@@ -434,14 +443,14 @@ def _change(
     )
 
 
-def _probe(name: str, summary: str, why_not: Callable[[], str]) -> Local:
+def _probe(route: str, name: str, summary: str, why_not: Callable[[], str]) -> Local:
     """200 with an empty body, or 503 with the reason: the status is for load balancers, the text for people."""
 
     def reply(call: Call) -> Reply:
         reason = why_not()
         return Reply(status=503, text=reason) if reason else Reply()
 
-    return Local(name=name, need=nothing, summary=summary, statuses=(503,), reply=reply)
+    return Local(route=route, name=name, need=nothing, summary=summary, statuses=(503,), reply=reply)
 
 
 def _deadline() -> float:
@@ -490,15 +499,16 @@ def compact_route(compact: Callable[[bool], Awaitable[Compacted]]) -> Route:
         return Reply(json=Json(encode(await compact(call.query.flag("forget_past")))))
 
     endpoint = Admin(
+        route="PUT /v1/operator/compact",
         name="compactNode",
         need=management,
         summary="Write a new snapshot and log on this node, and remove older data",
-        parameters=("forget_past",),
+        parameters=(Parameter("forget_past", "Also remove the data for backups of earlier moments.", BOOLEAN),),
         answer=Compacted,
         statuses=(503,),
         reply=reply,
     )
-    return Route("/v1/operator/compact", {"PUT": endpoint, "POST": endpoint})
+    return route_of(endpoint)
 
 
 # `PUT /v1/system/gc`: sweeps abandoned nodes and claims at once, not within the next minute.
@@ -512,6 +522,7 @@ def gc_route(sweep: Callable[[], Awaitable[None]]) -> Route:
         return Reply()
 
     endpoint = Admin(
+        route="PUT /v1/system/gc",
         name="collectGarbage",
         need=management,
         summary="Remove abandoned claims and nodes now, as the sweep does every minute",
@@ -519,4 +530,4 @@ def gc_route(sweep: Callable[[], Awaitable[None]]) -> Route:
         reply=reply,
         on_leader=True,
     )
-    return Route("/v1/system/gc", {"PUT": endpoint, "POST": endpoint})
+    return route_of(endpoint)

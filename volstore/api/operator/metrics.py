@@ -10,12 +10,13 @@ from volstore.api.common.views import encode
 from volstore.core.acl.callers import Rights
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
+from volstore.http.json.parameters import Parameter
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Local
 from volstore.http.server.metrics import CONTENT_TYPE_LATEST, Metric, as_json, as_text
-from volstore.http.server.router import Route
+from volstore.http.server.router import Route, route_of
 
 
 def _may_read(call: Call, state: State, rights: Rights) -> bool:
@@ -38,12 +39,14 @@ def metrics_route(families: Callable[[], Iterable[Metric]]) -> Route:
         return Reply(json=Json(encode(as_json(families(), time.time()))))
 
     endpoint = Local(
+        route="GET /v1/metrics",
         name="metrics",
         need=_may_read,
+        denial='agent { policy = "read" }',
         summary="This node's figures since it started",
         answer=dict[str, Any],
-        parameters=("format",),
+        parameters=(Parameter("format", "prometheus, or absent for JSON."),),
         reply=reply,
         is_costly=True,
     )
-    return Route("/v1/metrics", {"GET": endpoint})
+    return route_of(endpoint)

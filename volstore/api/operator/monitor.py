@@ -5,16 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
+from volstore.api.common.parameters import NODE_ID, SERVER_ID
 from volstore.api.operator.cluster import check_asked_here
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.authorize import authorize
 from volstore.http.auth.caller import Denied
 from volstore.http.auth.rights import Need
+from volstore.http.json.parameters import BOOLEAN, Parameter
 from volstore.http.json.replies import Reply, Stream
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Streaming
-from volstore.http.server.router import Route
+from volstore.http.server.router import Route, route_of
 
 _LEVELS = {
     "trace": "debug",
@@ -79,11 +81,19 @@ def monitor_route(open_tail: OpenTail, written: Callable[[], tuple[str, str]]) -
         authorize(call, endpoint, call.service.registry.state)
 
     endpoint = Streaming(
+        route="GET /v1/agent/monitor",
         name="monitor",
         need=Need(area=("agent", "read")),
         summary="Follow this node's log, in frames or (plain) as text",
-        parameters=("log_level", "log_json", "log_include_location", "plain", "node_id", "server_id"),
+        parameters=(
+            Parameter("log_level", "Lines of this level and above: debug, info, warn, error."),
+            Parameter("log_json", "Lines as JSON, where the node logs so.", BOOLEAN),
+            Parameter("log_include_location", "There are none.", BOOLEAN),
+            Parameter("plain", "Lines as they are, not in frames.", BOOLEAN),
+            NODE_ID,
+            SERVER_ID,
+        ),
         statuses=(429,),
         open=open_,
     )
-    return Route("/v1/agent/monitor", {"GET": endpoint})
+    return route_of(endpoint)

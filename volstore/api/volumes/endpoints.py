@@ -11,6 +11,7 @@ from msgspec.structs import astuple, replace
 from volstore.api.common.filter_schemas import VOLUME
 from volstore.api.common.large_views import AT_ONCE_BYTES
 from volstore.api.common.paging import NEXT, wanted
+from volstore.api.common.parameters import AS_OF, FORCE, NODE_ID, PLUGIN_ID, TYPE
 from volstore.api.common.views import encode
 from volstore.api.history import ReadPast, not_found, past_moment
 from volstore.api.host_volumes.endpoints import list_host_volumes
@@ -51,7 +52,19 @@ from volstore.http.auth.rights import (
     nothing,
     visible_namespaces,
 )
-from volstore.http.json.parameters import BLOCKING, LISTING, WRITING
+from volstore.http.json.parameters import (
+    BLOCKING,
+    BOOLEAN,
+    INDEX,
+    LISTING,
+    NAMESPACE,
+    NEXT_TOKEN,
+    PER_PAGE,
+    PREFIX,
+    WAIT,
+    WRITING,
+    Parameter,
+)
 from volstore.http.json.reader import PIECE_BYTES
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
@@ -324,29 +337,49 @@ def _may_list(call: Call, state: State, rights: Rights) -> bool:
 _LISTS = Need(LIST_VOLUMES)
 
 LIST = Read(
+    route="GET /v1/volumes",
     name="listVolumes",
     need=_may_list,
+    denial="csi-list-volume or csi-read-volume or csi-mount-volume or list-jobs in {namespace}",
     summary="List volumes",
     answer=list[VolumeItem] | ChangesView,
-    parameters=("namespace", "type", "prefix", "plugin_id", "node_id", "node_pool", "changes", *LISTING, *BLOCKING),
+    parameters=(
+        NAMESPACE,
+        TYPE,
+        PREFIX,
+        PLUGIN_ID,
+        NODE_ID,
+        Parameter("node_pool", "Only host volumes of this node pool."),
+        Parameter("changes", "Only the changes and removals after `index`.", BOOLEAN),
+        *LISTING,
+        *BLOCKING,
+    ),
     statuses=(404, 410),
     ask=_list,
 )
 READ = Read(
+    route="GET /v1/volume/csi/{id}",
     name="readVolume",
     need=Need(READ_VOLUME, node_secret=True),
     summary="Read one volume",
     answer=AttachedVolumeView,
-    parameters=("namespace", "as_of", *BLOCKING),
+    parameters=(NAMESPACE, AS_OF, *BLOCKING),
     statuses=(404, 410),
     ask=_read,
 )
 REGISTER_VOLUMES = Write(
+    route="PUT /v1/volume/csi/{id}",
     name="registerVolumes",
     before_body=may_register,
+    denial='csi-write-volume in the namespace of each volume, and plugin { policy = "read" }',
     summary="Register volumes, all or none",
     answer=RegisteredView,
-    parameters=("namespace", "keep_secrets", "index", "wait"),
+    parameters=(
+        NAMESPACE,
+        Parameter("keep_secrets", "An existing volume keeps its secrets if none are given.", BOOLEAN),
+        INDEX,
+        WAIT,
+    ),
     statuses=(412,),
     body=REGISTER,
     batch=REGISTER,
@@ -355,22 +388,25 @@ REGISTER_VOLUMES = Write(
     in_pieces=_register_in_pieces,
     render=_registered,
 )
-REGISTER_ANY = replaced(REGISTER_VOLUMES, name="putVolumes")
+REGISTER_ANY = replaced(REGISTER_VOLUMES, route="PUT /v1/volumes", name="putVolumes")
 """A register by the path of the list, which names no volume."""
 DEREGISTER = Write(
+    route="DELETE /v1/volume/csi/{id}",
     name="deregisterVolume",
+    denial="csi-write-volume in {namespace}",
     summary="Deregister a volume",
-    parameters=("namespace", "force", "index", "wait"),
+    parameters=(NAMESPACE, FORCE, INDEX, WAIT),
     statuses=(404,),
     command=_deregister,
     foresee=_still_listed,
     render=no_body,
 )
-_PAGED = ("plugin_id", "per_page", "next_token")
+_PAGED = (PLUGIN_ID, PER_PAGE, NEXT_TOKEN)
 
 
-def _unsupported(name: str, *parameters: str) -> Local:
+def _unsupported(route: str, name: str, *parameters: Parameter) -> Local:
     return Local(
+        route=route,
         name=name,
         need=nothing,
         summary="Not supported",
@@ -381,8 +417,14 @@ def _unsupported(name: str, *parameters: str) -> Local:
     )
 
 
-CREATE = _unsupported("createVolume", *WRITING)
-DELETE = _unsupported("deleteVolume", *WRITING)
-LIST_SNAPSHOTS = _unsupported("listSnapshots", *_PAGED)
-CREATE_SNAPSHOT = _unsupported("createSnapshot", *WRITING)
-DELETE_SNAPSHOT = _unsupported("deleteSnapshot", "plugin_id", "snapshot_id", *WRITING)
+CREATE = _unsupported("PUT /v1/volume/csi/{id}/create", "createVolume", *WRITING)
+DELETE = _unsupported("DELETE /v1/volume/csi/{id}/delete", "deleteVolume", *WRITING)
+LIST_SNAPSHOTS = _unsupported("GET /v1/volumes/snapshot", "listSnapshots", *_PAGED)
+CREATE_SNAPSHOT = _unsupported("PUT /v1/volumes/snapshot", "createSnapshot", *WRITING)
+DELETE_SNAPSHOT = _unsupported(
+    "DELETE /v1/volumes/snapshot",
+    "deleteSnapshot",
+    PLUGIN_ID,
+    Parameter("snapshot_id", "The snapshot's ID at its provider."),
+    *WRITING,
+)

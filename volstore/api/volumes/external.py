@@ -11,6 +11,7 @@ from itertools import chain, islice
 
 from msgspec import Struct
 
+from volstore.api.common.parameters import PLUGIN_ID
 from volstore.api.common.views import View, encode
 from volstore.core.acl.rights import Acl
 from volstore.core.model import Key, Volume
@@ -19,7 +20,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
-from volstore.http.json.parameters import READS
+from volstore.http.json.parameters import NAMESPACE, NEXT_TOKEN, PER_PAGE, READS
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import NotFound, Query, Read
@@ -139,11 +140,12 @@ def _ask(call: Call) -> Query:
 
 
 LIST = Read(
+    route="GET /v1/volumes/external",
     name="listExternalVolumes",
     need=Need(LIST_VOLUMES),
     summary="The storage of one plugin, as far as it is registered",
     answer=ExternalVolumesView,
-    parameters=("namespace", "plugin_id", "per_page", "next_token", *READS),
+    parameters=(NAMESPACE, PLUGIN_ID, PER_PAGE, NEXT_TOKEN, *READS),
     statuses=(404,),
     ask=_ask,
     blocking=False,

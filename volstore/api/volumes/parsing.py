@@ -56,8 +56,10 @@ def _parsed(call: Call) -> Reply:
 
 
 PARSE = Admin(
+    route="PUT /v1/volumes/parse",
     name="parseVolumeFile",
     need=may_register,
+    denial='csi-write-volume in {namespace}, and plugin { policy = "read" }',
     summary="Read a volume file, in HCL or JSON, into the volumes that a register takes; nothing is registered",
     answer=ParsedView,
     body=_BODY,

@@ -21,6 +21,7 @@ from volstore.core.quota import room_refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import permission_denied
+from volstore.http.json.parameters import NAMESPACE
 from volstore.http.json.replies import Json, Reply
 from volstore.http.limits.shares import has_quota
 from volstore.http.server.call import Call
@@ -59,11 +60,16 @@ def restore_volume(admin: ClusterAdmin) -> Admin:
         return Reply(json=Json(encode(view)), headers={"X-Nomad-Index": str(outcome.index)})
 
     return Admin(
+        route="PUT /v1/volume/csi/{id}/restore",
         name="restoreVolume",
         need=_may_register,
+        denial=(
+            'csi-write-volume in {namespace} with plugin { policy = "read" }, and csi-mount-volume if '
+            "it had secrets or mount flags"
+        ),
         summary="Register a removed volume again, with its secrets",
         answer=RestoredVolumeView,
-        parameters=("namespace",),
+        parameters=(NAMESPACE,),
         statuses=(404, 409, 410, 413, 503),
         reply=reply,
     )

@@ -16,6 +16,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from volstore.api.common.parameters import NODE_ID, PLUGIN_ID
 from volstore.api.common.views import View, encode
 from volstore.api.volumes.catalog import Block, Turn, VolumeCatalog, in_blocks, searched_text
 from volstore.api.volumes.lists import Page, rows_of_one_moment
@@ -25,7 +26,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
-from volstore.http.json.parameters import BLOCKING, Parameters
+from volstore.http.json.parameters import BLOCKING, NAMESPACE, NUMBER, PER_PAGE, REVERSE, Parameter, Parameters
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
@@ -372,22 +373,23 @@ def _states(query: Parameters) -> int:
 
 
 FIND = Read(
+    route="GET /v1/volumes/find",
     name="findVolumes",
     need=Need(LIST_VOLUMES),
     summary="Find volumes by text and state, in any order, with counts",
     answer=FoundVolumesView,
     parameters=(
-        "namespace",
-        "search",
-        "state",
-        "access_mode",
-        "plugin_id",
-        "node_id",
-        "allocation_id",
-        "sort",
-        "reverse",
-        "per_page",
-        "offset",
+        NAMESPACE,
+        Parameter("search", "Only volumes with all these words in ID, name or external ID, in any case."),
+        Parameter("state", "Only volumes in all of these states: in-use, free, releasing, unschedulable; with commas."),
+        Parameter("access_mode", "Only volumes that may be used in this mode."),
+        PLUGIN_ID,
+        NODE_ID,
+        Parameter("allocation_id", "Only volumes that this allocation claims."),
+        Parameter("sort", "id, name, plugin, claims, capacity, changed or created."),
+        REVERSE,
+        PER_PAGE,
+        Parameter("offset", "How many rows to leave out before the first.", NUMBER),
         *BLOCKING,
     ),
     ask=_find,

@@ -4,61 +4,13 @@ from __future__ import annotations
 
 from volstore.core.acl.check import PERMISSION_DENIED
 from volstore.core.store.errors import ApiError
-from volstore.http.auth.rights import EVERY, LIST_VOLUMES, Need
+from volstore.http.auth.rights import EVERY, Need
 from volstore.http.json.parameters import Parameters
 from volstore.http.server.declaration import Endpoint
 
 _GONE = "404"
 _MANAGEMENT = "a management token"
-_NODES = 'node { policy = "write" }, or the secret of the node'
-_PLACES = f"{_NODES}, which places no new allocation"
-_OF = {
-    "listVolumes": f"{' or '.join(LIST_VOLUMES)} in {{namespace}}",
-    "parseVolumeFile": 'csi-write-volume in {namespace}, and plugin { policy = "read" }',
-    "readHostVolume": "host-volume-read in its namespace",
-    "createHostVolume": "host-volume-create in its namespace",
-    "registerHostVolume": "host-volume-register in its namespace",
-    **dict.fromkeys(
-        ("deleteHostVolume", "deleteHostVolumeSo", "deleteGroupClaim"), "host-volume-delete in its namespace"
-    ),
-    "streamEvents": "the right to read all that is asked for: csi-read-volume for CSIVolume, node:read for Node, …",
-    "whyAllowed": "a management token: others may ask about their own",
-    "readSnapshotReach": 'operator { capabilities = ["snapshot-save"] }',
-    "saveSnapshot": 'operator { capabilities = ["snapshot-save"] }',
-    "metrics": 'agent { policy = "read" }',
-    "registerVolumes": 'csi-write-volume in the namespace of each volume, and plugin { policy = "read" }',
-    "putVolumes": 'csi-write-volume in the namespace of each volume, and plugin { policy = "read" }',
-    "restoreVolume": (
-        'csi-write-volume in {namespace} with plugin { policy = "read" }, and csi-mount-volume if it had secrets or '
-        "mount flags"
-    ),
-    "deregisterVolume": "csi-write-volume in {namespace}",
-    "claimVolume": 'csi-mount-volume in {namespace} with plugin { policy = "read" }, or the secret of the node',
-    "detachVolume": 'csi-mount-volume in {namespace} with plugin { policy = "read" }, or the secret of the node',
-    "readAllocation": "read-job in its namespace",
-    "readNamespace": "any capability in it",
-    "readAclPolicy": "a management token, or one that has this policy",
-    "readAclToken": "a management token, or the token itself",
-    **dict.fromkeys(("readAclRole", "readNamedAclRole"), "a management token, or one that has this role"),
-    "makeOneTimeToken": "a token",
-    **dict.fromkeys(
-        ("readNodeWork", "reportAttachments", "reportOutcome", "reportHostVolume"), "the secret of the node"
-    ),
-    **dict.fromkeys(("reportAllocation", "reportAllocations"), _PLACES),
-    **dict.fromkeys(("drainNode", "undrainNode", "setNodeEligibility"), 'node { policy = "write" }'),
-    **dict.fromkeys(
-        (
-            "deleteAllocation",
-            "deleteNode",
-            "heartbeat",
-            "purgeNode",
-            "reportNode",
-            "setNodeStatus",
-        ),
-        _NODES,
-    ),
-}
-"""The needed rights by the endpoint's name, if they can't be derived from its declaration."""
+NODE_WRITE_OR_SECRET = 'node { policy = "write" }, or the secret of the node'
 
 
 def text_of(error: ApiError, endpoint: Endpoint, query: Parameters) -> str:
@@ -78,8 +30,8 @@ def _words(endpoint: Endpoint, namespace: str) -> str:
     where = "some namespace" if namespace == EVERY else f'namespace "{namespace}"'
     if _GONE in namespace:
         where = "the request's namespace"
-    if endpoint.name in _OF:
-        return _OF[endpoint.name].replace("{namespace}", where)
+    if endpoint.denial:
+        return endpoint.denial.replace("{namespace}", where)
     need = endpoint.need
     if not isinstance(need, Need):
         return _MANAGEMENT

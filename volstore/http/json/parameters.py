@@ -6,7 +6,7 @@ import re
 from typing import Any
 from urllib.parse import parse_qsl
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from volstore.common.units import parse_duration
 from volstore.core.model import DEFAULT_NAMESPACE
@@ -174,100 +174,52 @@ class Parameters:
         return unknown
 
 
-class Parameter(Struct, frozen=True):
-    """A parameter in the OpenAPI document. `required`: the endpoint needs it."""
+BOOLEAN = {"type": "boolean"}
+NUMBER = {"type": "integer", "minimum": 0, "maximum": _INT32_MAX}
+_DURATION = {"type": "string", "pattern": r"^(0|([0-9]+(\.[0-9]*)?(ns|us|ms|s|m|h))+)$"}
 
+
+class Parameter(Struct, frozen=True):
+    """A query parameter, as the OpenAPI document describes it. `required`: the endpoint needs it."""
+
+    name: str
     describe: str
-    schema: dict[str, Any]
+    schema: dict[str, Any] = field(default_factory=lambda: {"type": "string"})
     required: bool = False
 
 
-_TEXT = {"type": "string"}
-_DURATION = {"type": "string", "pattern": r"^(0|([0-9]+(\.[0-9]*)?(ns|us|ms|s|m|h))+)$"}
-_NUMBER = {"type": "integer", "minimum": 0, "maximum": _INT32_MAX}
+REGION = Parameter("region", "The cluster's region; another one is refused.")
+PRETTY = Parameter("pretty", "Indent the answer; 0 doesn't.")
+NAMESPACE = Parameter("namespace", "The namespace; default when absent.")
+STALE = Parameter(
+    "stale",
+    "Answer from this node's state, whatever its age; false: linearizable.",
+    {"type": "string", "enum": ["", "true", "false", "True", "False", "1", "0"]},
+)
+CONSISTENT = Parameter("consistent", "Linearizable, as without it.")
+MAX_STALE = Parameter(
+    "max_stale",
+    "Answer from this node's state if it heard from the leader within this time, otherwise linearizable.",
+    _DURATION,
+)
+INDEX = Parameter("index", "Wait until the answer changed after this index.", {"type": "integer", "minimum": 0})
+WAIT = Parameter("wait", "Wait no longer than this (Go duration, at most 10m); default 5m.", _DURATION)
+PREFIX = Parameter("prefix", "Only IDs that begin with this.")
+PER_PAGE = Parameter("per_page", "Items per page; 0 for all.", NUMBER)
+NEXT_TOKEN = Parameter("next_token", "X-Nomad-NextToken of the page before: the key of this one's first row.")
+REVERSE = Parameter("reverse", "From the last row to the first.", BOOLEAN)
+FILTER = Parameter("filter", "Only rows that match this expression (go-bexpr), over the fields of a read.")
+IDEMPOTENCY_TOKEN = Parameter("idempotency_token", "As the header Idempotency-Key.")
 
-EVERYWHERE = ("region", "pretty", "namespace")
+EVERYWHERE = (REGION, PRETTY, NAMESPACE)
 """Parameters of all endpoints. Clients send their namespace with every request, even if it has no meaning there."""
-READS = ("stale", "consistent", "max_stale")
-BLOCKING = (*READS, "index", "wait")
-LISTING = ("filter", "per_page", "next_token", "reverse")
-WRITING = ("idempotency_token",)
+READS = (STALE, CONSISTENT, MAX_STALE)
+BLOCKING = (*READS, INDEX, WAIT)
+LISTING = (FILTER, PER_PAGE, NEXT_TOKEN, REVERSE)
+WRITING = (IDEMPOTENCY_TOKEN,)
 NARROWING = (
     *("filter", "prefix", "search", "per_page", "next_token", "offset", "since", "topic", "state", "status", "name"),
     *("plugin_id", "node", "node_id", "node_pool", "job", "job_id", "task_group", "allocation_id", "alloc_id"),
     *("volume", "volume_id", "volume_name", "snapshot_id", "access_mode", "policy", "role", "global"),
 )
 """Parameters that select some of the rows. A list or a change that lacks one can't ignore it."""
-
-PARAMETERS: dict[str, Parameter] = {
-    "region": Parameter("The cluster's region; another one is refused.", _TEXT),
-    "pretty": Parameter("Indent the answer; 0 doesn't.", _TEXT),
-    "namespace": Parameter("The namespace; default when absent.", _TEXT),
-    "stale": Parameter(
-        "Answer from this node's state, whatever its age; false: linearizable.",
-        {"type": "string", "enum": ["", "true", "false", "True", "False", "1", "0"]},
-    ),
-    "consistent": Parameter("Linearizable, as without it.", _TEXT),
-    "max_stale": Parameter(
-        "Answer from this node's state if it heard from the leader within this time, otherwise linearizable.", _DURATION
-    ),
-    "index": Parameter("Wait until the answer changed after this index.", {"type": "integer", "minimum": 0}),
-    "changes": Parameter("Only the changes and removals after `index`.", {"type": "boolean"}),
-    "since": Parameter("Only changes after this index, or this time (RFC 3339).", _TEXT),
-    "from_log": Parameter("First replay all of this node's log that is known to be committed.", {"type": "boolean"}),
-    "as_of": Parameter("As it was after this index, or at this time (RFC 3339).", _TEXT),
-    "topic": Parameter("TOPIC or TOPIC:KEY; repeat it for more. Absent: everything.", _TEXT),
-    "wait": Parameter("Wait no longer than this (Go duration, at most 10m); default 5m.", _DURATION),
-    "prefix": Parameter("Only IDs that begin with this.", _TEXT),
-    "type": Parameter("csi or host; without it the list is empty.", _TEXT),
-    "plugin_id": Parameter("Only volumes of plugins whose ID begins with this.", _TEXT),
-    "node_id": Parameter("Only volumes claimed on nodes whose ID begins with this.", _TEXT),
-    "per_page": Parameter("Items per page; 0 for all.", _NUMBER),
-    "next_token": Parameter("X-Nomad-NextToken of the page before: the key of this one's first row.", _TEXT),
-    "reverse": Parameter("From the last row to the first.", {"type": "boolean"}),
-    "filter": Parameter("Only rows that match this expression (go-bexpr), over the fields of a read.", _TEXT),
-    "search": Parameter("Only volumes with all these words in ID, name or external ID, in any case.", _TEXT),
-    "state": Parameter(
-        "Only volumes in all of these states: in-use, free, releasing, unschedulable; with commas.", _TEXT
-    ),
-    "allocation_id": Parameter("Only volumes that this allocation claims.", _TEXT),
-    "access_mode": Parameter("Only volumes that may be used in this mode.", _TEXT),
-    "sort": Parameter("id, name, plugin, claims, capacity, changed or created.", _TEXT),
-    "offset": Parameter("How many rows to leave out before the first.", _NUMBER),
-    "idempotency_token": Parameter("As the header Idempotency-Key.", _TEXT),
-    "os": Parameter("Show each node's Attributes, as far as they were reported.", {"type": "boolean"}),
-    "resources": Parameter("Show resources, as far as they were reported.", {"type": "boolean"}),
-    "task_states": Parameter("Show TaskStates; true when absent.", {"type": "boolean"}),
-    "enable": Parameter("Drain it at once, or end its drain; there is no body then.", {"type": "boolean"}),
-    "cas": Parameter("The ModifyIndex that it was read with; it never moves.", {"type": "integer", "minimum": 0}),
-    "node_pool": Parameter("Only host volumes of this node pool.", _TEXT),
-    "job_id": Parameter("Only claims of this job's groups.", _TEXT),
-    "task_group": Parameter("Only claims of groups of this name.", _TEXT),
-    "volume_name": Parameter("Only claims of volumes of this name.", _TEXT),
-    "snapshot_id": Parameter("The snapshot's ID at its provider.", _TEXT),
-    "job": Parameter("Only rows of this job; there are none.", _TEXT),
-    "status": Parameter("Only rows with this status; there are none.", _TEXT),
-    "meta": Parameter("Show each job's Meta; there are none.", {"type": "boolean"}),
-    "include_children": Parameter("List jobs that others dispatched; there are none.", {"type": "boolean"}),
-    "node": Parameter("The node to detach from.", _TEXT, required=True),
-    "id": Parameter("The server's ID, or its name.", _TEXT),
-    "address": Parameter("The server's raft HOST:PORT.", _TEXT),
-    "log_level": Parameter("Lines of this level and above: debug, info, warn, error.", _TEXT),
-    "log_json": Parameter("Lines as JSON, where the node logs so.", {"type": "boolean"}),
-    "log_include_location": Parameter("There are none.", {"type": "boolean"}),
-    "plain": Parameter("Lines as they are, not in frames.", {"type": "boolean"}),
-    "server_id": Parameter("The name of the server that is asked.", _TEXT),
-    "format": Parameter("prometheus, or absent for JSON.", _TEXT),
-    "accessor": Parameter("A token by its AccessorID; absent: the caller's own.", _TEXT),
-    "capability": Parameter("A capability, or the level of an area, like plugin:read.", _TEXT, required=True),
-    "volume": Parameter("A volume of that namespace; 404 if it isn't there.", _TEXT),
-    "global": Parameter("Only global tokens.", {"type": "boolean"}),
-    "keep_tokens": Parameter("Keep the present access control.", {"type": "boolean"}),
-    "replace_tokens": Parameter("Take the backup's tokens even if nobody could manage them.", {"type": "boolean"}),
-    "hosts_checked": Parameter("Each host that the backup lacks is off or reports here.", {"type": "boolean"}),
-    "allow_unsealed": Parameter("Accept an unencrypted backup where backups are encrypted.", {"type": "boolean"}),
-    "transient": Parameter("The caller won't keep it: it doesn't count as the last backup.", {"type": "boolean"}),
-    "forget_past": Parameter("Also remove the data for backups of earlier moments.", {"type": "boolean"}),
-    "keep_secrets": Parameter("An existing volume keeps its secrets if none are given.", {"type": "boolean"}),
-    "force": Parameter("Deregister though claimed, if every claimant is gone.", {"type": "boolean"}),
-}

@@ -12,7 +12,7 @@ from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.rights import Rule, management
-from volstore.http.json.parameters import EVERYWHERE, READS, WRITING
+from volstore.http.json.parameters import EVERYWHERE, READS, WRITING, Parameter
 from volstore.http.json.reader import PIECE_BYTES
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Batch, Schema
@@ -57,17 +57,23 @@ class AtOnce:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Endpoint:
-    """One method of a route, with its name and description in the OpenAPI document. `parameters` are names in
-    `parameters.PARAMETERS`. `statuses`: further ones, besides those of its kind. `answer`: the type of its JSON, None
-    for an empty body.
+    """One method of a route, with its name and description in the OpenAPI document. `parameters`: those of its query,
+    and `statuses`: those of its answers, each besides those of its kind. `answer`: the type of its JSON, None for an
+    empty body.
     """
 
+    route: str
+    """Method and path, as in "GET /v1/node/{id}". `{id}` is a variable segment."""
+    by_post: bool = True
+    """A PUT may be sent as a POST, too."""
     name: str
     summary: str
     need: Rule
     """The rule for the caller's rights."""
+    denial: str = ""
+    """The right that a 403 names, if `need` is no `Need` and not management. `{namespace}` is the request's."""
     answer: Any = None
-    parameters: tuple[str, ...] = ()
+    parameters: tuple[Parameter, ...] = ()
     statuses: tuple[int, ...] = ()
     body: Schema[Any] | None = None
     largest_body: int = 0
@@ -78,18 +84,19 @@ class Endpoint:
     """Reads a large `body` that is no batch in turns. Its result is the only member of the call's `batch`."""
     reveals: bool = False
     """The answer may contain secrets, so the request is in the audit log although it is a read."""
-    query: tuple[str, ...] = field(init=False)
+    query: tuple[Parameter, ...] = field(init=False)
     """All known query parameters; `ignored.py` judges the others."""
     any_query: bool = False
     """Accepts any query: an identity provider chooses the parameters with which it sends a browser back."""
     known: frozenset[str] = field(init=False)
-    """As `query`, for a fast check."""
-    always: ClassVar[tuple[str, ...]] = EVERYWHERE
+    """Their names, for a fast check."""
+    always: ClassVar[tuple[Parameter, ...]] = EVERYWHERE
     """Query parameters that all endpoints of this kind have."""
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "query", tuple(dict.fromkeys((*self.always, *self.parameters))))
-        object.__setattr__(self, "known", frozenset(self.query))
+        by_name = {parameter.name: parameter for parameter in (*self.always, *self.parameters)}
+        object.__setattr__(self, "query", tuple(by_name.values()))
+        object.__setattr__(self, "known", frozenset(by_name))
 
     def body_limit(self, most: int) -> int:
         """The most bytes of a body for this endpoint, given the general limit `most`; 0: it takes no body. A body that
@@ -151,14 +158,14 @@ class Write(Endpoint):
     done_already: Callable[[Call, Command, str], bool] | None = None
     """Whether a refusal's text only says that there was nothing to do. The answer is then a success, with a warning."""
     settled: Callable[[Call, Command, Outcome], Awaitable[None]] | None = None
-    always: ClassVar[tuple[str, ...]] = (*EVERYWHERE, *WRITING)
+    always: ClassVar[tuple[Parameter, ...]] = (*EVERYWHERE, *WRITING)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Local(Endpoint):
     """An answer from this node alone, without a barrier and an index. It may be of any age."""
 
-    always: ClassVar[tuple[str, ...]] = (*EVERYWHERE, *READS)
+    always: ClassVar[tuple[Parameter, ...]] = (*EVERYWHERE, *READS)
     reply: Callable[[Call], Reply]
     is_costly: bool = False
     """It takes a millisecond or more, so it waits for its caller's turn."""
@@ -178,7 +185,7 @@ class Admin(Endpoint):
     entry.
     """
 
-    always: ClassVar[tuple[str, ...]] = (*EVERYWHERE, *READS)
+    always: ClassVar[tuple[Parameter, ...]] = (*EVERYWHERE, *READS)
     reply: Callable[[Call], Awaitable[Reply]]
     on_leader: bool = False
     quiet: bool = False

@@ -11,7 +11,7 @@ import msgspec
 
 from volstore.core.store.errors import ApiError
 from volstore.http.json.errors import SchemaError, printable
-from volstore.http.json.parameters import BLOCKING, LISTING, NARROWING, WRITING, Parameters
+from volstore.http.json.parameters import BLOCKING, LISTING, NAMESPACE, NARROWING, PREFIX, WRITING, Parameters
 from volstore.http.json.reader import AS_IT_IS, InvalidBody, read_json
 from volstore.http.json.replies import WARNING, Json, Reply
 from volstore.http.json.schema import Text
@@ -23,7 +23,7 @@ _NAMED = 8
 """The most names in one warning or refusal."""
 _NOTHING = (b"", b"{}", b"null")
 """Bodies that count as empty, from clients that always send one."""
-_GENERAL = frozenset((*BLOCKING, *LISTING, *WRITING, "prefix"))
+_GENERAL = frozenset(parameter.name for parameter in (*BLOCKING, *LISTING, *WRITING, PREFIX))
 """Nomad's clients send these with any request, if they are set in the options that a program reuses."""
 _NARROWING = frozenset(map(plain, NARROWING))
 _NEVER_IGNORED = ("asof", "token", "xnomadtoken")
@@ -108,7 +108,7 @@ class Ignored:
             self._texts.append(text)
 
     def _is_namespaced(self) -> bool:
-        return "namespace" in self._endpoint.parameters or self._route.startswith(("/v1/volume/", "/v1/allocation/"))
+        return NAMESPACE in self._endpoint.parameters or self._route.startswith(("/v1/volume/", "/v1/allocation/"))
 
     def body(self, body: bytes) -> None:
         """Judge a body that the endpoint doesn't take. Raises ApiError 400 if it sets a condition, or names another

@@ -1,4 +1,4 @@
-"""Makes the OpenAPI 3.1 document from the table of routes and the kinds that read requests."""
+"""Makes the OpenAPI 3.1 document from the declarations of the endpoints."""
 
 from __future__ import annotations
 
@@ -9,11 +9,10 @@ from typing import Any
 import msgspec
 
 from volstore.http.auth.rights import nothing
-from volstore.http.json.parameters import PARAMETERS
 from volstore.http.json.replies import JSON, Json, Reply, indented
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Admin, Endpoint, Read, Write
-from volstore.http.server.router import Route
+from volstore.http.server.router import Route, route_of
 
 _REASONS = {
     200: "Done",
@@ -56,8 +55,15 @@ def document_route(version: str, served: tuple[Route, ...]) -> Route:
                 held[pretty] = await asyncio.to_thread(make, pretty)
         return Reply(json=held[pretty])
 
-    endpoint = Admin(name="openapi", need=nothing, summary="This document", answer=dict[str, Any], reply=reply)
-    route = Route("/v1/openapi.json", {"GET": endpoint})
+    endpoint = Admin(
+        route="GET /v1/openapi.json",
+        name="openapi",
+        need=nothing,
+        summary="This document",
+        answer=dict[str, Any],
+        reply=reply,
+    )
+    route = route_of(endpoint)
     return route
 
 
@@ -91,13 +97,13 @@ def _operations(routes: tuple[Route, ...]) -> Iterator[tuple[Route, str, Endpoin
 def _operation(route: Route, method: str, endpoint: Endpoint, schema_of: dict[str, Any]) -> dict[str, Any]:
     parameters: list[dict[str, Any]] = [
         {
-            "name": name,
+            "name": parameter.name,
             "in": "query",
-            "description": PARAMETERS[name].describe,
-            "required": PARAMETERS[name].required,
-            "schema": PARAMETERS[name].schema,
+            "description": parameter.describe,
+            "required": parameter.required,
+            "schema": parameter.schema,
         }
-        for name in endpoint.query
+        for parameter in endpoint.query
     ]
     if "{id}" in route.path:
         id_schema = {"type": "string", "minLength": 1, "maxLength": 256}

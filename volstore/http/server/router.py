@@ -1,27 +1,11 @@
-"""The table of routes. Dispatch, `Allow` and the OpenAPI document are derived from it."""
+"""Groups endpoints by their paths, and finds the route of a request."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from urllib.parse import unquote_to_bytes
 
-from volstore.api import history, search, unsupported
-from volstore.api.acl import auth_methods, binding_rules, namespaces, policies, roles, tokens, why
-from volstore.api.attachments import endpoints as node_agents
-from volstore.api.attachments import problems
-from volstore.api.claims import allocations
-from volstore.api.claims import endpoints as claims
-from volstore.api.events import endpoints as events
-from volstore.api.host_volumes import endpoints as host_volumes
-from volstore.api.host_volumes import group_claims
-from volstore.api.login import endpoints as acl_login
-from volstore.api.nodes import endpoints as nodes
-from volstore.api.nodes import plugins, pools
-from volstore.api.operator import cluster
-from volstore.api.volumes import endpoints as volumes
-from volstore.api.volumes import external, parsing
-from volstore.api.volumes import search as volume_search
 from volstore.core.store.errors import ApiError
 from volstore.http.server.declaration import Endpoint
 
@@ -48,159 +32,22 @@ class Route:
         return found
 
 
-class UnknownPath(ApiError):
-    """An unknown path. `known`: its beginning is a known path."""
+def routes_of(declared: Iterable[object]) -> tuple[Route, ...]:
+    """The routes of the endpoints among `declared`. Raises ValueError if two endpoints have one method and path."""
+    by_path: dict[str, dict[str, Endpoint]] = {}
+    for endpoint in declared:
+        if isinstance(endpoint, Endpoint):
+            method, path = endpoint.route.split()
+            for one in ("PUT", "POST") if method == "PUT" and endpoint.by_post else (method,):
+                other = by_path.setdefault(path, {}).setdefault(one, endpoint)
+                if other is not endpoint:
+                    raise ValueError(f"{other.name} and {endpoint.name} are both declared for {one} {path}")
+    return tuple(Route(path, endpoints) for path, endpoints in sorted(by_path.items()))
 
-    def __init__(self, path: str, *, known: bool) -> None:
-        super().__init__(404, unsupported.why_not(path, known=known))
 
-
-API: tuple[Route, ...] = (
-    Route("/v1/volumes", {"GET": volumes.LIST, "PUT": volumes.REGISTER_ANY, "POST": volumes.REGISTER_ANY}),
-    Route("/v1/volumes/find", {"GET": volume_search.FIND}),
-    Route("/v1/volumes/parse", {"PUT": parsing.PARSE, "POST": parsing.PARSE}),
-    Route("/v1/volumes/external", {"GET": external.LIST}),
-    Route(
-        "/v1/volumes/snapshot",
-        {
-            "GET": volumes.LIST_SNAPSHOTS,
-            "PUT": volumes.CREATE_SNAPSHOT,
-            "POST": volumes.CREATE_SNAPSHOT,
-            "DELETE": volumes.DELETE_SNAPSHOT,
-        },
-    ),
-    Route(
-        "/v1/volume/csi/{id}",
-        {
-            "GET": volumes.READ,
-            "PUT": volumes.REGISTER_VOLUMES,
-            "POST": volumes.REGISTER_VOLUMES,
-            "DELETE": volumes.DEREGISTER,
-        },
-    ),
-    Route("/v1/volume/csi/{id}/create", {"PUT": volumes.CREATE, "POST": volumes.CREATE}),
-    Route("/v1/volume/csi/{id}/delete", {"DELETE": volumes.DELETE}),
-    Route("/v1/volume/csi/{id}/detach", {"DELETE": claims.DETACH}),
-    Route("/v1/volume/csi/{id}/history", {"GET": history.READ}),
-    Route("/v1/volume/csi/{id}/problems", {"GET": problems.READ}),
-    Route("/v1/volumes/history", {"GET": history.LIST}),
-    Route("/v1/volume/csi/{id}/claim", {"PUT": claims.CLAIM, "POST": claims.CLAIM}),
-    Route("/v1/volume/host/create", {"PUT": host_volumes.CREATE, "POST": host_volumes.CREATE}),
-    Route("/v1/volume/host/register", {"PUT": host_volumes.REGISTER, "POST": host_volumes.REGISTER}),
-    Route("/v1/volume/host/{id}", {"GET": host_volumes.READ, "DELETE": host_volumes.DELETE}),
-    Route("/v1/volume/host/{id}/delete", {"DELETE": host_volumes.DELETE_SO}),
-    Route("/v1/volumes/claims", {"GET": group_claims.LIST}),
-    Route("/v1/volumes/claim/{id}", {"DELETE": group_claims.DELETE}),
-    Route("/v1/plugins", {"GET": plugins.LIST}),
-    Route("/v1/plugin/csi/{id}", {"GET": plugins.READ}),
-    Route("/v1/nodes", {"GET": nodes.LIST}),
-    Route("/v1/node/{id}", {"GET": nodes.READ, "PUT": nodes.PUT, "POST": nodes.PUT, "DELETE": nodes.DELETE}),
-    Route("/v1/node/{id}/status", {"PUT": nodes.SET_STATUS, "POST": nodes.SET_STATUS}),
-    Route("/v1/node/{id}/heartbeat", {"PUT": nodes.HEARTBEAT, "POST": nodes.HEARTBEAT}),
-    Route("/v1/node/{id}/work", {"GET": node_agents.WORK}),
-    Route("/v1/node/{id}/volumes", {"GET": node_agents.STATUS}),
-    Route("/v1/node/{id}/attachments", {"PUT": node_agents.REPORT, "POST": node_agents.REPORT}),
-    Route("/v1/node/{id}/host-volume", {"PUT": host_volumes.REPORT, "POST": host_volumes.REPORT}),
-    Route("/v1/node/{id}/fence", {"PUT": node_agents.FENCE, "POST": node_agents.FENCE, "DELETE": node_agents.UNFENCE}),
-    Route(
-        "/v1/node/{id}/drain",
-        {"PUT": nodes.DRAIN, "POST": nodes.DRAIN, "DELETE": nodes.UNDRAIN},
-    ),
-    Route("/v1/node/{id}/eligibility", {"PUT": nodes.ELIGIBILITY, "POST": nodes.ELIGIBILITY}),
-    Route("/v1/node/{id}/purge", {"PUT": nodes.PURGE, "POST": nodes.PURGE}),
-    Route("/v1/node/{id}/allocations", {"GET": nodes.ALLOCATIONS}),
-    Route("/v1/node/pools", {"GET": pools.LIST, "PUT": pools.PUT_UNNAMED, "POST": pools.PUT_UNNAMED}),
-    Route(
-        "/v1/node/pool/{id}",
-        {"GET": pools.READ, "PUT": pools.PUT, "POST": pools.PUT, "DELETE": pools.DELETE},
-    ),
-    Route("/v1/node/pool/{id}/nodes", {"GET": pools.NODES}),
-    Route("/v1/operations", {"GET": node_agents.LIST}),
-    Route("/v1/operator/hosts-checked", {"PUT": node_agents.CONFIRM, "POST": node_agents.CONFIRM}),
-    Route("/v1/operation/{id}", {"DELETE": node_agents.CANCEL}),
-    Route("/v1/operation/{id}/outcome", {"PUT": node_agents.OUTCOME, "POST": node_agents.OUTCOME}),
-    Route("/v1/allocations", {"GET": allocations.LIST, "PUT": allocations.PUT_MANY, "POST": allocations.PUT_MANY}),
-    Route(
-        "/v1/allocation/{id}",
-        {
-            "GET": allocations.READ,
-            "PUT": allocations.PUT,
-            "POST": allocations.PUT,
-            "DELETE": allocations.DELETE,
-        },
-    ),
-    Route("/v1/status/leader", {"GET": cluster.LEADER}),
-    Route("/v1/status/peers", {"GET": cluster.PEERS}),
-    Route("/v1/agent/health", {"GET": cluster.HEALTH}),
-    Route("/v1/agent/self", {"GET": cluster.SELF}),
-    Route("/v1/agent/members", {"GET": cluster.MEMBERS}),
-    Route("/v1/agent/servers", {"GET": cluster.SERVERS}),
-    Route("/v1/client/metadata", {"GET": nodes.META, "PUT": nodes.APPLY_META, "POST": nodes.APPLY_META}),
-    Route("/v1/agent/host", {"GET": cluster.HOST}),
-    Route("/v1/client/stats", {"GET": cluster.STATS}),
-    Route("/v1/regions", {"GET": cluster.REGIONS}),
-    Route("/v1/namespaces", {"GET": namespaces.LIST}),
-    Route("/v1/namespace", {"PUT": namespaces.PUT_UNNAMED, "POST": namespaces.PUT_UNNAMED}),
-    Route(
-        "/v1/namespace/{id}",
-        {"GET": namespaces.READ, "PUT": namespaces.PUT, "POST": namespaces.PUT, "DELETE": namespaces.DELETE},
-    ),
-    Route("/v1/acl/bootstrap", {"PUT": tokens.BOOTSTRAP, "POST": tokens.BOOTSTRAP}),
-    Route("/v1/acl/policies", {"GET": policies.LIST}),
-    Route(
-        "/v1/acl/policy/{id}",
-        {"GET": policies.READ, "PUT": policies.PUT, "POST": policies.PUT, "DELETE": policies.DELETE},
-    ),
-    Route("/v1/acl/policy/self", {"GET": policies.LIST_OWN}),
-    Route("/v1/acl/roles", {"GET": roles.LIST}),
-    Route("/v1/acl/role", {"PUT": roles.MAKE, "POST": roles.MAKE}),
-    Route("/v1/acl/role/name/{id}", {"GET": roles.READ_NAMED}),
-    Route(
-        "/v1/acl/role/{id}",
-        {"GET": roles.READ, "PUT": roles.CHANGE, "POST": roles.CHANGE, "DELETE": roles.DELETE},
-    ),
-    Route("/v1/acl/auth-methods", {"GET": auth_methods.LIST}),
-    Route("/v1/acl/auth-method", {"PUT": auth_methods.MAKE, "POST": auth_methods.MAKE}),
-    Route(
-        "/v1/acl/auth-method/{id}",
-        {
-            "GET": auth_methods.READ,
-            "PUT": auth_methods.CHANGE,
-            "POST": auth_methods.CHANGE,
-            "DELETE": auth_methods.DELETE,
-        },
-    ),
-    Route("/v1/acl/binding-rules", {"GET": binding_rules.LIST}),
-    Route("/v1/acl/binding-rule", {"PUT": binding_rules.MAKE, "POST": binding_rules.MAKE}),
-    Route(
-        "/v1/acl/binding-rule/{id}",
-        {
-            "GET": binding_rules.READ,
-            "PUT": binding_rules.CHANGE,
-            "POST": binding_rules.CHANGE,
-            "DELETE": binding_rules.DELETE,
-        },
-    ),
-    Route("/v1/acl/login", {"PUT": acl_login.LOGIN, "POST": acl_login.LOGIN}),
-    Route("/v1/acl/oidc/auth-url", {"PUT": acl_login.BEGIN, "POST": acl_login.BEGIN}),
-    Route("/v1/acl/oidc/complete-auth", {"PUT": acl_login.COMPLETE, "POST": acl_login.COMPLETE}),
-    Route("/v1/acl/why", {"GET": why.WHY}),
-    Route("/v1/acl/tokens", {"GET": tokens.LIST}),
-    Route("/v1/acl/token", {"PUT": tokens.MAKE, "POST": tokens.MAKE}),
-    Route("/v1/acl/token/self", {"GET": tokens.READ_OWN}),
-    Route("/v1/acl/token/onetime", {"PUT": tokens.OFFER, "POST": tokens.OFFER}),
-    Route("/v1/acl/token/onetime/exchange", {"PUT": tokens.OPEN, "POST": tokens.OPEN}),
-    Route(
-        "/v1/acl/token/{id}",
-        {"GET": tokens.READ, "PUT": tokens.CHANGE, "POST": tokens.CHANGE, "DELETE": tokens.DELETE},
-    ),
-    Route("/v1/search", {"PUT": search.SEARCH, "POST": search.SEARCH}),
-    Route("/v1/search/fuzzy", {"PUT": search.FUZZY, "POST": search.FUZZY}),
-    *(Route(path, {"GET": endpoint}) for path, endpoint in unsupported.EMPTY_LISTS.items()),
-)
-
-ENDLESS: tuple[Route, ...] = (Route("/v1/event/stream", {"GET": events.STREAM}),)
-"""The routes with endless answers."""
+def route_of(endpoint: Endpoint) -> Route:
+    (route,) = routes_of((endpoint,))
+    return route
 
 
 class _Branch:
@@ -213,9 +60,11 @@ class _Branch:
 
 
 class Router:
-    """All routes, by the segments of their paths."""
+    """All routes, by the segments of their paths. `why_not` makes the text for an unknown path; it is also told
+    whether the path begins with a known one."""
 
-    def __init__(self, routes: tuple[Route, ...]) -> None:
+    def __init__(self, routes: tuple[Route, ...], why_not: Callable[[str, bool], str]) -> None:
+        self._why_not = why_not
         self._fixed = {route.path: route for route in routes if VARIABLE not in route.path}
         self._ending_in_id: dict[str, Route] = {}
         """Routes with a single variable segment at the end, by the part before it. Nearly all paths are found here."""
@@ -249,11 +98,11 @@ class Router:
             if known is None:
                 known = branch.variable
                 if known is None:
-                    raise UnknownPath(path, known=bool(ids))
+                    raise ApiError(404, self._why_not(path, bool(ids)))
                 ids.append(_decoded(segment))
             branch = known
         if branch.route is None:
-            raise UnknownPath(path, known=branch.variable is not None)
+            raise ApiError(404, self._why_not(path, branch.variable is not None))
         return branch.route, tuple(ids)
 
 

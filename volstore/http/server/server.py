@@ -19,6 +19,8 @@ from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
 from volstore.api.console import CONSOLE
+from volstore.api.routes import ROUTES
+from volstore.api.unsupported import why_not
 from volstore.api.volumes.lists import VolumeLists
 from volstore.api.volumes.views import VolumeRenderer
 from volstore.common.text import join_address
@@ -47,7 +49,7 @@ from volstore.http.server.openapi import document_route
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.registry import Registry
 from volstore.http.server.request_metrics import RequestFigures
-from volstore.http.server.router import API, ENDLESS, Route, Router
+from volstore.http.server.router import Route, Router
 from volstore.http.server.settings import HttpSettings
 from volstore.http.watch.leaderless import watch_for_leader
 from volstore.http.wire.answers import Answer, answer_to, indent
@@ -101,9 +103,9 @@ class HttpServer:
         self._pace = self._service.pace
         self._bodies = Bodies(settings.max_bodies_bytes, self._pace.bulk)
         self._limit_callers()
-        routes = (*API, *ENDLESS, *more)
+        routes = (*ROUTES, *more)
         pages = CONSOLE if settings.ui else ()  # no API, so not in its document
-        self._router = Router((*routes, document_route(settings.version, routes), *pages))
+        self._router = Router((*routes, document_route(settings.version, routes), *pages), why_not)
         self._runner: web.ServerRunner | None = None
         self._plain: PlainConnections | None = None
         self._listener: HttpListener | None = None
