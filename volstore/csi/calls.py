@@ -21,7 +21,7 @@ from grpclib.protocol import H2Protocol
 from volstore.common.text import shortened
 from volstore.csi import messages
 from volstore.csi.codes import NOT_SENT
-from volstore.csi.protobuf import Message, WireError
+from volstore.csi.messages import Message, WireError
 from volstore.linux.children import pidfd_open
 
 LONGEST_TEXT = 4096
@@ -216,8 +216,8 @@ class Driver:
     async def call(
         self, name: str, request: Mapping[str, Any], *, timeout_seconds: float, known: Collection[str] = ()
     ) -> dict[str, Any]:
-        """The answer of one of `csi.CALLS`. Raises CallFailed, after `timeout_seconds` at the latest. `known`: secrets
-        that the driver may have from earlier calls.
+        """The answer of one of `messages.CALLS`. Raises CallFailed, after `timeout_seconds` at the latest. `known`:
+        secrets that the driver may have from earlier calls.
 
         Cancelling it cancels the call on the wire; the driver may still execute it.
         """

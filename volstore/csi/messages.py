@@ -1,13 +1,120 @@
-"""CSI's messages and calls, as far as volstore uses them (package csi.v1, specification 1.13), as tables.
+"""CSI's messages and calls, as far as volstore uses them (package csi.v1, specification 1.13).
 
-A value keeps the specification's names; integers are int, enumerations are their names.
+The tables below are the schema. They become the protobuf library's descriptors at import, so nothing is generated or
+compiled. Callers see plain dictionaries with the specification's names, and never the library's objects, which print
+their secrets. Integers are int, enumerations are their names, and what isn't set is left out both ways.
 """
 
 from __future__ import annotations
 
-from typing import NamedTuple
+import itertools
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
-from volstore.csi.protobuf import BOOL, INT, MAP, STRING, Enum, Many, Message
+from google.protobuf import message, message_factory
+from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto
+from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
+from google.protobuf.descriptor_pool import DescriptorPool
+
+STRING, BOOL, INT = Field.TYPE_STRING, Field.TYPE_BOOL, Field.TYPE_INT64
+MAP = "map<string, string>"
+
+_pool = DescriptorPool()
+_names = (f"Type{number}" for number in itertools.count())
+
+
+class WireError(ValueError):
+    """The bytes aren't a message of this type, or a value doesn't fit its field. The text quotes neither."""
+
+
+class Enum:
+    """Names by number, from 0. A number without a name stays a number."""
+
+    def __init__(self, *names: str) -> None:
+        self.names = names
+
+
+class Many(NamedTuple):
+    """A repeated field."""
+
+    item: int | Message
+
+
+class Message:
+    """A type of message, by its fields: `Message(volume_id=(1, STRING), topology=(7, TOPOLOGY))`."""
+
+    def __init__(self, **fields: tuple[int, int | str | Enum | Message | Many]) -> None:
+        self._name = next(_names)
+        file = FileDescriptorProto(name=self._name, syntax="proto3")
+        schema = file.message_type.add(name=self._name)
+        for name, (number, of) in fields.items():
+            field = schema.field.add(name=name, number=number, label=Field.LABEL_OPTIONAL)
+            if isinstance(of, Many):
+                field.label, of = Field.LABEL_REPEATED, of.item
+            if isinstance(of, Message):
+                field.type, field.type_name = Field.TYPE_MESSAGE, f".{of._name}"
+                if of._name not in file.dependency:
+                    file.dependency.append(of._name)
+            elif isinstance(of, Enum):
+                values = [{"name": value, "number": index} for index, value in enumerate(of.names)]
+                field.type, field.type_name = (
+                    Field.TYPE_ENUM,
+                    schema.enum_type.add(name=next(_names), value=values).name,
+                )
+            elif of == MAP:
+                field.label, field.type = Field.LABEL_REPEATED, Field.TYPE_MESSAGE
+                field.type_name = _add_map_entry(schema, name)
+            else:
+                field.type = of
+        _pool.Add(file)
+        self._class = message_factory.GetMessageClass(_pool.FindMessageTypeByName(self._name))
+
+    def encode(self, value: Mapping[str, Any]) -> bytes:
+        """Raises WireError for a field that isn't in the table and a value that doesn't fit."""
+        built = self._class()
+        for name, item in value.items():
+            try:
+                built.MergeFrom(self._class(**{name: item}))
+            except (TypeError, ValueError, AttributeError):  # the library's text may quote the value
+                raise WireError(f"{name}: there is no such field, or the value doesn't fit it") from None
+        data: bytes = built.SerializeToString(deterministic=True)
+        return data
+
+    def decode(self, data: bytes) -> dict[str, Any]:
+        """Raises WireError for anything but one complete message. Unknown fields are skipped, as those of newer
+        plugins."""
+        try:
+            return _as_dict(self._class.FromString(data))
+        except (message.DecodeError, UnicodeDecodeError):
+            raise WireError("it is cut off, or no protobuf message of this type") from None
+
+
+def _add_map_entry(schema: DescriptorProto, field_name: str) -> str:
+    """To protobuf a map is a repeated pair, whose type must be named after the field. Returns that name."""
+    name = field_name.title().replace("_", "") + "Entry"
+    entry = schema.nested_type.add(name=name, options={"map_entry": True})
+    for number, part in enumerate(("key", "value"), 1):
+        entry.field.add(name=part, number=number, type=STRING, label=Field.LABEL_OPTIONAL)
+    return name
+
+
+def _as_dict(parsed: message.Message) -> dict[str, Any]:
+    """The library's own conversion is for JSON: it would turn integers into texts."""
+    return {field.name: _plain(field, value) for field, value in parsed.ListFields()}
+
+
+def _plain(field: FieldDescriptor, value: Any) -> Any:
+    if isinstance(value, message.Message):
+        return _as_dict(value)
+    if isinstance(value, Mapping):
+        return dict(sorted(value.items()))  # the library's order differs from process to process
+    if not isinstance(value, str | int):
+        return [_plain(field, item) for item in value]
+    if field.enum_type is not None and value in field.enum_type.values_by_number:
+        return field.enum_type.values_by_number[value].name
+    return value
+
 
 SECRET_FIELDS = frozenset({"secrets", "mount_flags", "publish_context"})
 """Fields that never enter a log. Mount flags and a publish context may contain passwords, too."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import traceback
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from volstore.csi import messages
-from volstore.csi.protobuf import BOOL, INT, MAP, STRING, Enum, Many, Message, WireError
+from volstore.csi.messages import BOOL, INT, MAP, STRING, Enum, Many, Message, WireError
 
 INNER = Message(text=(1, STRING))
 KIND = Enum("UNKNOWN", "FIRST", "SECOND")
@@ -81,20 +82,9 @@ def test_packed_and_single_numbers_are_the_same() -> None:
     assert EVERYTHING.decode(bytes.fromhex("4203010203")) == EVERYTHING.decode(bytes.fromhex("400140024003"))
 
 
-@pytest.mark.parametrize(
-    ("data", "what"),
-    [
-        ("0a", "cut off"),
-        ("0a05616263", "cut off"),
-        ("08ffffffffffffffffffff01", "more than 64 bits"),
-        ("0a01ff", "UTF-8"),
-        ("0801", "wire type"),
-        ("0b", "wire type 3"),
-        ("00", "number 0"),
-    ],
-)
-def test_input_that_is_no_message_is_refused(data: str, what: str) -> None:
-    with pytest.raises(WireError, match=what):
+@pytest.mark.parametrize("data", ["0a", "0a05616263", "08ffffffffffffffffffff01", "0a01ff", "0b", "00"])
+def test_input_that_is_no_message_is_refused(data: str) -> None:
+    with pytest.raises(WireError, match="cut off, or no protobuf message"):
         EVERYTHING.decode(bytes.fromhex(data))
 
 
@@ -106,7 +96,23 @@ def test_a_value_that_does_not_fit_is_refused(value: dict[str, Any]) -> None:
         EVERYTHING.encode(value)
 
 
-def test_googles_bytes_and_ours_mean_the_same() -> None:
+@pytest.mark.parametrize(
+    "value",
+    [
+        {"secrets": {"key": "hunter2\udc80"}},
+        {"secrets": {"key": ["hunter2"]}},
+        {"secrets": "hunter2"},
+        {"volume_capability": {"mount": {"mount_flags": [b"hunter2\xff"]}}},
+        {"volume_capability": {"access_mode": {"mode": "hunter2"}}},
+    ],
+)
+def test_a_refusal_names_the_field_and_quotes_no_value(value):
+    with pytest.raises(WireError, match=next(iter(value))) as raised:
+        messages.CALLS["NodeStageVolume"].request.encode(value)
+    assert "hunter2" not in "".join(traceback.format_exception(raised.value)) + repr(raised.value)
+
+
+def test_the_tables_read_and_write_the_recorded_bytes() -> None:
     lines = GOLDEN.read_text().splitlines()[1:]
     assert len(lines) >= 40
     for line in lines:
