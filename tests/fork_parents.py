@@ -23,8 +23,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from typing import Any
 
-from volstore.common.lean import import_structlog_alone
-
 MOST = 1 << 18
 """Bytes of a request."""
 
@@ -100,7 +98,6 @@ def _be_parent(keeper: socket.socket, module: str, *libraries: str) -> None:
     code: list[object] = []
     atexit.register(_end_early, code)
     gc.disable()  # imports leave no garbage
-    import_structlog_alone()
     for library in libraries:
         importlib.import_module(library)
     gc.freeze()

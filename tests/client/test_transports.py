@@ -1,10 +1,10 @@
-"""Answers and connections behave the same over aiohttp and over asyncio's streams."""
+"""Answers and connections over aiohttp."""
 
 from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
@@ -12,14 +12,9 @@ import pytest
 from volstore.client import BadAddress, ClientError, Unreachable
 from volstore.client.exchange import Request, Transport
 from volstore.client.over_aiohttp import OverAiohttp
-from volstore.client.over_streams import OverStreams
 
-Made = Callable[[], Transport]
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 TLS_ALERT = b"\x15\x03\x03\x00\x02\x02\x46"
-EACH = pytest.mark.parametrize(
-    "made", [lambda: OverAiohttp(None), lambda: OverStreams(None)], ids=["aiohttp", "streams"]
-)
 
 
 class Server:
@@ -51,8 +46,8 @@ class Server:
 
 
 @asynccontextmanager
-async def asked(made: Made, *answers: bytes) -> AsyncIterator[tuple[Server, Transport]]:
-    server, transport = Server(*answers), made()
+async def asked(*answers: bytes) -> AsyncIterator[tuple[Server, Transport]]:
+    server, transport = Server(*answers), OverAiohttp(None)
     listening = await asyncio.start_server(server.connected, "127.0.0.1", 0)
     server.url = f"http://127.0.0.1:{listening.sockets[0].getsockname()[1]}"
     try:
@@ -62,7 +57,6 @@ async def asked(made: Made, *answers: bytes) -> AsyncIterator[tuple[Server, Tran
         listening.close()
 
 
-@EACH
 @pytest.mark.parametrize(
     ("said", "body"),
     [
@@ -77,18 +71,17 @@ async def asked(made: Made, *answers: bytes) -> AsyncIterator[tuple[Server, Tran
         (b"HTTP/1.1 500\r\ncontent-length: 0\r\n\r\n", b""),
     ],
 )
-async def test_bodies_end_where_the_server_says(made: Made, said: bytes, body: bytes) -> None:
-    async with asked(made, said) as (server, transport):
+async def test_bodies_end_where_the_server_says(said: bytes, body: bytes) -> None:
+    async with asked(said) as (server, transport):
         answer = await transport.send(server.url, Request("GET", "/v1/x?a=%20b", {"X-Nomad-Token": "t"}))
         assert answer.body == body
         assert server.asked[0].startswith(b"GET /v1/x?a=%20b HTTP/1.1\r\n")
         assert b"\r\nX-Nomad-Token: t\r\n" in server.asked[0]
 
 
-@EACH
-async def test_a_connection_is_used_again_and_headers_are_found_in_any_case(made: Made) -> None:
+async def test_a_connection_is_used_again_and_headers_are_found_in_any_case() -> None:
     said = OK.replace(b"\r\n\r\n", b"\r\nx-nomad-INDEX: 7\r\n\r\n")
-    async with asked(made, said, said, said) as (server, transport):
+    async with asked(said, said, said) as (server, transport):
         for _ in range(3):
             answer = await transport.send(server.url, Request("PUT", "/", {}, b'{"a": 1}'))
             assert answer.number("X-Nomad-Index") == 7
@@ -97,15 +90,13 @@ async def test_a_connection_is_used_again_and_headers_are_found_in_any_case(made
         assert server.asked[2].endswith(b'\r\n\r\n{"a": 1}')
 
 
-@EACH
-async def test_a_kept_connection_that_turns_out_closed_costs_no_request(made: Made) -> None:
-    async with asked(made, OK, b"", OK) as (server, transport):
+async def test_a_kept_connection_that_turns_out_closed_costs_no_request() -> None:
+    async with asked(OK, b"", OK) as (server, transport):
         for _ in range(2):
             assert (await transport.send(server.url, Request("PUT", "/", {}, b"x"))).status == 200
         assert (server.connections, len(server.asked)) == (2, 3)
 
 
-@EACH
 @pytest.mark.parametrize(
     ("said", "told"),
     [
@@ -113,34 +104,31 @@ async def test_a_kept_connection_that_turns_out_closed_costs_no_request(made: Ma
         (b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\nhalf", "broke off the answer"),
     ],
 )
-async def test_half_answers_are_none(made: Made, said: bytes, told: str) -> None:
-    async with asked(made, said, said) as (server, transport):
+async def test_half_answers_are_none(said: bytes, told: str) -> None:
+    async with asked(said, said) as (server, transport):
         with pytest.raises(Unreachable, match=told) as raised:
             await transport.send(server.url, Request("GET", "/", {}))
         assert raised.value.sent
 
 
-@EACH
-async def test_silence_has_an_end(made: Made) -> None:
-    async with asked(made, b"HTTP/1.1 200 OK\r\n") as (server, transport):
+async def test_silence_has_an_end() -> None:
+    async with asked(b"HTTP/1.1 200 OK\r\n") as (server, transport):
         with pytest.raises(Unreachable, match="did not answer within"):
             await transport.send(server.url, Request("GET", "/", {}, seconds=0.2))
 
 
-@EACH
-async def test_where_nobody_listens_nothing_was_sent(made: Made) -> None:
-    async with asked(made) as (server, transport):
+async def test_where_nobody_listens_nothing_was_sent() -> None:
+    async with asked() as (server, transport):
         pass
-    transport = made()
+    transport = OverAiohttp(None)
     with pytest.raises(Unreachable, match="can't reach") as raised:
         await transport.send(server.url, Request("GET", "/", {}))
     assert not raised.value.sent
     await transport.close()
 
 
-@EACH
-async def test_a_token_cannot_add_headers(made: Made) -> None:
-    async with asked(made, OK) as (server, transport):
+async def test_a_token_cannot_add_headers() -> None:
+    async with asked(OK) as (server, transport):
         with pytest.raises(BadAddress, match="HTTP can't carry"):
             await transport.send(server.url, Request("GET", "/", {"X-Nomad-Token": "a\r\nX-Evil: 1"}))
         assert not server.asked
@@ -150,6 +138,6 @@ async def test_a_token_cannot_add_headers(made: Made) -> None:
     "said", [b"SSH-2.0-OpenSSH_9\r\n\r\n", b"HTTP/1.1 200 OK\r\nno colon\r\n\r\n", b"x" * 70_000, TLS_ALERT]
 )
 async def test_an_answer_that_is_not_http_is_told(said: bytes) -> None:
-    async with asked(lambda: OverStreams(None), said) as (server, transport):
+    async with asked(said) as (server, transport):
         with pytest.raises(ClientError, match="something that is not HTTP"):
             await transport.send(server.url, Request("GET", "/", {}))

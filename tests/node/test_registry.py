@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
+import threading
 from typing import Any
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from volstore.client import Answer, Unreachable
 from volstore.client.exchange import Request
-from volstore.client.over_streams import OverStreams
+from volstore.client.over_aiohttp import OverAiohttp
 from volstore.node.identity import Identity
 from volstore.node.registry import Registry
 from volstore.node.work import Outcome, RegistryUnavailable
@@ -22,13 +26,13 @@ def of_two_members() -> Registry:
 
 @pytest.mark.parametrize("status", [0, 429, 503])
 async def test_requests_that_fail_together_skip_no_member(monkeypatch: pytest.MonkeyPatch, status: int) -> None:
-    async def send(self: OverStreams, server: str, request: Request) -> Answer:
+    async def send(self: OverAiohttp, server: str, request: Request) -> Answer:
         await asyncio.sleep(0)
         if server == "http://a:1" and not status:
             raise Unreachable("it may have arrived")
         return Answer(server, status if server == "http://a:1" else 200, {}, b"")
 
-    monkeypatch.setattr(OverStreams, "send", send)
+    monkeypatch.setattr(OverAiohttp, "send", send)
     async with of_two_members() as registry:
         answers = await asyncio.gather(registry.ask("PUT", "/"), registry.ask("PUT", "/"))
     assert [one.server for one in answers] == ["http://b:1"] * 2
@@ -37,7 +41,7 @@ async def test_requests_that_fail_together_skip_no_member(monkeypatch: pytest.Mo
 async def test_a_poll_leaves_a_member_that_has_fallen_silent(monkeypatch: pytest.MonkeyPatch) -> None:
     polled = asyncio.Event()
 
-    async def send(self: OverStreams, server: str, request: Request) -> Answer:
+    async def send(self: OverAiohttp, server: str, request: Request) -> Answer:
         if server == "http://a:1" and "/work" in request.target:
             polled.set()
             await asyncio.Event().wait()
@@ -45,7 +49,7 @@ async def test_a_poll_leaves_a_member_that_has_fallen_silent(monkeypatch: pytest
             raise Unreachable("no answer")
         return Answer(server, 200, {}, b'{"Index": 2}')
 
-    monkeypatch.setattr(OverStreams, "send", send)
+    monkeypatch.setattr(OverAiohttp, "send", send)
     async with of_two_members() as registry, asyncio.timeout(10):
         await registry.register({})
         poll = asyncio.create_task(registry.poll(1))
@@ -59,14 +63,38 @@ async def test_a_poll_leaves_a_member_that_has_fallen_silent(monkeypatch: pytest
 async def test_an_answer_that_the_registry_refuses_fails_its_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
     taken: list[dict[str, Any]] = []
 
-    async def send(self: OverStreams, server: str, request: Request) -> Answer:
+    async def send(self: OverAiohttp, server: str, request: Request) -> Answer:
         if "Result" in (body := json.loads(request.body or b"")):
             return Answer(server, 400, {}, b"publish_context is too long")
         taken.append(body)
         return Answer(server, 200, {}, b"")
 
-    monkeypatch.setattr(OverStreams, "send", send)
+    monkeypatch.setattr(OverAiohttp, "send", send)
     async with of_two_members() as registry:
         await registry.outcome("op", Outcome(attempt=3, code="OK", result={"publish_context": {"a": "b"}}))
     message = "the registry refuses the driver's answer: publish_context is too long"
     assert taken == [{"Attempt": 3, "Code": "INTERNAL", "Message": message}]
+
+
+async def test_a_server_is_found_by_name_without_a_thread():
+    async def answer(request):
+        return web.Response(text=request.host)
+
+    threads = set(threading.enumerate())
+    async with RawTestServer(answer) as server:
+        address = f"localhost:{server.port}"
+        async with Registry(
+            (f"http://{address}",), Identity(id="n", secret="s"), tls=None, token_file=None
+        ) as registry:
+            assert (await registry.ask("GET", "/")).text == address
+    assert set(threading.enumerate()) <= threads
+
+
+async def test_an_unknown_name_is_told(monkeypatch):
+    def unknown(*arguments):
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+
+    monkeypatch.setattr(socket, "getaddrinfo", unknown)
+    async with of_two_members() as registry:
+        with pytest.raises(RegistryUnavailable, match=r"(?i)can't reach .*name or service not known"):
+            await registry.ask("GET", "/")

@@ -12,7 +12,6 @@ import click
 
 from volstore.cli.common.arguments import SingleDash
 from volstore.cli.common.output import complain
-from volstore.common.lean import import_aiohttp_without_authorities, import_structlog_alone
 from volstore.server.config.config import AgentConfig, ConfigError, load
 from volstore.server.config.settings import CONFIG_VARIABLE, DEV_DEFAULTS, SETTINGS
 
@@ -66,8 +65,6 @@ def agent(
     """
     # Collect later: nothing that the server imports is garbage, and collections take a tenth of the import time.
     gc.set_threshold(1_000_000)
-    import_structlog_alone()
-    import_aiohttp_without_authorities()
 
     def read() -> tuple[AgentConfig, list[str]]:
         return load(flags, os.environ, hostname=socket.gethostname(), config_file=config_file, dev=dev, fresh=fresh)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import ssl
 from types import SimpleNamespace
 
 import aiohttp
+from aiohttp.abc import AbstractResolver
 from yarl import URL
 
 from volstore.client.errors import ClientError, broken, closed, refused, silent, unsendable
@@ -19,12 +21,20 @@ class OverAiohttp:
     If a reused connection turns out closed, aiohttp sends the same request once more, as Nomad's Go clients do.
     """
 
-    def __init__(self, tls: ssl.SSLContext | None, tls_server_name: str = "", *, decompress: bool = True) -> None:
+    def __init__(
+        self,
+        tls: ssl.SSLContext | None,
+        tls_server_name: str = "",
+        *,
+        decompress: bool = True,
+        resolver: AbstractResolver | None = None,
+    ) -> None:
         """`tls`: None trusts the system's authorities. `tls_server_name`: the certificates', if not the address.
-        Without `decompress`, bodies stay as they came.
+        Without `decompress`, bodies stay as they came. `resolver` replaces aiohttp's, which starts threads.
         """
         self._tls = tls
         self._decompress = decompress
+        self._resolver = resolver
         self._session: aiohttp.ClientSession | None = None
         self._closed = False
         self._name = tls_server_name or None
@@ -37,7 +47,7 @@ class OverAiohttp:
                 URL(server + request.target, encoded=True),
                 data=request.body,
                 headers=dict(request.headers),
-                timeout=aiohttp.ClientTimeout(total=request.seconds, sock_connect=CONNECTING),
+                timeout=aiohttp.ClientTimeout(total=request.seconds, sock_connect=CONNECTING, ceil_threshold=math.inf),
                 server_hostname=self._name,
                 trace_request_ctx=trace,
                 allow_redirects=False,
@@ -60,7 +70,7 @@ class OverAiohttp:
         if self._session is None:
             trace = aiohttp.TraceConfig()
             trace.on_request_headers_sent.append(_note_sent)
-            connector = aiohttp.TCPConnector(limit=0, ssl=self._tls or True)
+            connector = aiohttp.TCPConnector(limit=0, ssl=self._tls or True, resolver=self._resolver)
             self._session = aiohttp.ClientSession(
                 connector=connector, trace_configs=[trace], auto_decompress=self._decompress
             )
@@ -89,4 +99,6 @@ def _translated(server: str, request: Request, error: Exception, *, sent: bool) 
         return refused(server, error, sent=sent)
     if isinstance(error, ValueError):
         return unsendable()
+    if isinstance(error, aiohttp.ClientResponseError):
+        return broken(server, request, "answered something that is not HTTP")
     return broken(server, request)

@@ -9,18 +9,16 @@ import os
 import sys
 from typing import Any
 
-from volstore.common.lean import give_memory_back, import_structlog_alone
+import structlog
+
 from volstore.common.text import printable, with_commas
+from volstore.node.daemon import CannotRun, run
+from volstore.node.settings import SettingsError, load
 
 
 def main() -> int:
     """`sys.argv[1]` holds the flags, the configuration's file and the log's format. The exit code."""
     flags, config_file, log_format = json.loads(sys.argv[1])
-    import_structlog_alone()
-    from volstore.node.daemon import CannotRun, run
-    from volstore.node.settings import SettingsError, load
-
-    give_memory_back()
     try:
         settings = load(flags, os.environ, config_file)
     except SettingsError as error:
@@ -41,8 +39,6 @@ def _refuse(why: str, code: int) -> int:
 
 
 def _log_to_stderr(log_format: str) -> None:
-    import structlog
-
     rendering: list[Any] = (
         [structlog.processors.JSONRenderer()]
         if log_format == "json"

@@ -7,6 +7,8 @@ registration needs a token with the right to write nodes.
 from __future__ import annotations
 
 import asyncio
+import json
+import socket
 import ssl
 from collections.abc import Mapping
 from pathlib import Path
@@ -14,11 +16,13 @@ from typing import Any
 
 import msgspec
 import structlog
+from aiohttp.abc import AbstractResolver, ResolveResult
 
 from volstore.client import Answer, ClientError, Connection, segment
-from volstore.client.exchange import request_of
+from volstore.client.exchange import CONNECTING, request_of
 from volstore.client.members import Members
-from volstore.client.over_streams import OverStreams
+from volstore.client.over_aiohttp import OverAiohttp
+from volstore.linux.children import TookTooLong, ask_child
 from volstore.node.identity import Identity
 from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
 
@@ -29,6 +33,7 @@ ANSWER_SECONDS = 15.0
 HEARTBEAT_SECONDS = 5.0
 """That for a heartbeat's answer: another member must get it before the node counts as down."""
 _TEXT = 2048
+_NUMERIC = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
 
 log = structlog.get_logger()
 
@@ -45,6 +50,34 @@ class NotKnown(RegistryUnavailable):
     """The registry doesn't know this node, or not as one that manages its volumes."""
 
 
+class _ResolverInChild(AbstractResolver):
+    """Looks names up in a child process. aiohttp would use threads, and a process that forks must have only one."""
+
+    async def resolve(self, host: str, port: int = 0, family: int = socket.AF_UNSPEC) -> list[ResolveResult]:
+        def look_up() -> bytes:
+            try:
+                found = socket.getaddrinfo(host, port, family, socket.SOCK_STREAM)
+            except socket.gaierror as error:  # its number fits no exit code
+                return json.dumps({"error": error.args}).encode()
+            addresses = [(kind, socket.getnameinfo(address, _NUMERIC)[0]) for kind, _, _, _, address in found]
+            return json.dumps({"addresses": addresses}).encode()
+
+        try:
+            answer = json.loads(await ask_child(look_up, timeout_seconds=CONNECTING, about=f"the name {host}"))
+        except TookTooLong:
+            raise socket.gaierror(socket.EAI_AGAIN, f"no name server has answered within {CONNECTING:g} s") from None
+        if "error" in answer:
+            raise socket.gaierror(*answer["error"])
+        flags = socket.AI_NUMERICHOST | socket.AI_NUMERICSERV
+        return [
+            ResolveResult(hostname=host, host=address, port=port, family=kind, proto=0, flags=flags)
+            for kind, address in answer["addresses"]
+        ]
+
+    async def close(self) -> None:
+        """No child outlives its lookup."""
+
+
 class Registry:
     """`servers` are URLs. It is a `WorkSource` and the agent's `Reports`. Open it with `async with`."""
 
@@ -53,7 +86,7 @@ class Registry:
     ) -> None:
         self.identity = identity
         self._token_file = token_file
-        self._transport = OverStreams(tls)
+        self._transport = OverAiohttp(tls, resolver=_ResolverInChild())
         # Without patience: the agent's loops have their own pauses, and say meanwhile why they wait.
         self._members = Members(Connection(",".join(servers)), self._transport, patience=0)
         self._answering = servers[0]
@@ -83,6 +116,8 @@ class Registry:
         """
         caller = Connection(token=self.identity.secret if token is None else token)
         request = request_of(caller, method, path, (parameters or {}).items(), msgspec.to_builtins(body), seconds)
+        # aiohttp would ask for gzip, and the server would compress each node's work at each change.
+        request = request._replace(headers={**request.headers, "Accept-Encoding": "identity"})
         try:
             answer = await self._members.repeat(request, harmless=True)
         except ClientError as error:

@@ -19,7 +19,6 @@ from cluster.storage.disk import RealDisk
 from cluster.storage.kept import FOLDER as KEPT
 from cluster.storage.sealing import Keyring
 from cluster.tools import past
-from volstore.common.lean import import_structlog_alone
 from volstore.core.attachments.commands import NoteRecovery
 from volstore.core.commands import AdoptRestore, CommitRestore, ReplaceRegistry, ReplaceState, RestoreBackup
 from volstore.core.fsm import Fsm
@@ -194,7 +193,6 @@ def main() -> int:
     os.nice(NICE)
     # The imports come here, after these two steps: for a short log they are most of the work.
     gc.disable()
-    import_structlog_alone()
     import structlog
 
     from cluster.storage.disk import RealDisk

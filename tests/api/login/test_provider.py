@@ -33,9 +33,7 @@ async def test_the_systems_authorities_arent_read_for_each_login(monkeypatch: py
 
 _AS_AN_AGENT = """
 import asyncio, sys
-from volstore.lean import import_aiohttp_without_authorities
-import_aiohttp_without_authorities()
-from volstore.http.login.provider import ask
+from volstore.api.login.provider import ask
 print(asyncio.run(ask(sys.argv[1])))
 """
 

@@ -106,7 +106,7 @@ _default_context = cache(ssl.create_default_context)
 
 
 def _system_authorities() -> ssl.SSLContext:
-    """Reads them once: that takes 40 ms, and anybody may try to log in. An agent's aiohttp lacks them (lean.py)."""
+    """Reads them once: that takes 40 ms, and anybody may try to log in."""
     with _reading:
         return _default_context()
 
