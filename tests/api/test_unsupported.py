@@ -12,7 +12,7 @@ from tests.process.agents import until
 from volstore.api.unsupported import EMPTY_LISTS
 
 
-@pytest.mark.parametrize("path", EMPTY_LISTS)
+@pytest.mark.parametrize("path", [endpoint.route.removeprefix("GET ") for endpoint in EMPTY_LISTS])
 async def test_lists_of_what_is_not_here_are_empty(api: Api, path: str) -> None:
     assert (await api.get(f"{path}?prefix=x&per_page=10&namespace=*"))[::2] == (200, [])
     status, _, text = await api.get(f"{path}?filter=%28%28")
