@@ -1,0 +1,125 @@
+"""Rate: how much may happen in a second. Token buckets meter requests, written bytes, warnings and wake-ups."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from volstore.core.store.errors import ApiError
+from volstore.http.limits.table import BURST_SECONDS, MOST_BUCKETS, WAKE_UP_BURST, WAKE_UPS_A_SECOND
+
+Cause = TypeVar("Cause")
+Item = TypeVar("Item")
+
+_STEP_SECONDS = 0.02
+"""The time between two steps while wake-ups are owed."""
+
+
+@dataclass(slots=True)
+class Bucket:
+    """Gains `rate` tokens a second, and holds at most `size`. Fewer than none are a debt."""
+
+    rate: float
+    size: float
+    tokens: float
+    filled_at: float = 0.0
+
+    def fill(self, now: float) -> None:
+        self.tokens = min(self.size, self.tokens + (now - self.filled_at) * self.rate)
+        self.filled_at = now
+
+
+class Rate:
+    """A bucket for each caller, which holds `burst` seconds of `rate`. Rate 0: no limit. `clock` returns monotonic
+    seconds. `what` names what is counted.
+    """
+
+    def __init__(
+        self, rate: float, clock: Callable[[], float], what: str = "requests", *, burst: float = BURST_SECONDS
+    ) -> None:
+        self._rate = rate
+        self._what = what
+        self._size = max(1.0, rate * burst)
+        self._clock = clock
+        self._buckets: OrderedDict[str, Bucket] = OrderedDict()
+
+    def take(self, caller: str, amount: float = 1.0) -> None:
+        """Count `amount` for `caller`. Raises ApiError 429 with the seconds until it is allowed."""
+        if seconds := self.wait_for(caller, amount):
+            text = f"too many {self._what}: this node takes {self._rate:.10g} a second of each token"
+            raise ApiError(429, text, retry_after=math.ceil(seconds))
+
+    def wait_for(self, caller: str, amount: float = 1.0) -> float:
+        """The seconds until `amount` is allowed; 0 if it is now, and then it is counted. If the bucket holds less than
+        `amount`, a full one is enough, and a debt stays."""
+        if not self._rate:
+            return 0
+        now = self._clock()
+        bucket = self._buckets.pop(caller, None) or Bucket(self._rate, self._size, self._size, now)
+        self._buckets[caller] = bucket
+        if len(self._buckets) > MOST_BUCKETS:
+            self._buckets.popitem(last=False)
+        bucket.fill(now)
+        if (lacking := min(amount, self._size) - bucket.tokens) > 0:
+            return lacking / self._rate
+        bucket.tokens -= amount
+        return 0
+
+
+class WakeUps(Generic[Cause, Item]):
+    """Spreads wake-ups that aren't urgent over time. `items_of` lists the items that a cause concerns. `wake` wakes
+    one, and returns how many waiters it had. Belongs to one event loop.
+
+    It works in rounds. Causes that come during a round wait for the next one, and count once there.
+    """
+
+    def __init__(self, items_of: Callable[[Cause], Iterable[Item]], wake: Callable[[Item], int]) -> None:
+        self._items_of = items_of
+        self._wake = wake
+        self._causes: dict[Cause, None] = {}
+        self._round: deque[Item] = deque()
+        self._bucket = Bucket(WAKE_UPS_A_SECOND, WAKE_UP_BURST, WAKE_UP_BURST)
+        self._timer: asyncio.TimerHandle | None = None
+
+    def owe(self, cause: Cause) -> None:
+        """Wake the items of `cause`: at once as far as the bucket allows, the others later."""
+        self._causes[cause] = None
+        if self._timer is None:
+            self._step()
+
+    def defers(self, cause: Cause) -> bool:
+        """Take a token for an answer that needs no wake-up. Without one, return True and owe `cause` later."""
+        self._bucket.fill(asyncio.get_running_loop().time())
+        if self._timer is None and self._bucket.tokens >= 1:
+            self._bucket.tokens -= 1
+            return False
+        self._causes[cause] = None
+        self._plan()
+        return True
+
+    def clear(self) -> None:
+        """Owe nothing any more: everybody was woken."""
+        self._causes.clear()
+        self._round.clear()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _step(self) -> None:
+        self._timer = None
+        self._bucket.fill(asyncio.get_running_loop().time())
+        while self._bucket.tokens >= 1 and (self._round or self._causes):
+            if self._round:
+                self._bucket.tokens -= self._wake(self._round.popleft())
+            else:
+                causes, self._causes = self._causes, {}
+                self._round.extend(dict.fromkeys(item for cause in causes for item in self._items_of(cause)))
+        self._plan()
+
+    def _plan(self) -> None:
+        if self._timer is None and (self._round or self._causes):
+            self._timer = asyncio.get_running_loop().call_later(_STEP_SECONDS, self._step)
