@@ -13,7 +13,7 @@ from volstore.api import search
 from volstore.api.volumes import catalog
 from volstore.core.model import Allocation
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits.scheduler import next_slice
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from tests.process.agents import until
 from volstore.api import history
 from volstore.core.commands import BeginRestore, BoundHistory, ReplaceState, RestorePiece
 from volstore.core.history.table import HistoryBounds
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits.scheduler import next_slice
 
 HISTORY = "/v1/volume/csi/db/history"
 

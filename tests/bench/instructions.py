@@ -32,9 +32,8 @@ import uvloop
 from tests.bench.bodies import as_go_sends_it
 from tests.bench.connections import request
 from tests.process.agents import free_ports, volume
-from volstore.http.limits.admission import Ticket
-from volstore.http.limits.outgoing import Outgoing
-from volstore.http.limits.pace import Pace
+from volstore.http.limits.capacity import Ticket
+from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.settings import HttpSettings
 from volstore.http.wire.fast_path import PlainConnection, PlainConnections
 from volstore.server import gc_policy
@@ -151,7 +150,7 @@ async def _started(agent: RunningServer) -> RunningServer:
 
 
 def _connect(agent: RunningServer, count: int) -> Iterator[_Client]:
-    connections = PlainConnections(agent.http.answer, _no_other, Outgoing(), Pace().bulk)
+    connections = PlainConnections(agent.http.answer, _no_other, agent.http.outgoing, Scheduler().bulk)
     for _ in range(count):
         ticket = agent.http.admission.admit("127.0.0.1")
         assert isinstance(ticket, Ticket)

@@ -22,8 +22,8 @@ from volstore.core.state import State
 from volstore.core.store.errors import NoLeader
 from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Reply
-from volstore.http.limits.limits import WaitersOfCallers
-from volstore.http.limits.turns import Turns
+from volstore.http.limits.capacity import WaitersOfCallers
+from volstore.http.limits.scheduler import FairQueue
 from volstore.http.server.call import Call, Service
 from volstore.http.server.declaration import NotFound, Query, Read
 from volstore.http.server.pipeline import Pipeline
@@ -89,7 +89,7 @@ class Front:
         self._machine = machine
         self._by_task: dict[asyncio.Task[Any] | None, Waiting] = {}
         self._service = _service(self)
-        self._service.pace.work = NoTurns(lambda waiting: 0)
+        self._service.scheduler.work = NoTurns(lambda waiting: 0)
         self._pipeline = Pipeline(random.random, WaitersOfCallers(0))
         self._looked: tuple[State | None, int] = (None, 0)
         self._next_look = 0.0
@@ -228,7 +228,7 @@ class Front:
         setattr(self.watch, "wait", watched)  # noqa: B010 (a method is replaced)
 
 
-class NoTurns(Turns):
+class NoTurns(FairQueue):
     """Work takes no virtual time. Real turns go by the real clock, and a seed would no longer decide the run."""
 
     async def wait(self, caller: str, later_seconds: float = 0.0) -> None:

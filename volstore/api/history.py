@@ -27,7 +27,7 @@ from volstore.http.auth.rights import EVERY, READ_VOLUME, Need, visible_namespac
 from volstore.http.json.parameters import BLOCKING, NAMESPACE, NEXT_TOKEN, PER_PAGE, REVERSE, Parameter
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits.scheduler import next_slice
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import NotFound, Query, Read
 from volstore.http.server.registry import Contact

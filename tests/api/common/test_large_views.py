@@ -15,7 +15,7 @@ from volstore.api.common import large_views
 from volstore.api.volumes import views as volume_views
 from volstore.core.attachments.commands import PutManagedNode
 from volstore.core.model import Fingerprint, Node
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits.scheduler import next_slice
 
 SHARED = volume("v", AccessMode="multi-node-multi-writer")
 

@@ -21,7 +21,7 @@ from volstore.api.events.stream import EventStream
 from volstore.api.events.topics import Topics
 from volstore.core.commands import BeginRestore, DeleteAllocation, ReplaceState, RestorePiece
 from volstore.http.auth.caller import ANYBODY
-from volstore.http.limits.pace import Pace
+from volstore.http.limits.scheduler import Scheduler
 
 
 async def test_a_stream_begins_with_an_empty_line_and_follows_what_changes(api: Api) -> None:
@@ -283,7 +283,7 @@ async def test_a_reader_that_falls_behind_the_buffer_is_let_go(api: Api) -> None
         ANYBODY,
         Topics((), "default"),
         0,
-        partial(Pace().work.wait, ""),
+        partial(Scheduler().work.wait, ""),
         lambda: False,
         caught_up,
         framed=False,
@@ -310,7 +310,7 @@ async def test_others_have_their_turn_while_large_events_are_rendered_that_a_rea
         ANYBODY,
         Topics(("CSIVolume:w",), "*"),
         0,
-        partial(Pace().work.wait, ""),
+        partial(Scheduler().work.wait, ""),
         lambda: False,
         caught_up,
         framed=False,

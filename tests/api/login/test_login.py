@@ -279,8 +279,8 @@ async def test_a_crowd_of_logins_takes_turns_after_its_barrier(api: Api, monkeyp
         steps.append("turn")
 
     monkeypatch.setattr(api.registry, "barrier", noted_barrier)
-    monkeypatch.setattr(api.server._pace.work, "wait", noted_turn)
-    monkeypatch.setattr(api.server._pace, "is_used_up", lambda: True)
+    monkeypatch.setattr(api.server._scheduler.work, "wait", noted_turn)
+    monkeypatch.setattr(api.server._scheduler, "is_used_up", lambda: True)
     assert (await post(api, "login", {"AuthMethodName": "ci", "LoginToken": "x"}))[0] == 401
     assert steps[-2:] == ["barrier", "turn"]
 

@@ -13,7 +13,7 @@ from volstore.api.volumes.search import SORTS, Wanted, matching
 from volstore.core.model import Volume
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.http.limits.pace import Pace
+from volstore.http.limits.scheduler import Scheduler
 
 
 @pytest.fixture(autouse=True)
@@ -108,10 +108,10 @@ async def test_an_unused_catalog_is_dropped_and_built_again(monkeypatch: pytest.
 
 
 async def test_many_searches_of_one_caller_let_another_go_ahead() -> None:
-    catalog, state, pace, ended = VolumeCatalog(), change(State(), Random(1), 40), Pace(), list[str]()
+    catalog, state, scheduler, ended = VolumeCatalog(), change(State(), Random(1), 40), Scheduler(), list[str]()
 
     async def ask(caller: str) -> None:
-        with pace.slices.of(caller):
+        with scheduler.in_slices(caller):
             await search(catalog, state, Wanted(VolumeQuery()))
         ended.append(caller)
 

@@ -26,7 +26,7 @@ from volstore.core.commands import Command, SetNodeStatus
 from volstore.core.store import tombstones
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.json.parameters import Parameters
-from volstore.http.limits.limits import WaitersOfCallers
+from volstore.http.limits.capacity import WaitersOfCallers
 from volstore.http.server.call import Call, Service
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.settings import HttpSettings

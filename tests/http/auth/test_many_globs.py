@@ -30,7 +30,7 @@ async def api():
 async def matches(monkeypatch):
     """The names that were matched in each turn of the loop, with the shortest slices."""
     monkeypatch.setattr("volstore.http.auth.rights.SLICE", 0.0)
-    monkeypatch.setattr("volstore.http.limits.turns.Turns.wait", lambda *_: asyncio.sleep(0))
+    monkeypatch.setattr("volstore.http.limits.scheduler.FairQueue.wait", lambda *_: asyncio.sleep(0))
     counted, turn, matching = Counter(), [0], Globs.matching
 
     def next_turn():

@@ -38,9 +38,9 @@ from volstore.http.json.reader import (
     weight_at_most,
 )
 from volstore.http.json.schema import MOST_MEMBERS, Batch
-from volstore.http.limits.bodies import MUCH, SMALL, Bodies
-from volstore.http.limits.pace import Pace
-from volstore.http.limits.turns import Turns
+from volstore.http.limits.capacity import Bodies
+from volstore.http.limits.scheduler import FairQueue, Scheduler
+from volstore.http.limits.table import LARGE_INPUT, SMALL_BODY
 from volstore.http.server.declaration import Write
 from volstore.http.wire.connection import Connection
 
@@ -263,7 +263,7 @@ def test_a_text_about_a_body_is_short() -> None:
 @pytest.mark.parametrize("kind", [REGISTER, MANY], ids=["volumes", "allocations"])
 def test_a_share_counts_an_eighth_of_what_its_decoded_body_holds(kind: Batch[Any]) -> None:
     for shape, body in stored_batches(kind.list_name, 3).items():
-        share = Bodies(8 * FULL, Pace().bulk).share("a")
+        share = Bodies(8 * FULL).share("a")
         share.add(body)
         tracemalloc.start()
         command = msgspec.msgpack.encode(rows := json_input.read_json(body, kind))
@@ -274,53 +274,53 @@ def test_a_share_counts_an_eighth_of_what_its_decoded_body_holds(kind: Batch[Any
 
 
 def test_the_values_of_one_body_can_fill_the_budget_but_never_exceed_it() -> None:
-    bodies, dense = Bodies(4 * SMALL, Pace().bulk), b"{}," * 5000
+    bodies, dense = Bodies(4 * SMALL_BODY), b"{}," * 5000
     bodies.share("a").add(dense)
     with pytest.raises(ApiError, match="max_bodies_bytes"):
         bodies.share("b").add(dense)
 
 
 def test_bodies_in_flight_have_a_budget_with_a_part_for_small_ones() -> None:
-    bodies = Bodies(4 * SMALL, Pace().bulk)
+    bodies = Bodies(4 * SMALL_BODY)
     large, other, small = bodies.share("a"), bodies.share("b"), bodies.share("c")
-    large.grow(2 * SMALL)
-    large.grow(3 * SMALL)
+    large.grow(2 * SMALL_BODY)
+    large.grow(3 * SMALL_BODY)
     with pytest.raises(ApiError) as refused:
-        other.grow(SMALL + 1)
+        other.grow(SMALL_BODY + 1)
     assert (refused.value.status, refused.value.retry_after) == (503, 1)
     assert "max_bodies_bytes" in refused.value.text
-    small.grow(SMALL)
+    small.grow(SMALL_BODY)
     with pytest.raises(ApiError):
         other.grow(1)
     large.give_back()
-    other.grow(2 * SMALL)
+    other.grow(2 * SMALL_BODY)
     for share in (large, other, small, small):
         share.give_back()
     assert bodies.held == 0
 
 
 def test_one_caller_leaves_others_room_for_their_bodies() -> None:
-    bodies = Bodies(8 * SMALL, Pace().bulk)
+    bodies = Bodies(8 * SMALL_BODY)
     mine = [bodies.share("a") for _ in range(4)]
-    mine[0].grow(6 * SMALL)  # one body may take all that there is for large ones
+    mine[0].grow(6 * SMALL_BODY)  # one body may take all that there is for large ones
     mine[0].give_back()
     for share in mine[:2]:
-        share.grow(2 * SMALL)
+        share.grow(2 * SMALL_BODY)
     with pytest.raises(ApiError, match="others need room") as refused:
-        mine[2].grow(SMALL + 1)
+        mine[2].grow(SMALL_BODY + 1)
     assert (refused.value.status, refused.value.retry_after) == (429, 1)
-    mine[2].grow(SMALL)
-    mine[3].grow(SMALL)
+    mine[2].grow(SMALL_BODY)
+    mine[3].grow(SMALL_BODY)
     with pytest.raises(ApiError, match="others need room"):
         bodies.share("a").grow(1)
-    bodies.share("b").grow(SMALL)
+    bodies.share("b").grow(SMALL_BODY)
     for share in mine:
         share.give_back()
-    assert bodies.of_callers == {"b": SMALL}
+    assert bodies.of_callers == {"b": SMALL_BODY}
 
 
 async def test_work_in_turns_is_done_one_after_the_other_and_lets_others_run_between() -> None:
-    bodies, seen = Bodies(1, Pace().bulk), list[str]()
+    scheduler, seen = Scheduler(), list[str]()
 
     def work(name: str) -> Generator[None, None, str]:
         for _ in range(3):
@@ -336,7 +336,7 @@ async def test_work_in_turns_is_done_one_after_the_other_and_lets_others_run_bet
             seen.append(".")
             await asyncio.sleep(0)
 
-    results = await asyncio.gather(bodies.in_turns(work("a")), bodies.in_turns(work("b")), others())
+    results = await asyncio.gather(scheduler.parse(work("a")), scheduler.parse(work("b")), others())
     assert tuple(results[:2]) == ("a", "b")
     text = "".join(seen)
     assert text.replace(".", "") == "aaabbb"
@@ -346,8 +346,8 @@ async def test_work_in_turns_is_done_one_after_the_other_and_lets_others_run_bet
 
 @pytest.fixture
 async def narrow() -> AsyncIterator[Api]:
-    """A node with room for four bodies of SMALL."""
-    async for api in serve(replace(SETTINGS, max_bodies_bytes=4 * SMALL, body_deadline=20.0)):
+    """A node with room for four bodies of SMALL_BODY."""
+    async for api in serve(replace(SETTINGS, max_bodies_bytes=4 * SMALL_BODY, body_deadline=20.0)):
         yield api
 
 
@@ -362,7 +362,7 @@ async def _begun(api: Api, size: int, sent: int) -> tuple[asyncio.StreamReader, 
 async def test_unfinished_bodies_hold_no_more_than_the_budget_and_small_ones_pass(narrow: Api) -> None:
     await narrow.report_node()
     bodies = narrow.server._bodies
-    held = [await _begun(narrow, FULL, 2 * SMALL) for _ in range(10)]
+    held = [await _begun(narrow, FULL, 2 * SMALL_BODY) for _ in range(10)]
     refused: list[bytes] = []
     for reader, _ in held:
         try:
@@ -374,7 +374,7 @@ async def test_unfinished_bodies_hold_no_more_than_the_budget_and_small_ones_pas
     for head in refused:
         assert head.startswith(b"HTTP/1.1 429 ")  # all come from one caller
         assert b"Retry-After: 1\r\n" in head
-    assert 0 < bodies.held <= 3 * SMALL
+    assert 0 < bodies.held <= 3 * SMALL_BODY
     await narrow.register("small")
     for _, writer in held:
         writer.close()
@@ -536,23 +536,23 @@ async def test_large_pieces_of_many_connections_take_turns_of_the_loop_and_none_
 ) -> None:
     """Hundreds that came at once were all taken in one turn of the loop, of 190 ms of processor."""
     took, together = [], [0]
-    take, go_on = Connection._take, Turns._end
+    take, go_on = Connection._take, FairQueue._end
 
     def slow(self: Connection, data: bytes) -> None:
-        end = time.perf_counter() + (0.002 if len(data) >= MUCH else 0)
+        end = time.perf_counter() + (0.002 if len(data) >= LARGE_INPUT else 0)
         take(self, data)
         while time.perf_counter() < end:
             pass
-        together[-1] += len(data) >= MUCH
+        together[-1] += len(data) >= LARGE_INPUT
 
-    def turn(self: Turns) -> None:
+    def turn(self: FairQueue) -> None:
         go_on(self)
         took.append(together[-1])
         together.append(0)
 
     monkeypatch.setattr(Connection, "_take", slow)
-    monkeypatch.setattr("volstore.http.limits.turns.LEAST_SHARE", 0)  # The clients keep this loop busy.
-    monkeypatch.setattr(Turns, "_end", turn)
+    monkeypatch.setattr("volstore.http.limits.scheduler.LEAST_SHARE", 0)  # The clients keep this loop busy.
+    monkeypatch.setattr(FairQueue, "_end", turn)
     body = b'{"Volumes":[]}' + b" " * (512 * 1024)
     request = b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body
 
@@ -570,7 +570,7 @@ async def test_connections_with_large_bodies_are_handed_to_aiohttp_in_turns_too(
     guarded: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Hundreds of new ones at once kept other clients waiting for 200 ms."""
-    begun, made, turns = [0], Connection.connection_made, Turns._end
+    begun, made, turns = [0], Connection.connection_made, FairQueue._end
 
     def slow(self: Connection, transport: asyncio.BaseTransport) -> None:
         end = time.perf_counter() + 0.002
@@ -579,13 +579,13 @@ async def test_connections_with_large_bodies_are_handed_to_aiohttp_in_turns_too(
             pass
         begun[-1] += 1
 
-    def turn(self: Turns) -> None:
+    def turn(self: FairQueue) -> None:
         begun.append(0)
         turns(self)
 
     monkeypatch.setattr(Connection, "connection_made", slow)
-    monkeypatch.setattr("volstore.http.limits.turns.LEAST_SHARE", 0)  # The clients keep this loop busy.
-    monkeypatch.setattr(Turns, "_end", turn)
+    monkeypatch.setattr("volstore.http.limits.scheduler.LEAST_SHARE", 0)  # The clients keep this loop busy.
+    monkeypatch.setattr(FairQueue, "_end", turn)
     body = b'{"Volumes":[]}' + b" " * (512 * 1024)
     request = b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body
     answers = await asyncio.gather(*(_head_of_answer(guarded, request) for _ in range(20)))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from volstore.http.limits.addresses import client_of
-from volstore.http.limits.admission import FEW, Admission, Ticket, TurnedAway
+from volstore.http.limits.capacity import Admission, Ticket, TurnedAway, client_of
+from volstore.http.limits.table import FEW_CONNECTIONS
 
 
 @pytest.mark.parametrize(
@@ -43,8 +43,8 @@ def test_the_last_places_are_for_clients_that_have_few() -> None:
     refused = answers[-1]
     assert isinstance(refused, TurnedAway)
     assert refused.status == 503
-    others = [admission.admit("10.0.0.9") for _ in range(FEW + 1)]
-    assert [isinstance(answer, Ticket) for answer in others] == [True] * FEW + [False]
+    others = [admission.admit("10.0.0.9") for _ in range(FEW_CONNECTIONS + 1)]
+    assert [isinstance(answer, Ticket) for answer in others] == [True] * FEW_CONNECTIONS + [False]
 
 
 def test_a_proxy_on_this_machine_may_take_all_places() -> None:

@@ -15,8 +15,8 @@ from tests.process.agents import until
 from volstore.core.log_format import Outcome
 from volstore.core.store.errors import ApiError, NoLeader
 from volstore.http.auth.caller import hash_secret
-from volstore.http.limits.lanes import AT_ONCE, Lanes
-from volstore.http.limits.limits import WRITTEN_A_SECOND
+from volstore.http.limits.capacity import Lanes
+from volstore.http.limits.table import COST_IN_LOG, WRITTEN_A_SECOND
 
 WRITES = 'namespace "*" { policy = "write" }\nplugin { policy = "read" }'
 LARGE = {f"k{key}": "x" * 60 for key in range(900)}
@@ -36,6 +36,10 @@ async def api() -> AsyncIterator[Api]:
             await done(one, "volumes", volume(id, Context=LARGE))
             await done(one, f"volume/csi/{id}/claim", CLAIM)
         yield one
+
+
+def is_empty(lanes: Lanes) -> bool:
+    return not lanes.of_callers and not lanes._queues
 
 
 async def done(api: Api, path: str, body: Any, secret: str = MANAGEMENT) -> None:
@@ -82,7 +86,7 @@ async def test_a_caller_has_little_work_in_the_log_and_others_pass(
     finally:
         go_on.set()
         await asyncio.wait(sent)
-    assert not api.server._service.lanes._lanes
+    assert is_empty(api.server._service.lanes)
 
 
 async def test_a_report_without_a_token_counts_for_the_node_whose_secret_it_has(api: Api) -> None:
@@ -92,16 +96,16 @@ async def test_a_report_without_a_token_counts_for_the_node_whose_secret_it_has(
 
 
 async def test_a_write_is_weighed_after_those_before_it() -> None:
-    lanes, effort = Lanes(asyncio.get_running_loop().time), AT_ONCE
+    lanes, effort = Lanes(asyncio.get_running_loop().time), COST_IN_LOG
     leave = await lanes.enter("a", lambda: effort, 0)
     effort = 1
     second, third = (asyncio.create_task(lanes.enter("a", lambda: effort, 600)) for _ in range(2))
     await asyncio.sleep(0)
-    effort = AT_ONCE
+    effort = COST_IN_LOG
     leave()
     leave = await second
     await asyncio.sleep(0)
-    assert lanes._lanes["a"].flying == AT_ONCE
+    assert lanes.of("a") == COST_IN_LOG
     leave()
     (await third)()
 
@@ -115,7 +119,7 @@ async def test_a_caller_that_hangs_up_still_pays_for_its_effort() -> None:
         await lanes.enter("a", lambda: 1, 0)
     now = 1.0
     (await lanes.enter("a", lambda: 1, 0))()
-    assert not lanes._lanes
+    assert is_empty(lanes)
 
 
 async def test_without_a_leader_a_waiting_write_does_not_blame_its_caller(
@@ -137,4 +141,4 @@ async def test_without_a_leader_a_waiting_write_does_not_blame_its_caller(
     go_on.set()
     await first
     assert (status, text) == (503, "No cluster leader: the write was not applied")
-    assert not api.server._service.lanes._lanes
+    assert is_empty(api.server._service.lanes)

@@ -7,8 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from volstore.core.store.errors import ApiError, Overloaded
-from volstore.http.limits import limits
-from volstore.http.limits.limits import BURST_SECONDS, RequestRate, WaitersOfCallers
+from volstore.http.limits.capacity import WaitersOfCallers
+from volstore.http.limits.rate import Rate
+from volstore.http.limits.table import BURST_SECONDS
 
 
 class Clock:
@@ -19,7 +20,7 @@ class Clock:
         return self.now
 
 
-def taken(rate: RequestRate, caller: str, attempts: int) -> int:
+def taken(rate: Rate, caller: str, attempts: int) -> int:
     count = 0
     for _ in range(attempts):
         try:
@@ -33,7 +34,7 @@ def taken(rate: RequestRate, caller: str, attempts: int) -> int:
 
 def test_a_rested_caller_may_ask_two_seconds_worth_at_once_and_then_the_rate() -> None:
     clock = Clock()
-    rate = RequestRate(10, clock)
+    rate = Rate(10, clock)
     assert taken(rate, "a", 50) == 20
     clock.now += 0.5
     assert taken(rate, "a", 50) == 5
@@ -43,7 +44,7 @@ def test_a_rested_caller_may_ask_two_seconds_worth_at_once_and_then_the_rate() -
 
 def test_a_refusal_says_when_one_more_is_good_and_then_it_is() -> None:
     clock = Clock()
-    rate = RequestRate(0.1, clock)
+    rate = Rate(0.1, clock)
     rate.take("a")
     with pytest.raises(ApiError) as refused:
         rate.take("a")
@@ -54,7 +55,7 @@ def test_a_refusal_says_when_one_more_is_good_and_then_it_is() -> None:
 
 def test_more_than_a_bucket_holds_is_good_when_it_is_full_and_is_paid_for_afterwards() -> None:
     clock = Clock()
-    written = RequestRate(10, clock, "bytes for the log")
+    written = Rate(10, clock, "bytes for the log")
     written.take("a", 50)
     with pytest.raises(ApiError, match="too many bytes for the log: this node takes 10 a second") as refused:
         written.take("a", 5)
@@ -65,17 +66,17 @@ def test_more_than_a_bucket_holds_is_good_when_it_is_full_and_is_paid_for_afterw
 
 
 def test_callers_do_not_share() -> None:
-    rate = RequestRate(1, Clock())
+    rate = Rate(1, Clock())
     assert [taken(rate, caller, 9) for caller in ("a", "b", "a")] == [2, 2, 0]
 
 
 def test_no_rate_is_no_limit() -> None:
-    assert taken(RequestRate(0, Clock()), "a", 1000) == 1000
+    assert taken(Rate(0, Clock()), "a", 1000) == 1000
 
 
 def test_only_so_many_callers_are_remembered_those_who_asked_last(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MOST_BUCKETS", 3)
-    rate = RequestRate(1, Clock())
+    monkeypatch.setattr("volstore.http.limits.rate.MOST_BUCKETS", 3)
+    rate = Rate(1, Clock())
     assert taken(rate, "known", 2) == 2
     for caller in ("a", "b"):
         rate.take(caller)
@@ -88,7 +89,7 @@ def test_only_so_many_callers_are_remembered_those_who_asked_last(monkeypatch: p
 @given(st.lists(st.floats(0, 3), max_size=60))
 def test_over_any_time_no_more_than_the_burst_and_the_rate_get_through(pauses: list[float]) -> None:
     clock = Clock()
-    rate = RequestRate(4, clock)
+    rate = Rate(4, clock)
     through = 0
     for pause in pauses:
         clock.now += pause
@@ -107,4 +108,4 @@ def test_waiters_count_while_they_wait_and_no_longer() -> None:
         raise ValueError("hung up")
     with waiters.one("a"), waiters.one("a"):
         pass
-    assert not waiters._waiting
+    assert not waiters.of_callers

@@ -16,8 +16,9 @@ from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
 from volstore.http.auth.rights import nothing
 from volstore.http.json.replies import Json, Reply
-from volstore.http.limits import outgoing as module
-from volstore.http.limits.outgoing import Outgoing
+from volstore.http.limits import table
+from volstore.http.limits.capacity import Outgoing
+from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.declaration import Local
 from volstore.http.server.router import route_of
 from volstore.http.server.server import HttpServer
@@ -50,8 +51,8 @@ class _Reader:
 
 
 async def test_a_body_that_many_take_counts_once_and_comes_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "PIECE", 7)
-    outgoing, body = Outgoing(most=100), bytes(range(100))
+    monkeypatch.setattr(table, "ANSWER_PIECE", 7)
+    outgoing, body = Outgoing(Scheduler().send, most=100), bytes(range(100))
     readers = [_Reader().begin(outgoing, body) for _ in range(5)]
     await asyncio.sleep(0)
     assert outgoing.held == 100
@@ -63,7 +64,7 @@ async def test_a_body_that_many_take_counts_once_and_comes_whole(monkeypatch: py
 
 
 async def test_a_client_that_has_been_at_it_longest_makes_room() -> None:
-    outgoing, bodies = Outgoing(most=250), [bytes(100) + bytes([n]) for n in range(4)]
+    outgoing, bodies = Outgoing(Scheduler().send, most=250), [bytes(100) + bytes([n]) for n in range(4)]
     first, second, again = (_Reader().begin(outgoing, bodies[n]) for n in (0, 1, 0))
     await asyncio.sleep(0)
     third = _Reader().begin(outgoing, bodies[2])
@@ -77,7 +78,7 @@ async def test_a_client_that_has_been_at_it_longest_makes_room() -> None:
 
 
 async def test_the_client_that_holds_most_makes_room_and_not_the_oldest() -> None:
-    outgoing = Outgoing(most=450)
+    outgoing = Outgoing(Scheduler().send, most=450)
     slow = _Reader().begin(outgoing, bytes(100), "192.0.2.1")
     await asyncio.sleep(0)
     greedy = []
@@ -95,7 +96,7 @@ async def test_the_client_that_holds_most_makes_room_and_not_the_oldest() -> Non
     for reader in (slow, large, *greedy):
         reader.reads.set()
     await asyncio.gather(*(reader.task for reader in (slow, large, *greedy)), return_exceptions=True)
-    assert outgoing.held == 0
+    assert (outgoing.held, outgoing.of_callers) == (0, {})
 
 
 @pytest.fixture

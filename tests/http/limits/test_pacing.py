@@ -10,13 +10,13 @@ from tests.http.conftest import Api
 from tests.http.watch.test_blocking import LIST, READ, waiting
 from tests.process.agents import until
 from volstore.core.commands import SetNodeStatus
-from volstore.http.limits import pacing
+from volstore.http.limits import rate
 
 
 @pytest.fixture
-async def recounted(api: Api, monkeypatch: pytest.MonkeyPatch) -> Api:
+async def recounted(api: Api) -> Api:
     """A volume whose plugin runs on two nodes. The bucket is empty, and stays so."""
-    monkeypatch.setattr(pacing, "BURST", 0)
+    api.registry.watch._recounts._bucket.size = 0
     await api.report_node()
     await api.report_node("node-2")
     await api.register("v")
@@ -25,9 +25,7 @@ async def recounted(api: Api, monkeypatch: pytest.MonkeyPatch) -> Api:
 
 @pytest.mark.parametrize("path", [f"{READ}?", f"{LIST}&", f"{LIST}&prefix=v&"])
 @pytest.mark.parametrize("then", ["a token", "a change of the volume", "the last instance's end"])
-async def test_a_recount_waits_for_its_turn_and_nothing_else_does(
-    recounted: Api, monkeypatch: pytest.MonkeyPatch, path: str, then: str
-) -> None:
+async def test_a_recount_waits_for_its_turn_and_nothing_else_does(recounted: Api, path: str, then: str) -> None:
     api, late = recounted, f"{path}index={recounted.registry.state.index}&wait=10m"
     tasks = [await waiting(api, path[:-1])]
     api.registry.apply(SetNodeStatus("node-2", "down"))
@@ -35,7 +33,7 @@ async def test_a_recount_waits_for_its_turn_and_nothing_else_does(
     await until(lambda: len(api.registry.watch) == 2 or tasks[1].done())
     assert not any(task.done() for task in tasks)
     if then == "a token":
-        monkeypatch.setattr(pacing, "BURST", 1)
+        api.registry.watch._recounts._bucket.size = 1
     elif then == "a change of the volume":
         await api.register("v", Context={"a": "b"})
     else:
@@ -53,17 +51,17 @@ async def test_a_query_that_waits_for_its_turn_still_ends_in_time(recounted: Api
 
 
 async def test_causes_that_come_during_a_round_cost_one_more_round(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pacing, "BURST", 2)
+    monkeypatch.setattr(rate, "WAKE_UP_BURST", 2)
     woken: list[int] = []
 
     def wake(item: int) -> int:
         woken.append(item)
         return 1
 
-    pacer: pacing.Pacer[range, int] = pacing.Pacer(list, wake)
+    wake_ups: rate.WakeUps[range, int] = rate.WakeUps(list, wake)
     for _ in range(100):
-        pacer.owe(range(3))
-    pacer.owe(range(9, 10))
+        wake_ups.owe(range(3))
+    wake_ups.owe(range(9, 10))
     assert woken == [0, 1]
     await until(lambda: 9 in woken)
     assert woken == [0, 1, 2, 0, 1, 2, 9]

@@ -17,10 +17,9 @@ from tests.http.guarded import MANAGEMENT, NODE_SECRET, make_token, served, wait
 from tests.process.agents import until
 from volstore.api.volumes import lists
 from volstore.core.state import State
-from volstore.http.limits import slices, turns
-from volstore.http.limits.bodies import FEW, PIECE_SECONDS, apart
-from volstore.http.limits.pace import FREE_SECONDS, LIGHT, Pace
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits import table
+from volstore.http.limits.scheduler import Scheduler, apart, next_slice
+from volstore.http.limits.table import FREE_SECONDS, INPUT_SECONDS, LIGHT_BODY, SMALL_INPUT
 
 GREEDY = "44444444-4444-4444-4444-444444444444"
 
@@ -37,7 +36,7 @@ class Clock:
 
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
-    monkeypatch.setattr(turns, "time", made := Clock())
+    monkeypatch.setattr("volstore.http.limits.scheduler.time", made := Clock())
     return made
 
 
@@ -54,10 +53,10 @@ async def spin() -> None:
 
 
 async def test_callers_alternate_and_no_turn_of_the_loop_has_two_slices(clock: Clock) -> None:
-    pace, seen = Pace(), list[str]()
+    scheduler, seen = Scheduler(), list[str]()
 
     async def work(caller: str) -> None:
-        await pace.work.wait(caller)
+        await scheduler.work.wait(caller)
         clock.now += 0.002
         seen.append(caller)
 
@@ -70,7 +69,7 @@ async def test_callers_alternate_and_no_turn_of_the_loop_has_two_slices(clock: C
 
 
 async def test_cheap_work_shares_a_round_and_tasks_that_leave_hold_nobody_up(clock: Clock) -> None:
-    work = Pace().work
+    work = Scheduler().work
     tasks = [asyncio.create_task(work.wait_again("a")) for _ in range(100)]
     await asyncio.sleep(0)
     for task in tasks[::2]:
@@ -82,16 +81,16 @@ async def test_cheap_work_shares_a_round_and_tasks_that_leave_hold_nobody_up(clo
 
 @pytest.mark.parametrize("end", ["the write is done", "the longest rest is over"])
 async def test_the_loop_rests_for_a_write_but_not_for_ever(clock: Clock, end: str) -> None:
-    pace = Pace()
-    await pace.work.wait("a")
-    clock.now, pace.writes = 60, 1  # The process was stopped for a minute.
-    waiting = asyncio.create_task(pace.work.wait("a"))
+    scheduler = Scheduler()
+    await scheduler.work.wait("a")
+    clock.now, scheduler.writes = 60, 1  # The process was stopped for a minute.
+    waiting = asyncio.create_task(scheduler.work.wait("a"))
     await spin()
     assert not waiting.done()
     if end == "the write is done":
-        pace.writes = 0
+        scheduler.writes = 0
     else:
-        clock.now += turns.LONGEST_REST
+        clock.now += table.LONGEST_REST
     await asyncio.wait_for(waiting, 20)
 
 
@@ -113,24 +112,25 @@ async def test_a_caller_has_a_share_of_long_lists_and_others_do_not_wait_for_the
         return status, headers.get("Retry-After")
 
     monkeypatch.setattr(lists, "rows_of_one_moment", slow)
-    monkeypatch.setattr(slices, "MOST", 4)
+    monkeypatch.setattr(table, "LONG_ANSWERS", 4)
     asked = [asyncio.create_task(ask(size)) for size in range(10, 15)]
     (refused,), others = await asyncio.wait(asked, timeout=20, return_when=asyncio.FIRST_COMPLETED)
     assert refused.result() == (429, "1")
     assert await ask(0) == await ask(5, MANAGEMENT) == (200, None)
-    assert len(at_work) == slices.AT_WORK
+    assert len(at_work) == table.LONG_ANSWERS_AT_WORK
     go_on.set()
     assert await asyncio.gather(*others) == [(200, None)] * 4
-    assert not guarded.server._pace.slices._shares
+    long_answers = guarded.server._scheduler._long_answers
+    assert (long_answers.of_callers, long_answers._queues) == ({}, {})
 
 
 @pytest.mark.parametrize(
     ("method", "path", "size", "waits"),
     [
-        ("PUT", "/v1/volume/csi/v", LIGHT, False),
+        ("PUT", "/v1/volume/csi/v", LIGHT_BODY, False),
         ("GET", "/v1/volume/csi/v", 0, False),
-        ("PUT", "/v1/volume/csi/v", LIGHT + 1, True),
-        ("PUT", "/v1/acl/login", LIGHT + 1, True),
+        ("PUT", "/v1/volume/csi/v", LIGHT_BODY + 1, True),
+        ("PUT", "/v1/acl/login", LIGHT_BODY + 1, True),
         ("GET", "/v1/allocations", 0, True),
         ("GET", "/v1/event/stream?topic=CSIVolume", 0, True),
     ],
@@ -143,7 +143,7 @@ async def test_new_connections_and_costly_requests_wait_for_a_turn(
     async def noted(caller: str, later_seconds: float = 0.0) -> None:
         callers.append(caller.split()[0])
 
-    monkeypatch.setattr(guarded.server._pace.work, "wait", noted)
+    monkeypatch.setattr(guarded.server._scheduler.work, "wait", noted)
     async with aiohttp.request(method, guarded.url + path, data=b" " * size, **with_token(MANAGEMENT)):
         assert callers == ["127.0.0.1", *["token"] * waits]
 
@@ -165,7 +165,7 @@ async def test_light_requests_take_turns_once_they_have_had_their_part_of_the_lo
 ) -> None:
     callers = noted_turns(guarded, monkeypatch)
     for is_used_up, expected in ((False, []), (True, turns_of)):
-        monkeypatch.setattr(guarded.server._pace, "is_used_up", partial(bool, is_used_up))
+        monkeypatch.setattr(guarded.server._scheduler, "is_used_up", partial(bool, is_used_up))
         await guarded.do(method, f"/v1/{path}", **with_token(secret))
         assert callers == expected
 
@@ -176,10 +176,10 @@ async def test_a_long_head_is_parsed_in_a_turn(guarded: Api, monkeypatch: pytest
     async def noted(caller: str, later_seconds: float = 0.0) -> None:
         waited.append(later_seconds)
 
-    monkeypatch.setattr(guarded.server._pace.bulk, "wait", noted)
-    for length in (10, 2 * FEW):
+    monkeypatch.setattr(guarded.server._scheduler.bulk, "wait", noted)
+    for length in (10, 2 * SMALL_INPUT):
         await guarded.do("HEAD", "/v1/status/peers", headers={"X-Long": "x" * length})
-        assert (PIECE_SECONDS in waited) == (length > FEW)
+        assert (INPUT_SECONDS in waited) == (length > SMALL_INPUT)
 
 
 async def test_woken_readers_and_streams_take_turns_in_a_crowd(guarded: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -189,19 +189,19 @@ async def test_woken_readers_and_streams_take_turns_in_a_crowd(guarded: Api, mon
         await stream.content.readline()
         await waiting(guarded)
         callers = noted_turns(guarded, monkeypatch)
-        monkeypatch.setattr(guarded.server._pace, "is_used_up", lambda: True)
+        monkeypatch.setattr(guarded.server._scheduler, "is_used_up", lambda: True)
         assert (await guarded.do("PUT", "/v1/volumes", json=volume("v"), **with_token(MANAGEMENT)))[0] == 200
         assert ((await read)[0], b"CSIVolumeRegistered" in await stream.content.readline()) == (200, True)
     assert callers.count("token") == 2
 
 
 async def test_each_turn_of_the_loop_has_its_own_part_for_light_requests(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("volstore.http.limits.pace.time", clock := Clock())
-    paced = Pace()
+    monkeypatch.setattr("volstore.http.limits.scheduler.time", clock := Clock())
+    scheduler = Scheduler()
     for _ in range(2):
-        assert (paced.is_used_up(), paced.is_used_up()) == (False, False)
+        assert (scheduler.is_used_up(), scheduler.is_used_up()) == (False, False)
         clock.now += 2 * FREE_SECONDS
-        assert paced.is_used_up()
+        assert scheduler.is_used_up()
         await asyncio.sleep(0)
 
 
@@ -212,7 +212,7 @@ def noted_turns(api: Api, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     async def noted(caller: str, later_seconds: float = 0.0) -> None:
         callers.extend(caller.split()[:-1])
 
-    monkeypatch.setattr(api.server._pace.work, "wait", noted)
+    monkeypatch.setattr(api.server._scheduler.work, "wait", noted)
     return callers
 
 
@@ -225,7 +225,7 @@ async def test_a_stream_counts_as_a_waiter_of_its_token(guarded: Api) -> None:
         aiohttp.request("GET", url, **with_token(MANAGEMENT)) as other,
     ):
         assert (first.status, second.status, other.status) == (200, 429, 200)
-    await until(lambda: not guarded.server._waiters._waiting)
+    await until(lambda: not guarded.server._waiters.of_callers)
 
 
 async def test_a_parser_in_a_thread_gives_way_to_the_loop_sooner_than_usual() -> None:
@@ -235,11 +235,11 @@ async def test_a_parser_in_a_thread_gives_way_to_the_loop_sooner_than_usual() ->
 
 
 async def test_a_crowd_stays_in_the_kernels_queue_while_others_wait_for_their_welcome() -> None:
-    pace = Pace()
-    usual = pace.accepts
-    crowd = [asyncio.create_task(pace.welcome("10.0.0.1")) for _ in range(2 * usual)]
+    scheduler = Scheduler()
+    usual = scheduler.accepts
+    crowd = [asyncio.create_task(scheduler.welcome("10.0.0.1")) for _ in range(2 * usual)]
     await asyncio.sleep(0)
-    assert pace.accepts == 1
+    assert scheduler.accepts == 1
     crowd[-1].cancel()
     await asyncio.wait(crowd)
-    assert pace.accepts == usual
+    assert scheduler.accepts == usual

@@ -31,7 +31,7 @@ from volstore.core.commands import (
 from volstore.core.model import Allocation, Fingerprint, Node, Volume
 from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Reply
-from volstore.http.limits.limits import WaitersOfCallers
+from volstore.http.limits.capacity import WaitersOfCallers
 from volstore.http.server.call import Call, Service
 from volstore.http.server.declaration import Endpoint
 from volstore.http.server.pipeline import Pipeline
@@ -134,7 +134,9 @@ async def _play(steps: list[Command | Restore]) -> None:
     registry = InProcessRegistry()
     renderer = VolumeRenderer()
     service = Service(registry, HttpSettings(), renderer, VolumeLists())
-    service.pace.work = NoTurns(lambda waiting: 0)  # On a busy machine, real turns rest longer than `_settle` waits.
+    service.scheduler.work = NoTurns(
+        lambda waiting: 0
+    )  # On a busy machine, real turns rest longer than `_settle` waits.
     pipeline = Pipeline(lambda: 0.0, WaitersOfCallers(0))
 
     async def ask(question: tuple[Endpoint, str, tuple[str, ...]], index: int) -> Reply:

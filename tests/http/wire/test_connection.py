@@ -11,8 +11,8 @@ import pytest
 from aiohttp import web
 
 from tests.process.agents import until
-from volstore.http.limits.admission import Admission, Ticket
-from volstore.http.limits.pace import Pace
+from volstore.http.limits.capacity import Admission, Ticket
+from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.settings import HttpSettings
 from volstore.http.wire.connection import Connection
 
@@ -31,7 +31,7 @@ async def test_a_name_that_is_private_in_aiohttp_means_what_it_did() -> None:
     def connection() -> Connection:
         ticket = admission.admit("127.0.0.1")
         assert isinstance(ticket, Ticket)
-        connections.append(Connection(server, ticket, HttpSettings(), Pace().bulk, loop=loop))
+        connections.append(Connection(server, ticket, HttpSettings(), Scheduler().bulk, loop=loop))
         return connections[-1]
 
     listening = await loop.create_server(connection, "127.0.0.1", 0)
@@ -94,7 +94,7 @@ async def test_what_a_client_left_behind_is_freed_without_the_garbage_collector(
     def connection() -> Connection:
         ticket = admission.admit("127.0.0.1")
         assert isinstance(ticket, Ticket)
-        made = _Watched(server, ticket, HttpSettings(), Pace().bulk, loop=loop)
+        made = _Watched(server, ticket, HttpSettings(), Scheduler().bulk, loop=loop)
         connections.append(weakref.ref(made))
         return made
 

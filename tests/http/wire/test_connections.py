@@ -15,7 +15,8 @@ from tests.http.cluster_admin import ONE_NODE
 from tests.http.conftest import SETTINGS, Api, serve
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
-from volstore.http.limits.admission import CLIENT_DEFAULT, Admission, Ticket, TurnedAway
+from volstore.http.limits.capacity import Admission, Ticket, TurnedAway
+from volstore.http.limits.table import CLIENT_CONNECTIONS
 from volstore.http.server.metrics import Figures, as_text, families
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
@@ -119,8 +120,8 @@ async def test_limits_that_change_hold_from_the_next_connection_on(strict: Api) 
 def test_by_default_other_machines_are_bounded_and_this_one_is_not() -> None:
     admission = Admission(10_000, None)
     for client in ("127.0.0.1", "::1", "127.9.9.9"):
-        assert all(isinstance(admission.admit(client), Ticket) for _ in range(CLIENT_DEFAULT + 1))
-    tickets = [admission.admit("fe80::1%eth0") for _ in range(CLIENT_DEFAULT)]
+        assert all(isinstance(admission.admit(client), Ticket) for _ in range(CLIENT_CONNECTIONS + 1))
+    tickets = [admission.admit("fe80::1%eth0") for _ in range(CLIENT_CONNECTIONS)]
     assert isinstance(refused := admission.admit("fe80::1%eth0"), TurnedAway)
     assert refused.status == 429
     for _ in range(2):  # given back once, however often

@@ -35,8 +35,8 @@ from volstore.formats.filter.schema import (
 )
 from volstore.formats.filter.schema import Sequence as ListShape
 from volstore.formats.filter.schema import Table as MapShape
-from volstore.http.limits.slices import next_slice
-from volstore.http.limits.turns import SLICE
+from volstore.http.limits.scheduler import next_slice
+from volstore.http.limits.table import SLICE
 
 T = TypeVar("T")
 

@@ -15,7 +15,7 @@ from volstore.api.common.views import View, encode_into
 from volstore.core.model import Allocation
 from volstore.core.state import State
 from volstore.http.json.replies import Json
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits.scheduler import next_slice
 
 AT_ONCE_BYTES = 256 * 1024
 """Up to this weight of other rows, an answer is made in one turn of the loop."""

@@ -21,7 +21,7 @@ from volstore.formats.filter.schema import Record
 from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits.scheduler import next_slice
 
 Row = TypeVar("Row")
 

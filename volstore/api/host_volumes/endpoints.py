@@ -50,8 +50,8 @@ from volstore.http.json.parameters import BLOCKING, NAMESPACE
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, FlatOrWrapped, Integer, ListOf, Object, SchemaError, Text, printable
-from volstore.http.limits.slices import next_slice
-from volstore.http.limits.turns import SLICE
+from volstore.http.limits.scheduler import next_slice
+from volstore.http.limits.table import SLICE
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact

@@ -68,7 +68,7 @@ from volstore.http.json.parameters import (
 from volstore.http.json.reader import PIECE_BYTES
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits.scheduler import next_slice
 from volstore.http.server.call import Call, path_disagrees
 from volstore.http.server.declaration import Local, NotFound, Query, Read, Write
 from volstore.http.server.pieces import Pieces

@@ -26,7 +26,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.json.replies import Json
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits.scheduler import next_slice
 
 TAKEN = 2000
 """Volumes read from the tables before other tasks of the loop get a turn: 1 to 3 ms of work."""

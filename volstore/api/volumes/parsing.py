@@ -14,7 +14,8 @@ from volstore.http.json.names import REQUESTS
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Object, Text
-from volstore.http.limits.bodies import QUICK, apart
+from volstore.http.limits.scheduler import apart
+from volstore.http.limits.table import LIGHT_BODY
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Admin
 
@@ -43,7 +44,7 @@ _BODY: Object[ParseRequest] = Object(ParseRequest, {"Source": ("source", Text(lo
 
 
 async def _parse(call: Call) -> Reply:
-    return await apart(lambda: _parsed(call)) if len(call.body) > QUICK else _parsed(call)
+    return await apart(lambda: _parsed(call)) if len(call.body) > LIGHT_BODY else _parsed(call)
 
 
 def _parsed(call: Call) -> Reply:

@@ -24,7 +24,7 @@ from volstore.core.store.errors import ApiError, NoLeader
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Reply
-from volstore.http.limits.addresses import client_of
+from volstore.http.limits.capacity import client_of
 
 NAMES_IN_ONE = 100
 """The most objects in one entry; more are in further ones."""

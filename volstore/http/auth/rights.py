@@ -13,7 +13,7 @@ from volstore.core.acl.rights import Acl
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import Denied, HttpCaller
-from volstore.http.limits.turns import SLICE
+from volstore.http.limits.table import SLICE
 from volstore.http.server.call import Call
 
 LIST_VOLUMES = ("csi-list-volume", "csi-read-volume", "csi-mount-volume", "list-jobs")

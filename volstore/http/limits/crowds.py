@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from volstore.http.limits.pace import LIGHT_QUERY
+from volstore.http.limits.table import LIGHT_QUERY
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Endpoint, Read, Write
 from volstore.http.wire.fast_path import PlainRequest

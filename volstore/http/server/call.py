@@ -24,9 +24,10 @@ from volstore.http.auth.caller import ANYBODY, HttpCaller
 from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Reply
 from volstore.http.json.schema import printable
-from volstore.http.limits.lanes import Lanes
-from volstore.http.limits.limits import WARNINGS_A_SECOND, WRITTEN_A_SECOND, RequestRate, WaitersOfCallers
-from volstore.http.limits.pace import Pace
+from volstore.http.limits.capacity import Lanes, WaitersOfCallers
+from volstore.http.limits.rate import Rate
+from volstore.http.limits.scheduler import Scheduler
+from volstore.http.limits.table import WARNINGS_A_SECOND, WRITTEN_A_SECOND
 from volstore.http.server.registry import Contact, Registry
 from volstore.http.server.settings import HttpSettings
 
@@ -45,11 +46,11 @@ class Service:
     settings: HttpSettings
     renderer: VolumeRenderer
     lists: VolumeLists
-    pace: Pace = field(default_factory=Pace)
+    scheduler: Scheduler = field(default_factory=Scheduler)
     catalog: VolumeCatalog = field(default_factory=VolumeCatalog)
     large: LargeViews = field(default_factory=LargeViews)
-    warnings: RequestRate = field(default_factory=lambda: RequestRate(WARNINGS_A_SECOND, time.monotonic))
-    written: RequestRate = field(default_factory=lambda: RequestRate(WRITTEN_A_SECOND, _now, "bytes for the log"))
+    warnings: Rate = field(default_factory=lambda: Rate(WARNINGS_A_SECOND, time.monotonic))
+    written: Rate = field(default_factory=lambda: Rate(WRITTEN_A_SECOND, _now, "bytes for the log"))
     lanes: Lanes = field(default_factory=lambda: Lanes(_now))
     waiters: WaitersOfCallers = field(default_factory=lambda: WaitersOfCallers(0))
 
@@ -105,7 +106,7 @@ class Call(msgspec.Struct, frozen=True, gc=False):
 
     def turn(self) -> Awaitable[None]:
         """Wait for the caller's turn, before costly work."""
-        return self.service.pace.work.wait(self.caller.name(self.service.registry.state))
+        return self.service.scheduler.work.wait(self.caller.name(self.service.registry.state))
 
     def is_in_a_crowd(self, *, queues: bool = True) -> bool:
         """Whether light work must wait for a turn, too. It must once this turn of the loop is used up. With `queues`,
@@ -115,14 +116,14 @@ class Call(msgspec.Struct, frozen=True, gc=False):
         """
         if not self.caller.restricted:
             return False
-        pace, state = self.service.pace, self.service.registry.state
-        waiting = pace.work.callers if queues else ()
-        is_crowded = pace.is_used_up() or (bool(waiting) and self.caller.name(state) in waiting)
+        scheduler, state = self.service.scheduler, self.service.registry.state
+        waiting = scheduler.work.callers if queues else ()
+        is_crowded = scheduler.is_used_up() or (bool(waiting) and self.caller.name(state) in waiting)
         return is_crowded and not self.caller.is_management(state)
 
     def in_slices(self) -> AbstractContextManager[None]:
         """Count each `next_slice` of the block for the caller."""
-        return self.service.pace.slices.of(self.caller.name(self.service.registry.state))
+        return self.service.scheduler.in_slices(self.caller.name(self.service.registry.state))
 
     def warn(self, event: str, **fields: object) -> None:
         """Log a warning that a caller can cause at will. Each caller has a share of such lines."""

@@ -26,8 +26,8 @@ from volstore.http.auth.audit import NOT_AUDITED
 from volstore.http.auth.caller import ANYBODY, Denied, permission_denied
 from volstore.http.auth.rights import prepare_rights
 from volstore.http.json.replies import Json, Reply
-from volstore.http.limits.pace import LIGHT
 from volstore.http.limits.shares import has_quota, is_repeated, key_of
+from volstore.http.limits.table import LIGHT_BODY
 from volstore.http.server.call import Call
 from volstore.http.server.registry import Contact, freshness
 
@@ -139,12 +139,12 @@ async def commit(
         if caller.restricted:
             service.written.take(caller.name(registry.state), len(call.body))
         await call.audited.attempted()
-        light = 1 if len(call.body) <= LIGHT else 0
-        service.pace.writes += light
+        light = 1 if len(call.body) <= LIGHT_BODY else 0
+        service.scheduler.writes += light
         try:
             outcome = await registry.submit(command, deadline, key, caller.identity(registry.state))
         finally:
-            service.pace.writes -= light
+            service.scheduler.writes -= light
     finally:
         if leave is not None:
             leave()

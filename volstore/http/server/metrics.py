@@ -14,8 +14,7 @@ from prometheus_client.registry import Collector
 
 from volstore.api.operator.cluster_admin import NodeView
 from volstore.core.state import State
-from volstore.http.limits.admission import Admission
-from volstore.http.limits.outgoing import Outgoing
+from volstore.http.limits.capacity import Admission, Outgoing
 from volstore.http.server.request_metrics import BOUNDS, Histogram, RequestFigures
 
 __all__ = ["CONTENT_TYPE_LATEST", "Figures", "Metric", "as_json", "as_text", "counter", "families", "gauge", "gauges"]

@@ -23,10 +23,10 @@ from volstore.http.auth.caller import Denied, permission_denied
 from volstore.http.auth.rights import prepare_rights
 from volstore.http.json.parameters import WAIT_JITTER
 from volstore.http.json.replies import Reply, refusal
-from volstore.http.limits.bodies import QUICK, apart
-from volstore.http.limits.limits import WaitersOfCallers
-from volstore.http.limits.pace import LIGHT
+from volstore.http.limits.capacity import WaitersOfCallers
+from volstore.http.limits.scheduler import apart
 from volstore.http.limits.shares import has_quota, is_repeated, key_of
+from volstore.http.limits.table import LIGHT_BODY
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Admin, Endpoint, Local, NotFound, Query, Read, Streaming, Write
 from volstore.http.server.forward import on_leader
@@ -202,7 +202,7 @@ class Pipeline:
 
     async def _write(self, endpoint: Write, call: Call, idempotency: Idempotency | None) -> Reply:
         registry, settings = call.service.registry, call.service.settings
-        if endpoint.apart and len(call.body) > QUICK:
+        if endpoint.apart and len(call.body) > LIGHT_BODY:
             with call.in_slices():
                 command = await apart(partial(endpoint.command, call))
         else:
@@ -243,12 +243,12 @@ class Pipeline:
             if caller.restricted:
                 call.service.written.take(caller.name(registry.state), len(call.body))
             await call.audited.attempted()
-            light = 1 if len(call.body) <= LIGHT else 0
-            call.service.pace.writes += light
+            light = 1 if len(call.body) <= LIGHT_BODY else 0
+            call.service.scheduler.writes += light
             try:
                 outcome = await registry.submit(command, deadline, idempotency, caller.identity(registry.state))
             finally:
-                call.service.pace.writes -= light
+                call.service.scheduler.writes -= light
         finally:
             if leave is not None:
                 leave()

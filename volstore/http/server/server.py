@@ -35,13 +35,10 @@ from volstore.http.json.parameters import Parameters
 from volstore.http.json.reader import PIECE_BYTES, is_small_batch, read_batch
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.json.unknown import LENIENCE
-from volstore.http.limits.addresses import client_of
-from volstore.http.limits.admission import Admission, Ticket
-from volstore.http.limits.bodies import MUCH, Bodies, Share
+from volstore.http.limits.capacity import Admission, Bodies, Outgoing, Share, Ticket, client_of
 from volstore.http.limits.crowds import HEALTH, has_costly_head, waits_first
-from volstore.http.limits.limits import RequestRate
-from volstore.http.limits.outgoing import Outgoing
-from volstore.http.limits.pace import LIGHT, LIGHT_QUERY
+from volstore.http.limits.rate import Rate
+from volstore.http.limits.table import LARGE_INPUT, LIGHT_BODY, LIGHT_QUERY
 from volstore.http.server.call import NO_ORIGIN, Call, Service
 from volstore.http.server.declaration import Read, Write, is_noted
 from volstore.http.server.ignored import Ignored
@@ -98,10 +95,10 @@ class HttpServer:
         self._settings = settings
         self._service = Service(registry, settings, VolumeRenderer(), VolumeLists())
         self._waiters = self._service.waiters
-        self.outgoing = Outgoing()
+        self.outgoing = Outgoing(self._service.scheduler.send)
         self._pipeline = Pipeline(draw, self._waiters)
-        self._pace = self._service.pace
-        self._bodies = Bodies(settings.max_bodies_bytes, self._pace.bulk)
+        self._scheduler = self._service.scheduler
+        self._bodies = Bodies(settings.max_bodies_bytes)
         self._limit_callers()
         routes = (*ROUTES, *more)
         pages = CONSOLE if settings.ui else ()  # no API, so not in its document
@@ -120,7 +117,7 @@ class HttpServer:
             self._serve,
             handler_cancellation=True,  # a hang-up cancels the handler, which frees its place among the waiters
         )
-        loop, log, turns = asyncio.get_running_loop(), ConnectionLog("volstore.http.connection"), self._pace.bulk
+        loop, log, turns = asyncio.get_running_loop(), ConnectionLog("volstore.http.connection"), self._scheduler.bulk
 
         def aiohttps(ticket: Ticket) -> Connection:
             options = {"loop": loop, "access_log": None, "logger": log, "auto_decompress": False, "lingering_time": 2.0}
@@ -134,7 +131,7 @@ class HttpServer:
         self._runner = web.ServerRunner(server, shutdown_timeout=_SHUTDOWN_TIMEOUT)
         await self._runner.setup()
         self._listener = HttpListener(
-            listening, self.admission, connection, tls, self._pace, handshake_timeout=self._settings.head_deadline
+            listening, self.admission, connection, tls, self._scheduler, handshake_timeout=self._settings.head_deadline
         )
         self._leaderless = loop.create_task(watch_for_leader(self._registry, lambda: self._settings.deadline))
         bound = listening.getsockname()
@@ -162,7 +159,7 @@ class HttpServer:
     def _limit_callers(self) -> None:
         """Limit callers only if they can be distinguished."""
         limited = self._settings.acl_enabled
-        self._rate = RequestRate(self._settings.requests_per_second if limited else 0.0, time.monotonic)
+        self._rate = Rate(self._settings.requests_per_second if limited else 0.0, time.monotonic)
         self._waiters.most = self._settings.waiters_per_token if limited else 0
 
     async def _serve(self, request: BaseRequest) -> web.StreamResponse:
@@ -181,8 +178,8 @@ class HttpServer:
             audited = AuditedRequest(self.audit, request_id, request.method, request.remote or "")
         failure = None
         try:
-            if self._settings.acl_enabled and has_costly_head(request, path) and self._pace.is_used_up():
-                await self._pace.work.wait(f"address {client_of(request.remote or '')}")
+            if self._settings.acl_enabled and has_costly_head(request, path) and self._scheduler.is_used_up():
+                await self._scheduler.work.wait(f"address {client_of(request.remote or '')}")
             if not isinstance(request, PlainRequest):
                 check_head(request, self._settings)
             access = self._registry.state.access if self._settings.acl_enabled else None
@@ -289,10 +286,10 @@ class HttpServer:
                     share = self._bodies.share(caller.name(self._registry.state))
                     most = min(self._settings.max_body_bytes, PIECE_BYTES)
                     unread = await receive(request, endpoint, most, self._settings.body_deadline, share)
-                    if len(unread) > LIGHT:
-                        await self._pace.work.wait(caller.name(self._registry.state))
+                    if len(unread) > LIGHT_BODY:
+                        await self._scheduler.work.wait(caller.name(self._registry.state))
                     ignored.body(unread)
-            elif isinstance(request, PlainRequest) and len(request.body) <= LIGHT:
+            elif isinstance(request, PlainRequest) and len(request.body) <= LIGHT_BODY:
                 body = request.body  # It needs no share: the limits of connections bound these.
                 if len(body) > limit:
                     raise too_large(limit)
@@ -305,9 +302,9 @@ class HttpServer:
             cuts: list[int] = []
             if endpoint.batch is not None and not is_small_batch(body, endpoint.batch):
                 has_all_rights = not restricted or caller.is_management(self._registry.state)
-                batch = await self._bodies.in_turns(read_batch(body, endpoint.batch, cuts if has_all_rights else None))
-            elif endpoint.stepwise is not None and len(body) >= MUCH:
-                batch = (await self._bodies.in_turns(endpoint.stepwise(body)),)
+                batch = await self._scheduler.parse(read_batch(body, endpoint.batch, cuts if has_all_rights else None))
+            elif endpoint.stepwise is not None and len(body) >= LARGE_INPUT:
+                batch = (await self._scheduler.parse(endpoint.stepwise(body)),)
             idempotency = None
             if isinstance(endpoint, Write) and (keys := idempotency_keys(request, query)):
                 idempotency = await idempotency_of(keys, request, path, raw_query, body)
@@ -324,7 +321,11 @@ class HttpServer:
                 only_if_absent=wants_absence(request),
                 idempotency=idempotency,
             )
-            if len(body) > LIGHT or len(raw_query) > LIGHT_QUERY or (restricted and waits_first(call, endpoint, path)):
+            if (
+                len(body) > LIGHT_BODY
+                or len(raw_query) > LIGHT_QUERY
+                or (restricted and waits_first(call, endpoint, path))
+            ):
                 await call.turn()
             reply = await self._pipeline.run(endpoint, call)
         finally:

@@ -14,8 +14,8 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from volstore.http.json.replies import JSON, TEXT, Json, Reply, Stream, indented
-from volstore.http.limits.outgoing import LARGE
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits.scheduler import next_slice
+from volstore.http.limits.table import LARGE_ANSWER
 
 _LONG_WORK = 64 * 1024
 """The size of an answer from which compressing takes more than a millisecond."""
@@ -101,7 +101,8 @@ async def indent(reply: Reply) -> None:
         if text:
             await next_slice()
         text += piece
-    reply.json = Json(cast(bytes, text) if len(text) >= LARGE else bytes(text))  # A long copy would stop the loop.
+    # A long copy would stop the loop.
+    reply.json = Json(cast(bytes, text) if len(text) >= LARGE_ANSWER else bytes(text))
 
 
 class _Date:

@@ -11,9 +11,9 @@ from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage, HttpProcessingError, LineTooLong
 from aiohttp.web_request import BaseRequest
 
-from volstore.http.limits.admission import Ticket
-from volstore.http.limits.bodies import FEW, MANY_LINES, MUCH, PIECE_SECONDS
-from volstore.http.limits.turns import Turns
+from volstore.http.limits.capacity import Ticket
+from volstore.http.limits.scheduler import FairQueue
+from volstore.http.limits.table import INPUT_SECONDS, LARGE_INPUT, MANY_LINES, SMALL_INPUT
 from volstore.http.server.settings import HttpSettings
 
 MOST_HEADERS = 100
@@ -84,7 +84,9 @@ class Connection(_Handler):
 
     __slots__ = ("_head_bytes", "_head_timer", "_limits", "_send_timer", "_taking", "_ticket", "_turns", "_untaken")
 
-    def __init__(self, server: web.Server, ticket: Ticket, limits: HttpSettings, turns: Turns, **options: Any) -> None:
+    def __init__(
+        self, server: web.Server, ticket: Ticket, limits: HttpSettings, turns: FairQueue, **options: Any
+    ) -> None:
         super().__init__(
             server,
             keepalive_timeout=limits.idle_timeout,
@@ -129,16 +131,18 @@ class Connection(_Handler):
             self._take(data)
 
     def _is_costly(self, data: bytes) -> bool:
-        is_long_head = len(data) > FEW and self.waits_for_head and data.find(b"\r\n\r\n", 0, FEW) < 0
-        return is_long_head or len(data) >= MUCH or _has_many_lines(data)
+        is_long_head = len(data) > SMALL_INPUT and self.waits_for_head and data.find(b"\r\n\r\n", 0, SMALL_INPUT) < 0
+        return is_long_head or len(data) >= LARGE_INPUT or _has_many_lines(data)
 
     async def _take_turns(self) -> None:
         while self._untaken:
-            await self._turns.wait(self._ticket.client, PIECE_SECONDS)
-            if len(data := self._untaken[0]) > FEW and _has_many_lines(data):
+            await self._turns.wait(self._ticket.client, INPUT_SECONDS)
+            if len(data := self._untaken[0]) > SMALL_INPUT and _has_many_lines(data):
                 # A chunk of one byte costs as much as kilobytes in one piece.
                 self._untaken.popleft()
-                self._untaken.extendleft(reversed([data[start : start + FEW] for start in range(0, len(data), FEW)]))
+                self._untaken.extendleft(
+                    reversed([data[start : start + SMALL_INPUT] for start in range(0, len(data), SMALL_INPUT)])
+                )
             try:
                 self._take(self._untaken[0])
             except Exception as fault:

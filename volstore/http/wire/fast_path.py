@@ -17,10 +17,9 @@ from typing import NamedTuple, cast
 from multidict import CIMultiDict, CIMultiDictProxy
 
 from volstore.http.json.replies import Stream
-from volstore.http.limits.admission import Ticket
-from volstore.http.limits.bodies import MUCH
-from volstore.http.limits.outgoing import LARGE, Outgoing
-from volstore.http.limits.turns import Turns
+from volstore.http.limits.capacity import Outgoing, Ticket
+from volstore.http.limits.scheduler import FairQueue
+from volstore.http.limits.table import LARGE_ANSWER, LARGE_INPUT
 from volstore.http.server.settings import HttpSettings
 from volstore.http.wire.answers import Answer, encode_head
 from volstore.http.wire.connection import MOST_HEADERS
@@ -141,7 +140,7 @@ Other = Callable[[Ticket], asyncio.Protocol]
 class PlainConnections:
     """The connections on the fast path. All methods belong to one event loop."""
 
-    def __init__(self, serve: Serve, other: Other, outgoing: Outgoing, turns: Turns) -> None:
+    def __init__(self, serve: Serve, other: Other, outgoing: Outgoing, turns: FairQueue) -> None:
         self.serve = serve
         self.outgoing = outgoing
         self.open: set[PlainConnection] = set()
@@ -153,7 +152,7 @@ class PlainConnections:
         """Let aiohttp take over a connection that has just received `data`. With the start of a large body it waits for
         its turn, as hundreds may come at once.
         """
-        if len(data) < MUCH:
+        if len(data) < LARGE_INPUT:
             self._hand_over(transport, data, ticket)
             return
         transport.pause_reading()  # aiohttp's protocol resumes it when it has handled so much data.
@@ -276,7 +275,7 @@ class PlainConnection(asyncio.Protocol):
             if answer.stream is not None:
                 await self._pour(head, answer.stream)
                 return
-            if len(answer.body) < LARGE:
+            if len(answer.body) < LARGE_ANSWER:
                 await self._write(head + answer.body)
             else:
                 await self._write(head)

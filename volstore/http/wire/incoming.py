@@ -13,7 +13,8 @@ from volstore.core.log_format import Idempotency
 from volstore.core.store.errors import ApiError
 from volstore.http.json.parameters import Parameters
 from volstore.http.json.reader import PIECE_BYTES
-from volstore.http.limits.bodies import MUCH, Share
+from volstore.http.limits.capacity import Share
+from volstore.http.limits.table import LARGE_INPUT
 from volstore.http.server.call import Origin
 from volstore.http.server.declaration import Endpoint
 from volstore.http.server.forward import HOPS_HEADER
@@ -118,7 +119,7 @@ async def receive(request: Incoming, endpoint: Endpoint, limit: int, body_deadli
                     raise too_large(limit)
                 if not is_backup:
                     share.add(chunk)
-                if len(tail) + len(chunk) < MUCH:
+                if len(tail) + len(chunk) < LARGE_INPUT:
                     tail += chunk  # Tiny pieces would take many times their size.
                 else:
                     pieces += bytes(tail), chunk

@@ -14,9 +14,9 @@ from typing import Any, cast
 
 import structlog
 
-from volstore.http.limits.admission import Admission, Ticket, TurnedAway
+from volstore.http.limits.capacity import Admission, Ticket, TurnedAway
 from volstore.http.limits.handshakes import bounded
-from volstore.http.limits.pace import Pace
+from volstore.http.limits.scheduler import Scheduler
 from volstore.http.watch.waiters import wake
 from volstore.http.wire.connection import FAREWELL, last_words
 
@@ -69,7 +69,7 @@ class HttpListener:
         admission: Admission,
         make: Callable[[Ticket], asyncio.Protocol],
         tls: ssl.SSLContext | None,
-        pace: Pace,
+        scheduler: Scheduler,
         *,
         handshake_timeout: float,
     ) -> None:
@@ -79,7 +79,7 @@ class HttpListener:
         self._sock = sock
         self._admission = admission
         self._make = make
-        self._pace = pace
+        self._scheduler = scheduler
         self._handshake_timeout = handshake_timeout
         self._loop = asyncio.get_running_loop()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -111,7 +111,7 @@ class HttpListener:
             self._loop.add_reader(self._sock, self._accept)
 
     def _accept(self) -> None:
-        for _ in range(self._pace.accepts):
+        for _ in range(self._scheduler.accepts):
             try:
                 connection, address = self._sock.accept()
             except (BlockingIOError, InterruptedError):
@@ -140,7 +140,7 @@ class HttpListener:
         task.add_done_callback(lambda task: self._done(task, connection, ticket))
 
     async def _welcome(self, connection: socket.socket, ticket: Ticket) -> None:
-        await self._pace.welcome(ticket.client)
+        await self._scheduler.welcome(ticket.client)
         try:
             if self.tls is None:
                 await self._loop.connect_accepted_socket(lambda: self._make(ticket), connection)
@@ -148,7 +148,7 @@ class HttpListener:
                 ticket.give_back()
                 await self._turn_away(connection, _NO_TLS)
             else:
-                await self._pace.handshake(ticket.client)
+                await self._scheduler.handshake(ticket.client)
                 await self._loop.connect_accepted_socket(
                     lambda: self._make(ticket),
                     connection,

@@ -13,8 +13,8 @@ from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.web_request import BaseRequest
 
 from volstore.http.json.replies import Stream
-from volstore.http.limits.bodies import MUCH
-from volstore.http.limits.outgoing import LARGE, Outgoing
+from volstore.http.limits.capacity import Outgoing
+from volstore.http.limits.table import LARGE_ANSWER, LARGE_INPUT
 from volstore.http.wire.answers import Answer
 from volstore.http.wire.incoming import expects_continue
 
@@ -37,7 +37,7 @@ async def respond(request: BaseRequest, answer: Answer, outgoing: Outgoing) -> w
     status, headers, body, stream = answer.status, answer.headers, answer.body, answer.stream
     if stream is not None:
         return await _pour(request, web.StreamResponse(status=status, headers=headers), stream)
-    large = len(body) >= LARGE and request.method != "HEAD"
+    large = len(body) >= LARGE_ANSWER and request.method != "HEAD"
     response = (
         web.StreamResponse(status=status, headers=headers)
         if large
@@ -59,7 +59,7 @@ def _can_skip_body(request: BaseRequest) -> bool:
     A client that waits for "100 Continue" may or may not send its body. A large body waits for turns, and aiohttp
     closes the connection if that takes long.
     """
-    return not expects_continue(request) and request.content_length is not None and request.content_length < MUCH
+    return not expects_continue(request) and request.content_length is not None and request.content_length < LARGE_INPUT
 
 
 def _abort(request: BaseRequest) -> None:

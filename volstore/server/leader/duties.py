@@ -28,7 +28,7 @@ from volstore.core.rules import check_sweep_node
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader, Overloaded
 from volstore.core.store.tables import Ordered
-from volstore.http.limits.turns import SLICE
+from volstore.http.limits.table import SLICE
 from volstore.http.server.registry import Heard, Registry
 from volstore.server.leader.heartbeats import TICK, Heartbeats
 
