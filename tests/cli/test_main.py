@@ -15,7 +15,7 @@ import pytest
 
 from tests.cli.conftest import Cli
 from tests.cli.recorded import RecordedServer
-from volstore.server.config.settings import SETTINGS
+from volstore.server.config.settings import SETTINGS, TABLE
 
 VOLSTORE = [sys.executable, "-c", "import sys; from volstore.cli import main; sys.exit(main())"]
 
@@ -100,7 +100,7 @@ async def test_agent_help_shows_every_setting_as_flag_variable_and_key(cli: Cli)
     for setting in SETTINGS:
         assert (f"{setting.option} {setting.metavar}" in shown) is not setting.bare
         assert f"{setting.option} " in shown
-        assert f"[{setting.variable}; {setting.name}; default: {setting.default}]" in shown
+        assert f"[{TABLE.variable(setting)}; {setting.name}; default: {setting.default}]" in shown
     for flag in ("--config FILE", "--dev", "--fresh"):
         assert flag in shown
 

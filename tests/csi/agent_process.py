@@ -17,12 +17,13 @@ import msgspec
 
 from tests.csi.driver import write_whole
 from volstore.node.host.host import Host, read_boot_id
-from volstore.node.plugins.plugins import Plugins, PluginSettings
+from volstore.node.plugins.plugins import Plugins
 from volstore.node.reconcile import reconciler
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import Record
 from volstore.node.reconcile.record_store import RecordStore
+from volstore.node.settings import PluginSettings
 from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
 
 _IN_MOVED_TO = 0x80

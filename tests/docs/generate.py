@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
@@ -12,11 +11,13 @@ from tests.core.attachments.test_attachments import fleet
 from volstore.api.attachments import health
 from volstore.api.operator.cluster_admin import NodeView, PeerView
 from volstore.cli import volstore
+from volstore.common.settings import Setting
 from volstore.http.limits.admission import Admission
 from volstore.http.limits.outgoing import Outgoing
 from volstore.http.server.metrics import Figures, Metric, families
 from volstore.http.server.registry import ServerView
 from volstore.http.server.request_metrics import RequestFigures
+from volstore.node.settings import SETTINGS as NODE_SETTINGS
 from volstore.server.config.settings import SETTINGS
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -67,7 +68,7 @@ def pages() -> dict[str, str]:
     """The text of each page, by the name of its file."""
     parts = {
         "commands.md": (_COMMANDS, *_commands()),
-        "settings.md": (_SETTINGS, _SERVER, _server_settings(), _NODE_AGENT, _node_settings()),
+        "settings.md": (_SETTINGS, _SERVER, _settings(SETTINGS), _NODE_AGENT, _settings(NODE_SETTINGS)),
         "metrics.md": (_METRICS, _table(("metric", "type", "labels", "meaning"), map(_metric_row, _metrics()))),
     }
     return {name: "\n".join((f"{_MARK}\n", *texts)) for name, texts in parts.items()}
@@ -109,20 +110,11 @@ def _key(name: str, flag: str) -> str:
     return f"`{name}`" if flag == "--" + name.replace("_", "-") else f"`{name}` (`{flag}`)"
 
 
-def _server_settings() -> str:
+def _settings(settings: Iterable[Setting]) -> str:
     rows = (
         (_key(one.name, one.option), one.default if one.default_is_prose else f"`{one.default}`", one.help)
-        for one in SETTINGS
+        for one in settings
     )
-    return _table(("key", "default", "meaning"), rows)
-
-
-def _node_settings() -> str:
-    """From the help of the command's flags. That of a setting ends with its key and default, in brackets."""
-    rows = []
-    for option in _inside(_inside(volstore)["node"])["run"].params:
-        if found := re.fullmatch(rf"(.*?) ?\[{option.name}(?:; default: (.*))?\]", option.help or ""):
-            rows.append((_key(option.name, option.opts[0]), found[2] or "none", found[1]))
     return _table(("key", "default", "meaning"), rows)
 
 

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from tests.docs.generate import DOCS, pages
-from volstore.node.settings import NAMES
+from volstore.node.settings import SETTINGS
 
 
 @pytest.mark.parametrize("name", ["commands.md", "settings.md", "metrics.md"])
@@ -17,7 +17,7 @@ def test_the_page_is_current(name):
 
 def test_every_setting_of_the_node_agent_has_a_row():
     section = pages()["settings.md"].partition("## Node agent")[2]
-    assert sorted(re.findall(r"^\| `(\w+)`", section, re.MULTILINE)) == sorted(NAMES)
+    assert sorted(re.findall(r"^\| `(\w+)`", section, re.MULTILINE)) == sorted(one.name for one in SETTINGS)
 
 
 def test_every_metric_of_the_alerts_and_the_dashboard_has_a_row():

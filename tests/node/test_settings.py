@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import needs_root, until
+from volstore.common.settings import ConfigError
 from volstore.linux import mountinfo, syscalls
-from volstore.node.settings import SettingsError, load
+from volstore.node.settings import load
 
 
 def test_a_host_is_described_by_file_variables_and_flags(tmp_path: Path) -> None:
@@ -30,17 +31,17 @@ def test_a_host_is_described_by_file_variables_and_flags(tmp_path: Path) -> None
 
 
 def test_input_that_is_no_pair_is_refused() -> None:
-    with pytest.raises(SettingsError, match="write it as KEY=VALUE"):
+    with pytest.raises(ConfigError, match="write it as KEY=VALUE"):
         load({"meta": ("rack",)}, {}, None)
 
 
 def test_a_plugin_needs_one_of_its_services() -> None:
-    with pytest.raises(SettingsError, match="name it in one, or in neither"):
+    with pytest.raises(ConfigError, match="name it in one, or in neither"):
         load({"plugins": ["a=/a.sock"], "node_only": ["a"], "controller_only": ["a"]}, {}, None)
 
 
 def test_a_server_that_speaks_no_http_is_refused() -> None:
-    with pytest.raises(SettingsError, match="bad address 'ftp://x': write one like http://"):
+    with pytest.raises(ConfigError, match="bad address 'ftp://x': write one like http://"):
         load({"servers": ["10.0.0.1:4646", "ftp://x"]}, {}, None)
 
 
@@ -79,3 +80,26 @@ def test_an_idle_agent_is_small(short_path: Path) -> None:
 def test_a_bare_host_has_the_usual_port_as_for_the_command_line() -> None:
     settings = load({"servers": ["s1", "s2:5646", "https://s3/"]}, {}, None)
     assert settings.servers == ("http://s1:4646", "http://s2:5646", "https://s3:443")
+
+
+def test_an_empty_value_counts_as_not_given(tmp_path):
+    file = tmp_path / "node.toml"
+    file.write_text('datacenter = ""\nservers = []\nnode_pool = "gpu"\n')
+    settings = load({"node_pool": ""}, {"VOLSTORE_NODE_NODE_POOL": ""}, str(file))
+    assert (settings.datacenter, settings.servers, settings.node_pool) == ("dc1", ("http://127.0.0.1:4646",), "gpu")
+
+
+@pytest.mark.parametrize(
+    ("text", "told"),
+    [
+        ('stat_dir = "/x"', "unknown key 'stat_dir' .*did you mean state_dir"),
+        ('servers = "s1"', "expected a list of strings"),
+        ("name = 1", "expected a string, got an integer"),
+        ('log_format = "json"', "--log-format is a flag only"),
+    ],
+)
+def test_a_wrong_file_is_refused(tmp_path, text, told):
+    file = tmp_path / "node.toml"
+    file.write_text(text)
+    with pytest.raises(ConfigError, match=told):
+        load({}, {}, str(file))

@@ -13,7 +13,7 @@ import click
 from volstore.cli.common.arguments import SingleDash
 from volstore.cli.common.output import complain
 from volstore.server.config.config import AgentConfig, ConfigError, load
-from volstore.server.config.settings import CONFIG_VARIABLE, DEV_DEFAULTS, SETTINGS
+from volstore.server.config.settings import CONFIG_VARIABLE, DEV_DEFAULTS, SETTINGS, TABLE
 
 
 class BadConfiguration(click.ClickException):
@@ -32,7 +32,7 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
     """
     for setting in reversed(SETTINGS):
         default = f"default: {setting.default}"
-        help_text = f"{setting.help} [{setting.variable}; {setting.name}; {default}]"
+        help_text = f"{setting.help} [{TABLE.variable(setting)}; {setting.name}; {default}]"
         if setting.bare:
             option = click.option(setting.option, setting.name, is_flag=True, flag_value="true", help=help_text)
         else:

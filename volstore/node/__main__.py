@@ -11,9 +11,10 @@ from typing import Any
 
 import structlog
 
+from volstore.common.settings import ConfigError
 from volstore.common.text import printable, with_commas
 from volstore.node.daemon import CannotRun, run
-from volstore.node.settings import SettingsError, load
+from volstore.node.settings import load
 
 
 def main() -> int:
@@ -21,7 +22,7 @@ def main() -> int:
     flags, config_file, log_format = json.loads(sys.argv[1])
     try:
         settings = load(flags, os.environ, config_file)
-    except SettingsError as error:
+    except ConfigError as error:
         return _refuse(str(error), 2)
     if os.geteuid() != 0:
         return _refuse("the node agent mounts file systems: run it as root", 1)

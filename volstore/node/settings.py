@@ -1,150 +1,224 @@
-"""The settings of `volstore node run`, from defaults, a TOML file, VOLSTORE_NODE_* variables and flags; later sources
-take precedence."""
+"""The settings of `volstore node run`: the table that drives its flags, variables and file, and their checks."""
 
 from __future__ import annotations
 
 import socket
-import tomllib
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any
 
-from volstore.client import BadAddress
+from volstore.client import DEFAULT_ADDRESS, BadAddress
 from volstore.client.connection import servers_of
-from volstore.node.plugins.plugins import PluginChoices, PluginDirectory, PluginSettings
+from volstore.common.settings import ConfigError, Setting, Table
 from volstore.node.reconcile.paths import BASE
 
-DEFAULT_STATE = Path("/var/lib/volstore/node")
 DEFAULT_SOCKET = Path("/run/volstore/node.sock")
-DEFAULT_SERVER = "http://127.0.0.1:4646"
-_PREFIX = "VOLSTORE_NODE_"
-_CHOICES = tuple(one.name for one in fields(PluginChoices))
-LISTS = ("servers", "plugins", "meta", *_CHOICES)
+
+SETTINGS = (
+    Setting("servers", "URL", str, "A server's URL; repeat it for each.", DEFAULT_ADDRESS, many=True, flag="--server"),
+    Setting(
+        "plugins",
+        "ID=SOCKET",
+        str,
+        "A plugin of this node, as ID=SOCKET; may be repeated.",
+        "none",
+        True,
+        many=True,
+        pairs=True,
+        flag="--plugin",
+    ),
+    Setting("plugin_dir", "DIR", str, "A directory to watch for more plugins, as ID/csi.sock.", "none", True),
+    Setting("device_dir", "DIR", str, "Where block volumes get links.", "/dev/volstore"),
+    Setting(
+        "state_dir",
+        "DIR",
+        str,
+        "Where the node's ID, secret and records of volumes are kept.",
+        "/var/lib/volstore/node",
+    ),
+    Setting("base_dir", "DIR", str, "Where plugins mount; containers must share it.", BASE),
+    Setting("socket", "FILE", str, "The socket for `volstore mount`.", str(DEFAULT_SOCKET)),
+    Setting("name", "NAME", str, "This node's name.", "the host's name", True),
+    Setting("datacenter", "NAME", str, "This node's datacenter.", "dc1"),
+    Setting("node_class", "NAME", str, "This node's class, for host volumes' constraints.", "none", True),
+    Setting("node_pool", "NAME", str, "This node's pool.", "default"),
+    Setting(
+        "meta",
+        "KEY=VALUE",
+        str,
+        "KEY=VALUE, for host volumes' constraints; may be repeated.",
+        "none",
+        True,
+        many=True,
+        pairs=True,
+    ),
+    Setting("host_volumes_dir", "DIR", str, "Where host volumes are made.", "host-volumes beside state_dir", True),
+    Setting(
+        "host_volume_plugin_dir",
+        "DIR",
+        str,
+        "Programs that make host volumes.",
+        "host-volume-plugins beside state_dir",
+        True,
+    ),
+    Setting(
+        "token_file", "FILE", str, "A token for the first registration: see `acl token create --node`.", "none", True
+    ),
+    Setting("ca_file", "FILE", str, "The authority of the servers' certificates, PEM.", "none", True),
+    Setting("cert_file", "FILE", str, "This node's certificate, PEM.", "none", True),
+    Setting("key_file", "FILE", str, "Its key, PEM.", "none", True),
+    Setting(
+        "trust_read_only",
+        "ID",
+        str,
+        "Trust the plugin with this ID to enforce read-only block devices.",
+        "none",
+        True,
+        many=True,
+    ),
+    Setting(
+        "unverified",
+        "ID",
+        str,
+        "Don't check the mounts of the plugin with this ID in mountinfo.",
+        "none",
+        True,
+        many=True,
+    ),
+    Setting(
+        "node_only", "ID", str, "Don't use the controller of the plugin with this ID here.", "none", True, many=True
+    ),
+    Setting("controller_only", "ID", str, "Mount nothing here with the plugin with this ID.", "none", True, many=True),
+)
+TABLE = Table(SETTINGS, "VOLSTORE_NODE_", flags_only=("config", "log_format"))
 
 
-class SettingsError(Exception):
-    """The agent can't be started like this; the text says what would be right."""
+@dataclass(frozen=True, slots=True)
+class PluginSettings:
+    """The operator's settings of a plugin. `socket` is a path. `controller`, `node`: whether that service may be used
+    here. See `PluginView` for the others."""
+
+    socket: str
+    trust_read_only: bool = False
+    verify_mounts: bool = True
+    controller: bool = True
+    node: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class PluginChoices:
+    """The IDs of the plugins with other than the default settings."""
+
+    trust_read_only: frozenset[str]
+    unverified: frozenset[str]
+    node_only: frozenset[str]
+    controller_only: frozenset[str]
+
+    def settings(self, id: str, socket: str) -> PluginSettings:
+        return PluginSettings(
+            socket,
+            trust_read_only=id in self.trust_read_only,
+            verify_mounts=id not in self.unverified,
+            controller=id not in self.node_only,
+            node=id not in self.controller_only,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class PluginDirectory:
+    """The directory, and the settings of its plugins."""
+
+    path: Path
+    choices: PluginChoices
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeSettings:
-    """`servers` are URLs of members of the registry. `plugins` by their IDs. `token_file` has a token with the right
-    node:write, needed until the node is registered. Certificates are in PEM. `name` and `datacenter` are for people.
-    Pool, class and `meta` are for the placement of host volumes. These are made in `host_volumes_dir`, by mkdir or by
-    programs in `host_volume_plugin_dir`."""
+    """The checked values of `SETTINGS`. `plugins` are by their IDs."""
 
-    servers: tuple[str, ...] = (DEFAULT_SERVER,)
-    plugins: Mapping[str, PluginSettings] = field(default_factory=dict)
-    plugin_dir: PluginDirectory | None = None
-    device_dir: Path = Path("/dev/volstore")
-    state_dir: Path = DEFAULT_STATE
-    base_dir: str = BASE
-    socket: Path = DEFAULT_SOCKET
-    name: str = ""
-    datacenter: str = "dc1"
-    node_class: str = ""
-    node_pool: str = "default"
-    meta: Mapping[str, str] = field(default_factory=dict)
-    host_volumes_dir: Path = DEFAULT_STATE.parent / "host-volumes"
-    host_volume_plugin_dir: Path = DEFAULT_STATE.parent / "host-volume-plugins"
-    token_file: Path | None = None
-    ca_file: Path | None = None
-    cert_file: Path | None = None
-    key_file: Path | None = None
-
-
-_PATHS = (
-    "device_dir",
-    "state_dir",
-    "socket",
-    "host_volumes_dir",
-    "host_volume_plugin_dir",
-    "token_file",
-    "ca_file",
-    "cert_file",
-    "key_file",
-)
-NAMES = (*(one.name for one in fields(NodeSettings)), *_CHOICES)
+    servers: tuple[str, ...]
+    plugins: Mapping[str, PluginSettings]
+    plugin_dir: PluginDirectory | None
+    device_dir: Path
+    state_dir: Path
+    base_dir: str
+    socket: Path
+    name: str
+    datacenter: str
+    node_class: str
+    node_pool: str
+    meta: Mapping[str, str]
+    host_volumes_dir: Path
+    host_volume_plugin_dir: Path
+    token_file: Path | None
+    ca_file: Path | None
+    cert_file: Path | None
+    key_file: Path | None
 
 
 def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str | None) -> NodeSettings:
-    """Read all sources. Empty flags and variables count as not given. Lists in variables have commas. Raises
-    SettingsError."""
-    given: dict[str, Any] = {}
-    if config_file:
-        given |= _of_file(Path(config_file))
-    for name in NAMES:
-        if value := environ.get(_PREFIX + name.upper()):
-            given[name] = value.split(",") if name in LISTS else value
-        if flags.get(name):
-            given[name] = list(flags[name]) if name in LISTS else flags[name]
-    return _checked(given)
-
-
-def _of_file(path: Path) -> dict[str, Any]:
+    """Read all sources. An empty value counts as not given. Raises ConfigError."""
+    found = TABLE.collect({name: flag for name, flag in flags.items() if flag}, environ, config_file)
+    given = {name: one.value for name, one in (*TABLE.defaults().items(), *found.items()) if one.value}
+    plugins, plugin_dir = _plugins(given)
     try:
-        found = tomllib.loads(path.read_text())
-    except OSError as error:
-        raise SettingsError(f"{path} can't be read: {error.strerror}") from None
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise SettingsError(f"{path} is no TOML: {error}") from None
-    for name, value in found.items():
-        if name not in NAMES:
-            raise SettingsError(f"{path}: unknown setting {name!r}, one of: {', '.join(NAMES)}")
-        wanted = list if name in LISTS else str
-        if name in ("plugins", "meta") and isinstance(value, dict):
-            found[name] = [f"{plugin_id}={path_}" for plugin_id, path_ in value.items()]
-        elif not isinstance(value, wanted) or not all(isinstance(item, str) for item in value):
-            raise SettingsError(f"{path}: {name} must be {'a list of texts' if wanted is list else 'a text'}")
-    return found
+        servers = servers_of(",".join(given.get("servers", (DEFAULT_ADDRESS,))))
+    except BadAddress as error:
+        raise ConfigError(str(error)) from None
+    meta: dict[str, str] = {}
+    for text in given.get("meta", ()):
+        key, separator, value = text.partition("=")
+        if not separator or not key:
+            raise ConfigError(f"meta {text!r}: write it as KEY=VALUE")
+        meta[key] = value
+    if ("cert_file" in given) != ("key_file" in given):
+        raise ConfigError("cert_file and key_file go together")
+
+    def file(name: str) -> Path | None:
+        return Path(given[name]) if name in given else None
+
+    state_dir = Path(given["state_dir"])
+    return NodeSettings(
+        servers=servers,
+        plugins=plugins,
+        plugin_dir=plugin_dir,
+        device_dir=Path(given["device_dir"]),
+        state_dir=state_dir,
+        base_dir=given["base_dir"],
+        socket=Path(given["socket"]),
+        name=given.get("name") or socket.gethostname(),
+        datacenter=given["datacenter"],
+        node_class=given.get("node_class", ""),
+        node_pool=given["node_pool"],
+        meta=meta,
+        # Not inside: the state directory is for root only, but the volumes' users need access here.
+        host_volumes_dir=file("host_volumes_dir") or state_dir.parent / "host-volumes",
+        host_volume_plugin_dir=file("host_volume_plugin_dir") or state_dir.parent / "host-volume-plugins",
+        token_file=file("token_file"),
+        ca_file=file("ca_file"),
+        cert_file=file("cert_file"),
+        key_file=file("key_file"),
+    )
 
 
-def _checked(given: Mapping[str, Any]) -> NodeSettings:
-    chosen = {name: frozenset[str](given.get(name, ())) for name in _CHOICES}
+def _plugins(given: Mapping[str, Any]) -> tuple[dict[str, PluginSettings], PluginDirectory | None]:
+    chosen = {one.name: frozenset[str](given.get(one.name, ())) for one in fields(PluginChoices)}
     choices = PluginChoices(**chosen)
     if both := choices.node_only & choices.controller_only:
-        raise SettingsError(f"plugin {min(both)} is in node_only and in controller_only: name it in one, or in neither")
+        raise ConfigError(f"plugin {min(both)} is in node_only and in controller_only: name it in one, or in neither")
     plugins: dict[str, PluginSettings] = {}
     for text in given.get("plugins", ()):
-        plugin_id, separator, path = str(text).partition("=")
+        plugin_id, separator, path = text.partition("=")
         path = path.removeprefix("unix://")
         if not separator or not plugin_id or not path.startswith("/"):
-            raise SettingsError(f"plugin {text!r}: write it as ID=/path/of/csi.sock")
+            raise ConfigError(f"plugin {text!r}: write it as ID=/path/of/csi.sock")
         if plugin_id in plugins:
-            raise SettingsError(f"plugin {plugin_id!r} is given twice")
+            raise ConfigError(f"plugin {plugin_id!r} is given twice")
         plugins[plugin_id] = choices.settings(plugin_id, path)
     directory = None
     if given.get("plugin_dir"):
         directory = PluginDirectory(Path(given["plugin_dir"]).absolute(), choices)
     elif unknown := {id for ids in chosen.values() for id in ids} - plugins.keys():
-        raise SettingsError(f"no plugin {', '.join(sorted(unknown))} is given: give it, as ID=/path/of/csi.sock")
-    try:
-        servers = servers_of(",".join(map(str, given.get("servers") or (DEFAULT_SERVER,))))
-    except BadAddress as error:
-        raise SettingsError(str(error)) from None
-    paths = {name: Path(given[name]) for name in _PATHS if given.get(name)}
-    meta: dict[str, str] = {}
-    for text in given.get("meta", ()):
-        key, separator, value = str(text).partition("=")
-        if not separator or not key:
-            raise SettingsError(f"meta {text!r}: write it as KEY=VALUE")
-        meta[key] = value
-    # The state directory is for root only, but the volumes' users need access here.
-    beside = paths.get("state_dir", DEFAULT_STATE).parent
-    paths.setdefault("host_volumes_dir", beside / "host-volumes")
-    paths.setdefault("host_volume_plugin_dir", beside / "host-volume-plugins")
-    if bool(given.get("cert_file")) != bool(given.get("key_file")):
-        raise SettingsError("cert_file and key_file go together")
-    return NodeSettings(
-        servers=servers,
-        plugins=plugins,
-        plugin_dir=directory,
-        base_dir=str(given.get("base_dir") or BASE),
-        name=str(given.get("name") or socket.gethostname()),
-        datacenter=str(given.get("datacenter") or "dc1"),
-        node_class=str(given.get("node_class") or ""),
-        node_pool=str(given.get("node_pool") or "default"),
-        meta=meta,
-        **paths,
-    )
+        raise ConfigError(f"no plugin {', '.join(sorted(unknown))} is given: give it, as ID=/path/of/csi.sock")
+    return plugins, directory

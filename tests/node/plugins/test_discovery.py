@@ -13,8 +13,8 @@ import pytest
 from tests.csi.fleet import Fleet
 from tests.csi.world import needs_root, until
 from volstore.csi.calls import CallFailed, Driver
-from volstore.node.plugins.plugins import Discovery, Plugins, PluginSettings
-from volstore.node.settings import load
+from volstore.node.plugins.plugins import Discovery, Plugins
+from volstore.node.settings import PluginSettings, load
 
 
 async def test_only_sockets_that_nobody_else_could_put_there_are_taken() -> None:

@@ -18,9 +18,10 @@ from volstore.http.server.settings import HttpSettings
 from volstore.linux.mountinfo import MountTable
 from volstore.node import registration
 from volstore.node.plugins.fingerprint import BadDriver, take_fingerprint
-from volstore.node.plugins.plugins import Plugin, PluginSettings
+from volstore.node.plugins.plugins import Plugin
 from volstore.node.reconcile import reporting
 from volstore.node.reconcile.paths import Paths, VolumeKey
+from volstore.node.settings import PluginSettings
 
 
 class Says:

@@ -22,9 +22,9 @@ from volstore.csi.calls import CallFailed, _secrets, shown
 from volstore.csi.codes import NOT_SENT
 from volstore.linux.mountinfo import Mount, MountTable
 from volstore.node.plugins.fingerprint import Fingerprint
-from volstore.node.plugins.plugins import PluginSettings
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import Disk, PluginView, Record
+from volstore.node.settings import PluginSettings
 
 if TYPE_CHECKING:
     from tests.node.simulation.world import World

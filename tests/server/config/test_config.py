@@ -11,7 +11,7 @@ import pytest
 
 from volstore.common.text import host_and_port
 from volstore.server.config.config import AgentConfig, ConfigError, Server, load
-from volstore.server.config.settings import SETTINGS
+from volstore.server.config.settings import SETTINGS, TABLE
 
 
 def configured(
@@ -144,11 +144,11 @@ COMPANIONS: dict[str, dict[str, str]] = {
 def test_a_setting_can_be_a_flag_a_variable_and_a_key(setting: Any) -> None:
     text, toml, expected = EXAMPLES[setting.name]
     flag: Any = tuple(text.split(",")) if setting.many else text
-    others = {k: v for k, v in COMPANIONS.get(setting.name, {}).items() if k != setting.variable}
+    others = {k: v for k, v in COMPANIONS.get(setting.name, {}).items() if k != TABLE.variable(setting)}
 
     for config in (
         load({"data_dir": "data"} | {setting.name: flag}, others, hostname="host1")[0],
-        configured(environ=others | {setting.variable: text}),
+        configured(environ=others | {TABLE.variable(setting): text}),
         load(
             {"data_dir": "data"} if setting.name != "data_dir" else {},
             others,

@@ -19,68 +19,17 @@ from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.nodes.drain import whole_node_id
 from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.client import ClientError, SyncClient, segment
+from volstore.node.settings import SETTINGS
 
 _CONFIG_VARIABLE = "VOLSTORE_NODE_CONFIG"
 _LONGEST_SLEEP = 60.0
-_OPTIONS: tuple[tuple[str, str, str, bool], ...] = (
-    ("server", "servers", "A server's URL; repeat it for each. [servers; default: http://127.0.0.1:4646]", True),
-    ("plugin", "plugins", "A plugin of this node, as ID=SOCKET; may be repeated. [plugins]", True),
-    ("plugin-dir", "plugin_dir", "A directory to watch for more plugins, as ID/csi.sock. [plugin_dir]", False),
-    ("device-dir", "device_dir", "Where block volumes get links. [device_dir; default: /dev/volstore]", False),
-    (
-        "state-dir",
-        "state_dir",
-        "Where the node's ID, secret and records of volumes are kept. [state_dir; default: /var/lib/volstore/node]",
-        False,
-    ),
-    (
-        "base-dir",
-        "base_dir",
-        "Where plugins mount; containers must share it. [base_dir; default: /var/lib/volstore/csi]",
-        False,
-    ),
-    ("socket", "socket", "The socket for `volstore mount`. [socket; default: /run/volstore/node.sock]", False),
-    ("name", "name", "This node's name. [name; default: the host's name]", False),
-    ("datacenter", "datacenter", "This node's datacenter. [datacenter; default: dc1]", False),
-    ("node-class", "node_class", "This node's class, for host volumes' constraints. [node_class]", False),
-    ("node-pool", "node_pool", "This node's pool. [node_pool; default: default]", False),
-    ("meta", "meta", "KEY=VALUE, for host volumes' constraints; may be repeated. [meta]", True),
-    (
-        "host-volumes-dir",
-        "host_volumes_dir",
-        "Where host volumes are made. [host_volumes_dir; default: host-volumes beside state_dir]",
-        False,
-    ),
-    (
-        "host-volume-plugin-dir",
-        "host_volume_plugin_dir",
-        "Programs that make host volumes. [host_volume_plugin_dir; default: host-volume-plugins beside state_dir]",
-        False,
-    ),
-    (
-        "token-file",
-        "token_file",
-        "A token for the first registration: see `acl token create --node`. [token_file]",
-        False,
-    ),
-    ("ca-file", "ca_file", "The authority of the servers' certificates, PEM. [ca_file]", False),
-    ("cert-file", "cert_file", "This node's certificate, PEM. [cert_file]", False),
-    ("key-file", "key_file", "Its key, PEM. [key_file]", False),
-    (
-        "trust-read-only",
-        "trust_read_only",
-        "Trust the plugin with this ID to enforce read-only block devices. [trust_read_only]",
-        True,
-    ),
-    ("unverified", "unverified", "Don't check the mounts of the plugin with this ID in mountinfo. [unverified]", True),
-    ("node-only", "node_only", "Don't use the controller of the plugin with this ID here. [node_only]", True),
-    ("controller-only", "controller_only", "Mount nothing here with the plugin with this ID. [controller_only]", True),
-)
 
 
 def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
-    for option, name, text, many in reversed(_OPTIONS):
-        function = click.option(f"--{option}", name, multiple=many, help=text)(function)
+    for setting in reversed(SETTINGS):
+        text = f"{setting.help} [{setting.name}; default: {setting.default}]"
+        option = click.option(setting.option, setting.name, metavar=setting.metavar, multiple=setting.many, help=text)
+        function = option(function)
     return function
 
 

@@ -7,7 +7,6 @@ import os
 import re
 import stat
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +16,7 @@ from volstore.csi.calls import CallFailed, Driver
 from volstore.csi.codes import NOT_SENT, UNKNOWN, classify
 from volstore.node.plugins.fingerprint import BadDriver, Fingerprint, probe, take_fingerprint
 from volstore.node.reconcile.record import PluginView
+from volstore.node.settings import PluginDirectory, PluginSettings
 
 PROBE_SECONDS = 30.0
 """Seconds between two probes of a healthy plugin. A lost connection is noticed at once."""
@@ -27,37 +27,6 @@ LONGEST_DIAL_SECONDS = 5.0
 """Backoff in seconds between tries to connect to a missing plugin."""
 MOST_NODE_CALLS = 8
 """The most parallel node calls to one plugin, each for another volume."""
-
-
-@dataclass(frozen=True, slots=True)
-class PluginSettings:
-    """The operator's settings of a plugin. `socket` is a path. `controller`, `node`: whether that service may be used
-    here. See `PluginView` for the others."""
-
-    socket: str
-    trust_read_only: bool = False
-    verify_mounts: bool = True
-    controller: bool = True
-    node: bool = True
-
-
-@dataclass(frozen=True, slots=True)
-class PluginChoices:
-    """The IDs of the plugins with other than the default settings."""
-
-    trust_read_only: frozenset[str]
-    unverified: frozenset[str]
-    node_only: frozenset[str]
-    controller_only: frozenset[str]
-
-    def settings(self, id: str, socket: str) -> PluginSettings:
-        return PluginSettings(
-            socket,
-            trust_read_only=id in self.trust_read_only,
-            verify_mounts=id not in self.unverified,
-            controller=id not in self.node_only,
-            node=id not in self.controller_only,
-        )
 
 
 class Plugin:
@@ -187,14 +156,6 @@ _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _LONGEST_SOCKET = 107
 
 log = structlog.get_logger()
-
-
-@dataclass(frozen=True, slots=True)
-class PluginDirectory:
-    """The directory, and the settings of its plugins."""
-
-    path: Path
-    choices: PluginChoices
 
 
 class Discovery:

@@ -1,4 +1,4 @@
-"""The configuration of an agent, checked as a whole (sources.py reads its settings)."""
+"""The configuration of an agent, checked as a whole."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from volstore.common.settings import ConfigError, Given
 from volstore.common.text import host_and_port, join_address
 from volstore.common.units import format_duration
-from volstore.server.config.settings import KEYS_VARIABLE, is_loopback, is_wildcard
-from volstore.server.config.sources import ConfigError, Given, collect, defaults, unknown_variables
+from volstore.server.config.settings import KEYS_VARIABLE, TABLE, defaults, is_loopback, is_wildcard, unknown_variables
 
 _NONE_BY_DEFAULT = (
     "encryption_key_file",
@@ -132,7 +132,7 @@ def load(
     """
     if fresh and not dev:
         raise ConfigError("--fresh is for --dev only: it wipes the data directory")
-    given = collect(flags, environ, config_file)
+    given = TABLE.collect(flags, environ, config_file)
     _check(given, dev)
     config = _build(defaults(hostname, dev) | given, given, dev, fresh)
     has_key = config.backup_key_file or config.encryption_key_file or environ.get(KEYS_VARIABLE)

@@ -4,54 +4,21 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from volstore.backup.destinations import S3, DestinationError, place
-from volstore.common.text import host_and_port
+from volstore.common.settings import Given, Setting, Table
+from volstore.common.text import did_you_mean, host_and_port
 from volstore.common.units import parse_duration, parse_size
 
-# The type of settings, and parsers of their values: each converts text, or raises ValueError saying what is right.
+# Parsers of values: each converts text, or raises ValueError saying what is right.
 
 
 MAX_NAME = 64
 _NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{MAX_NAME - 1}}}", re.ASCII)
-
-
-@dataclass(frozen=True, slots=True)
-class Setting:
-    """One setting: `name` is its TOML key and its field in AgentConfig.
-
-    `read` turns text into the value, or raises ValueError saying what would be right. `default` is text for `read`;
-    with `default_is_prose` it describes for people how the default is computed. `number`: TOML may hold an integer.
-    `many`: a list in TOML, a repeated flag, a variable with commas. `switch`: a boolean.
-    """
-
-    name: str
-    metavar: str
-    read: Callable[[str], Any]
-    help: str
-    default: str
-    default_is_prose: bool = False
-    number: bool = False
-    many: bool = False
-    switch: bool = False
-    flag: str = ""
-
-    @property
-    def option(self) -> str:
-        return self.flag or "--" + self.name.replace("_", "-")
-
-    @property
-    def bare(self) -> bool:
-        """Whether its flag takes no value: naming it turns the setting on."""
-        return self.switch and self.default == "false"
-
-    @property
-    def variable(self) -> str:
-        return "VOLSTORE_" + self.name.upper()
 
 
 def address(text: str) -> str:
@@ -148,9 +115,6 @@ def one_of(*choices: str) -> Callable[[str], str]:
 
 def switch(text: str) -> bool:
     return one_of("true", "false")(text) == "true"
-
-
-# The table of all settings of an agent. It drives the flags, the variables, the file and `agent --help`.
 
 
 SETTINGS: tuple[Setting, ...] = (
@@ -523,6 +487,7 @@ SETTINGS: tuple[Setting, ...] = (
     ),
 )
 
+TABLE = Table(SETTINGS, "VOLSTORE_", ("acl", "audit", "limits", "metrics"), ("dev", "fresh", "config"))
 BY_NAME = {setting.name: setting for setting in SETTINGS}
 DEV_DEFAULTS = {"name": "dev", "data_dir": ".volstore-dev"}
 
@@ -534,3 +499,27 @@ CLIENT_VARIABLES = frozenset(
 CONFIG_VARIABLE = "VOLSTORE_CONFIG"
 KEYS_VARIABLE = "VOLSTORE_ENCRYPTION_KEYS"
 """It holds keys, so it is no setting: every setting is a flag too, and everybody on a machine can read flags."""
+
+
+def defaults(hostname: str, dev: bool) -> dict[str, Given]:
+    """The default of each setting that has one."""
+    found = TABLE.defaults()
+    for key, text in (DEV_DEFAULTS if dev else {"name": hostname}).items():
+        with suppress(ValueError):  # a host's name may be no valid name of a server: then there is no default
+            found[key] = Given(BY_NAME[key].read(text), "default")
+    return found
+
+
+def unknown_variables(environ: Mapping[str, str]) -> list[str]:
+    """Warnings about variables with our prefix that nobody reads. They are no errors, as others set such variables
+    too: Kubernetes does, for a service called volstore."""
+    known = {TABLE.variable(setting) for setting in SETTINGS} | CLIENT_VARIABLES | {CONFIG_VARIABLE, KEYS_VARIABLE}
+    warnings = []
+    for variable in sorted(environ):
+        if variable.startswith(TABLE.prefix) and variable not in known:
+            meant = did_you_mean(
+                variable.removeprefix(TABLE.prefix), (name.removeprefix(TABLE.prefix) for name in known)
+            )
+            hint = f"; did you mean {TABLE.prefix}{meant}?" if meant else ""
+            warnings.append(f"unknown variable {variable} is ignored{hint}")
+    return warnings

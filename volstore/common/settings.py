@@ -1,0 +1,159 @@
+"""Reads a table of settings from defaults, a TOML file, variables and flags, for the server and the node agent.
+
+Each source takes precedence over the ones before it. An unknown key in the file is an error.
+"""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from volstore.common.text import did_you_mean
+
+
+class ConfigError(Exception):
+    """The process can't start like this. The text names the setting, its source, and what would be right."""
+
+
+@dataclass(frozen=True, slots=True)
+class Given:
+    """A value, and its source in words."""
+
+    value: Any
+    source: str
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One setting: `name` is its TOML key.
+
+    `read` turns text into the value, or raises ValueError saying what would be right. `default` is text for `read`;
+    with `default_is_prose` it describes for people how the default is computed. `number`: TOML may hold an integer.
+    `many`: a list in TOML, a repeated flag, a variable with commas. `switch`: a boolean. `pairs`: a list of
+    KEY=VALUE, which TOML may hold as a table.
+    """
+
+    name: str
+    metavar: str
+    read: Callable[[str], Any]
+    help: str
+    default: str
+    default_is_prose: bool = False
+    number: bool = False
+    many: bool = False
+    pairs: bool = False
+    switch: bool = False
+    flag: str = ""
+
+    @property
+    def option(self) -> str:
+        return self.flag or "--" + self.name.replace("_", "-")
+
+    @property
+    def bare(self) -> bool:
+        """Whether its flag takes no value: naming it turns the setting on."""
+        return self.switch and self.default == "false"
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """The settings of one program. `prefix`: that of its variables. `sections`: the TOML tables that hold keys, as
+    `enabled` in `[acl]` is acl_enabled. `flags_only`: its flags that are no settings."""
+
+    settings: Sequence[Setting]
+    prefix: str
+    sections: Sequence[str] = ()
+    flags_only: Sequence[str] = ()
+
+    def variable(self, setting: Setting) -> str:
+        return self.prefix + setting.name.upper()
+
+    def defaults(self) -> dict[str, Given]:
+        """The default of each setting that has one."""
+        given = (one for one in self.settings if not one.default_is_prose)
+        return {one.name: _read(one, [one.default] if one.many else one.default, "default") for one in given}
+
+    def collect(
+        self, flags: Mapping[str, str | Sequence[str] | None], environ: Mapping[str, str], config_file: str | None
+    ) -> dict[str, Given]:
+        """The settings that are set anywhere, by name. Raises ConfigError."""
+        path = config_file or environ.get(f"{self.prefix}CONFIG")
+        given = self._from_file(Path(path)) if path else {}
+        for setting in self.settings:
+            if text := environ.get(variable := self.variable(setting)):
+                parts = [part.strip() for part in text.split(",")] if setting.many else text
+                given[setting.name] = _read(setting, parts, f"variable {variable}")
+            flag = flags.get(setting.name)
+            if flag is not None and flag != ():
+                given[setting.name] = _read(setting, flag, f"flag {setting.option}")
+        return given
+
+    def _from_file(self, path: Path) -> dict[str, Given]:
+        try:
+            table = tomllib.loads(path.read_text(encoding="utf-8"))
+        except OSError as error:
+            raise ConfigError(f"can't read the configuration file {path}: {error.strerror}") from None
+        except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+            raise ConfigError(f"{path} is not valid TOML: {error}") from None
+        given, by_name = {}, {setting.name: setting for setting in self.settings}
+        for key, value in self._flat(table):
+            if key not in by_name:
+                raise ConfigError(f"unknown key {key!r} in {path}{self._hint(key)}")
+            source = f"key {key} in {path}"
+            given[key] = _read(by_name[key], _file_text(by_name[key], value, source), source)
+        return given
+
+    def _flat(self, table: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+        for key, value in table.items():
+            if isinstance(value, dict) and key in self.sections:
+                yield from ((f"{key}_{inner}", inside) for inner, inside in value.items())
+            else:
+                yield key, value
+
+    def _hint(self, key: str) -> str:
+        if key in self.flags_only:
+            return f": --{key.replace('_', '-')} is a flag only"
+        names = [setting.name for setting in self.settings]
+        meant = did_you_mean(key, names)
+        return f"; did you mean {meant}?" if meant else f"; known are {', '.join(sorted(names))}"
+
+
+def _read(setting: Setting, given: str | Sequence[str], source: str) -> Given:
+    """Raises ConfigError."""
+    try:
+        value = setting.read(given) if isinstance(given, str) else tuple(setting.read(text) for text in given)
+    except ValueError as error:
+        raise ConfigError(f"{setting.name} ({source}): {error}") from None
+    return Given(value, source)
+
+
+def _file_text(setting: Setting, value: object, source: str) -> str | list[str]:
+    """Check the type of a TOML value, and return it as text."""
+    if setting.pairs and isinstance(value, dict):
+        return [f"{key}={inside}" for key, inside in value.items()]
+    if setting.many:
+        if isinstance(value, list) and all(isinstance(element, str) for element in value):
+            return value
+        expected = f'a list of strings like ["{setting.metavar}"]'
+    elif setting.switch:
+        if isinstance(value, bool):
+            return str(value).lower()
+        expected = "true or false"
+    elif isinstance(value, str):
+        return value
+    elif setting.number:
+        if isinstance(value, int) and not isinstance(value, bool):
+            return str(value)
+        counts = setting.metavar in ("ENTRIES", "COUNT")
+        expected = "a whole number" if counts else 'a whole number of bytes or a string like "4MiB"'
+    else:
+        expected = 'a string like "50ms"' if setting.metavar == "DURATION" else "a string"
+    raise ConfigError(f"{setting.name} ({source}): expected {expected}, got {_toml_type(value)}")
+
+
+def _toml_type(value: object) -> str:
+    names = {bool: "a boolean", int: "an integer", float: "a float", str: "a string", list: "a list", dict: "a table"}
+    return names.get(type(value), "a date or time")
