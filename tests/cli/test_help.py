@@ -11,7 +11,6 @@ import pytest
 
 from tests.cli.conftest import Cli
 from volstore.cli import volstore
-from volstore.cli.common.examples import EXAMPLES
 from volstore.cli.common.unsupported import INSTEAD
 
 
@@ -36,17 +35,19 @@ ALL = {
 
 
 def test_every_command_has_an_example() -> None:
-    assert sorted(ALL.keys() - EXAMPLES.keys()) == []
+    assert [words for words, (command, _) in ALL.items() if not command.examples] == []
 
 
-@pytest.mark.parametrize("words", sorted(ALL.keys() & EXAMPLES.keys()))
+@pytest.mark.parametrize("words", sorted(ALL))
 def test_examples_are_taken_as_they_stand(words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     command, context = ALL[words]
     monkeypatch.chdir(tmp_path)
     (tmp_path / "nodes.json").touch()
-    for line in EXAMPLES[words]:
+    names = [name for name, (other, _) in ALL.items() if other is command]
+    for line in command.examples:
         own = line.split(" | ")[-1].removeprefix("source <(").removesuffix(")")
-        arguments = shlex.split(own)[1 + len(words.split()) :]
+        (name,) = [name for name in names if f"{own} ".startswith(f"volstore {name} ")]
+        arguments = shlex.split(own)[1 + len(name.split()) :]
         with command.make_context(words, arguments, parent=context.parent):
             pass
 

@@ -81,14 +81,18 @@ def volstore() -> None:
     """A highly available registry of storage volumes that speaks Nomad's Volumes API."""
 
 
-@click.command(cls=SingleDash)
+@click.command(cls=SingleDash, examples=["volstore version"])
 @click.pass_context
 def version(ctx: click.Context) -> None:
     """Print volstore's version."""
     _print_version(ctx, None, True)
 
 
-@click.command(cls=SingleDash, short_help="Print a script for completion in shells.")
+@click.command(
+    cls=SingleDash,
+    short_help="Print a script for completion in shells.",
+    examples=["source <(volstore completion bash)"],
+)
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 @click.pass_context
 def completion(ctx: click.Context, shell: str) -> None:

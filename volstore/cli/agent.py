@@ -43,7 +43,7 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
     return function
 
 
-@click.command(cls=SingleDash)
+@click.command(cls=SingleDash, examples=["volstore agent --dev", "volstore agent --config /etc/volstore/volstore.toml"])
 @click.option("--config", "config_file", metavar="FILE", help=f"TOML file with settings. [{CONFIG_VARIABLE}]")
 @click.option(
     "--dev",

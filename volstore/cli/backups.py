@@ -52,7 +52,13 @@ def snapshot() -> None:
     """
 
 
-@snapshot.command()
+@snapshot.command(
+    examples=[
+        "volstore operator snapshot save backup.snap",
+        "volstore operator snapshot save s3://backups/volstore",
+        "volstore operator snapshot save -as-of 14:05 before.snap",
+    ]
+)
 @click.argument("file", required=False, type=click.Path())
 @click.option(
     "--stale",
@@ -153,7 +159,7 @@ def ask_far_back(client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
         raise
 
 
-@snapshot.command("list")
+@snapshot.command("list", examples=["volstore operator snapshot list"])
 @choice_options
 @output_options
 @reading
@@ -185,7 +191,7 @@ def _since(reach: dict[str, Any]) -> str:
     return "the beginning" if reach["FromTime"].startswith("1970") else f"{reach['FromTime'][:19]}Z"
 
 
-@snapshot.command()
+@snapshot.command(examples=["volstore operator snapshot inspect backup.snap"])
 @click.argument("file", type=click.Path())
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def inspect(file: str, as_json: bool) -> None:
@@ -209,7 +215,7 @@ def inspect(file: str, as_json: bool) -> None:
         fields(pairs)
 
 
-@snapshot.command()
+@snapshot.command(examples=["volstore operator snapshot restore backup.snap"])
 @click.argument("file", type=click.Path())
 @click.option("--keep-tokens", is_flag=True, help="Keep the present tokens, policies, roles and ways to log in.")
 @click.option("--replace-tokens", is_flag=True, help="Take the backup's, though it has no management token.")
@@ -320,7 +326,7 @@ def backup() -> None:
     """
 
 
-@backup.command("list")
+@backup.command("list", examples=["volstore operator backup list s3://backups/volstore"])
 @click.argument("place_address", metavar="PLACE", type=click.Path())
 @choice_options
 @output_options
@@ -334,7 +340,7 @@ def list_backups(place_address: str, paging: Paging, form: Form) -> None:
     table(["Saved", "Size", "Backup"], [[one["Saved"], bytes_text(one["Size"]), one["Address"]] for one in found])
 
 
-@backup.command("prune")
+@backup.command("prune", examples=["volstore operator backup prune -keep=336h s3://backups/volstore"])
 @click.argument("place_address", metavar="PLACE", type=click.Path())
 @click.option("--keep", required=True, type=Duration(), help="How much older than the newest one a backup may be.")
 def prune_backups(place_address: str, keep: float) -> None:
@@ -352,7 +358,7 @@ def prune_backups(place_address: str, keep: float) -> None:
             echo(f"Removed {one.address}")
 
 
-@backup.command()
+@backup.command(examples=["volstore operator backup schedule"])
 @output_options
 @reading
 def schedule(client: SyncClient, form: Form) -> None:
@@ -393,7 +399,11 @@ def _date(seconds: float) -> str:
 NOW = "now"
 
 
-@click.command(cls=SingleDash, short_help="Show what changed between two backups, or two moments.")
+@click.command(
+    cls=SingleDash,
+    short_help="Show what changed between two backups, or two moments.",
+    examples=["volstore operator diff 14:05", "volstore operator diff before.snap after.snap"],
+)
 @click.argument("before", metavar="A")
 @click.argument("after", metavar="B", default=NOW)
 @click.option("--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted backups.")

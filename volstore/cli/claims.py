@@ -20,7 +20,11 @@ _VOLUME = click.argument("volume_id", metavar="VOLUME", shell_complete=complete_
 _ALLOCATION = click.argument("allocation_id", metavar="ALLOCATION")
 
 
-@click.command(cls=SingleDash, short_help="Claim a volume for an allocation.")
+@click.command(
+    cls=SingleDash,
+    short_help="Claim a volume for an allocation.",
+    examples=["volstore volume claim -mode=write db1 a8198d79"],
+)
 @_VOLUME
 @_ALLOCATION
 @click.option(
@@ -55,7 +59,9 @@ def claim(
         echo(f"Claimed volume {answer['ID']} for allocation {whole} ({mode})")
 
 
-@click.command(cls=SingleDash, short_help="Release an allocation's claim.")
+@click.command(
+    cls=SingleDash, short_help="Release an allocation's claim.", examples=["volstore volume release db1 a8198d79"]
+)
 @_VOLUME
 @_ALLOCATION
 @click.option("--json", "as_json", is_flag=True, help="Print the answer as JSON.")
@@ -98,7 +104,11 @@ def _claimant(client: SyncClient, volume_id: str, key: str, what: str, given: st
     return only_one(what, given, (claim[key] for kind in kinds for claim in (item.get(kind) or {}).values()))
 
 
-@click.command(cls=SingleDash, short_help="Release the claims on a node where nothing runs.")
+@click.command(
+    cls=SingleDash,
+    short_help="Release the claims on a node where nothing runs.",
+    examples=["volstore volume detach db1 d5000001"],
+)
 @_VOLUME
 @click.argument("node_id", metavar="NODE")
 @connected

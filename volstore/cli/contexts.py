@@ -42,7 +42,7 @@ def _complete(ctx: click.Context, parameter: click.Parameter, incomplete: str) -
 _NAME = click.argument("name", metavar="NAME", shell_complete=_complete)
 
 
-@context.command("list")
+@context.command("list", examples=["volstore context list"])
 @choice_options
 @output_options
 @polled
@@ -59,7 +59,7 @@ def list_contexts(paging: Paging, form: Form) -> None:
         complain("No contexts; see volstore context set --help")
 
 
-@context.command()
+@context.command(examples=["volstore context show prod"])
 @click.argument("name", metavar="[NAME]", required=False, shell_complete=_complete)
 @output_options
 @polled
@@ -91,7 +91,13 @@ def _view(contexts: Contexts, name: str) -> dict[str, Any]:
     }
 
 
-@context.command("set")
+@context.command(
+    "set",
+    examples=[
+        "volstore context set prod -address=https://s1:4646 -ca-cert=ca.pem -token=-",
+        "volstore context set prod -namespace=db",
+    ],
+)
 @_NAME
 @connection_options
 def set_context(name: str, **given: str | None) -> None:
@@ -119,7 +125,7 @@ def set_context(name: str, **given: str | None) -> None:
     echo(f"Context {name} is set{' and in use' if contexts.current == name else ''}")
 
 
-@context.command()
+@context.command(examples=["volstore context use prod"])
 @_NAME
 def use(name: str) -> None:
     """Choose the context that commands use."""
@@ -133,7 +139,7 @@ def use(name: str) -> None:
             complain(f"Warning: {variable} is set, and takes precedence")
 
 
-@context.command()
+@context.command(examples=["volstore context delete staging"])
 @_NAME
 def delete(name: str) -> None:
     """Delete a context."""

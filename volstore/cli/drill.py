@@ -38,7 +38,11 @@ def _complete_scenario(ctx: click.Context, parameter: click.Parameter, incomplet
     return [CompletionItem(name) for name in shipped() if name.startswith(incomplete)]
 
 
-@click.command(cls=SingleDash, short_help="Rehearse a failure, and measure what users would feel.")
+@click.command(
+    cls=SingleDash,
+    short_help="Rehearse a failure, and measure what users would feel.",
+    examples=["volstore drill --list", "volstore drill leader-kill"],
+)
 @click.argument("scenario", default=DEFAULT_SCENARIO, shell_complete=_complete_scenario)
 @click.option("--local", "nodes", type=click.IntRange(1, 7), metavar="N", help="Nodes of a throw-away cluster. [3]")
 @click.option(

@@ -21,7 +21,12 @@ When its server is lost or has no leader, it goes on at another member, and miss
 """
 
 
-@click.command(cls=SingleDash, short_help="Follow changes as they happen.", help=_HELP)
+@click.command(
+    cls=SingleDash,
+    short_help="Follow changes as they happen.",
+    help=_HELP,
+    examples=["volstore events --topic CSIVolume:db1 --topic Node"],
+)
 @click.option("--topic", "topics", metavar="TOPIC[:KEY]", multiple=True, help="Only this; repeat it for more.")
 @click.option(
     "--index", metavar="N", type=click.IntRange(min=0), help="Begin at this index; 0: at the oldest one kept."

@@ -17,7 +17,7 @@ _ALL = "/v1/volumes/history"
 _PAGE = "2500"
 
 
-@click.command(cls=SingleDash)
+@click.command(cls=SingleDash, examples=["volstore volume history db1", "volstore volume history --all --since 2h"])
 @click.argument("volume_id", metavar="[ID]", required=False, shell_complete=complete_volume)
 @click.option("--all", "everything", is_flag=True, help="Of all volumes in the namespace.")
 @click.option("--since", metavar=MOMENT, help="Only changes since: 2h, 2026-01-31T14:05:00Z, or an index.")

@@ -46,7 +46,11 @@ policy_override = click.option(
 )
 
 
-@click.command(cls=SingleDash, short_help="Have a node make the host volume of a file.")
+@click.command(
+    cls=SingleDash,
+    short_help="Have a node make the host volume of a file.",
+    examples=["volstore volume create data.host.hcl"],
+)
 @click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
 @click.option("--detach", is_flag=True, help="Don't wait until it is ready.")
 @click.option("--verbose", is_flag=True, help="Show the whole volume once it is ready.")
@@ -118,7 +122,11 @@ def _until_ready(client: SyncClient, volume: dict[str, Any]) -> dict[str, Any]:
     return volume
 
 
-@click.command(cls=SingleDash, short_help="Delete a host volume with its content.")
+@click.command(
+    cls=SingleDash,
+    short_help="Delete a host volume with its content.",
+    examples=["volstore volume delete -type=host 0b2f7a1c"],
+)
 @click.argument("volume_id", metavar="ID")
 @click.option("--type", "kind", type=click.Choice(["host", "csi"]), default="host", help="csi is refused. [host]")
 @click.option("--force", is_flag=True, help="Forget it, too, if its node is down or can't remove it.")
@@ -156,7 +164,12 @@ def _is_csi(id: str) -> Failed:
     )
 
 
-@click.command("claim list", cls=SingleDash, short_help="List task groups' claims on host volumes.")
+@click.command(
+    "claim list",
+    cls=SingleDash,
+    short_help="List task groups' claims on host volumes.",
+    examples=["volstore volume claim list -job=db"],
+)
 @click.option("--job", "job_id", metavar="ID", default="", help="Only of this job.")
 @click.option("--group", default="", metavar="NAME", help="Only of groups of this name.")
 @click.option("--volume-name", default="", metavar="NAME", help="Only of volumes of this name.")
@@ -185,7 +198,12 @@ def list_claims(
     )
 
 
-@click.command("claim delete", cls=SingleDash, short_help="Delete a task group's claim on a host volume.")
+@click.command(
+    "claim delete",
+    cls=SingleDash,
+    short_help="Delete a task group's claim on a host volume.",
+    examples=["volstore volume claim delete 5b1d6f2e"],
+)
 @click.argument("claim_id", metavar="ID")
 @click.option("-y", "--yes", is_flag=True, help="Accepted for scripts written for Nomad; volstore never asks.")
 @connected

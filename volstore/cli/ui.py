@@ -12,7 +12,7 @@ from volstore.client import SyncClient
 from volstore.client.connection import servers_of
 
 
-@click.command(cls=SingleDash)
+@click.command(cls=SingleDash, examples=["volstore ui"])
 @click.option(
     "--show", "--show-url", is_flag=True, help="Print the address instead of opening it: for a browser elsewhere."
 )

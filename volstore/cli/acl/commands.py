@@ -31,7 +31,7 @@ _ROLE = click.argument("name", metavar="NAME|ID")
 _POLICIES = click.option("--policy", "policies", metavar="NAME", multiple=True, help="A policy; repeat for others.")
 
 
-@role.command("list")
+@role.command("list", examples=["volstore acl role list"])
 @list_options
 @output_options
 @reading
@@ -48,7 +48,7 @@ def list_roles(client: SyncClient, paging: Paging, form: Form) -> None:
         complain("No roles found")
 
 
-@role.command("info")
+@role.command("info", examples=["volstore acl role info readers"])
 @_ROLE
 @output_options
 @reading
@@ -59,7 +59,7 @@ def role_info(client: SyncClient, name: str, form: Form) -> None:
     _show(found, form)
 
 
-@role.command("create")
+@role.command("create", examples=["volstore acl role create -policy readers readers"])
 @click.argument("name", metavar="NAME")
 @click.option("--description", metavar="TEXT", default="", help="The role's purpose.")
 @_POLICIES
@@ -73,7 +73,7 @@ def create_role(client: SyncClient, name: str, description: str, policies: Seque
     _show(made, form)
 
 
-@role.command("update")
+@role.command("update", examples=["volstore acl role update -policy readers -policy ci readers"])
 @_ROLE
 @click.option("--name", "new_name", metavar="NAME", help="A new name.")
 @click.option("--description", metavar="TEXT", help="A new description.")
@@ -96,7 +96,7 @@ def update_role(
     _show(made, form)
 
 
-@role.command("delete")
+@role.command("delete", examples=["volstore acl role delete readers"])
 @_ROLE
 @connected
 def delete_role(client: SyncClient, name: str) -> None:
@@ -148,7 +148,7 @@ def auth_method() -> None:
 _NAME = click.argument("name", metavar="NAME")
 
 
-@auth_method.command("list")
+@auth_method.command("list", examples=["volstore acl auth-method list"])
 @list_options
 @output_options
 @reading
@@ -164,7 +164,7 @@ def list_methods(client: SyncClient, paging: Paging, form: Form) -> None:
         complain("No ACL auth methods found")
 
 
-@auth_method.command("info")
+@auth_method.command("info", examples=["volstore acl auth-method info sso"])
 @_NAME
 @output_options
 @reading
@@ -176,7 +176,7 @@ def method_info(client: SyncClient, name: str, form: Form) -> None:
         print_json(found)
 
 
-@auth_method.command("apply")
+@auth_method.command("apply", examples=["volstore acl auth-method apply sso.json"])
 @click.argument("file", metavar="FILE")
 @connected
 def apply_method(client: SyncClient, file: str) -> None:
@@ -190,7 +190,7 @@ def apply_method(client: SyncClient, file: str) -> None:
     echo(f'Successfully wrote "{made["Name"]}" ACL auth method!')
 
 
-@auth_method.command("delete")
+@auth_method.command("delete", examples=["volstore acl auth-method delete sso"])
 @_NAME
 @connected
 def delete_method(client: SyncClient, name: str) -> None:
@@ -205,7 +205,7 @@ def binding_rule() -> None:
     """Manage binding rules: the roles and policies that users get by a login."""
 
 
-@binding_rule.command("list")
+@binding_rule.command("list", examples=["volstore acl binding-rule list"])
 @list_options
 @output_options
 @reading
@@ -222,7 +222,13 @@ def list_rules(client: SyncClient, paging: Paging, form: Form) -> None:
         complain("No ACL binding rules found")
 
 
-@binding_rule.command("create")
+@binding_rule.command(
+    "create",
+    examples=[
+        "volstore acl binding-rule create -auth-method sso -bind-type role -bind-name readers "
+        "-selector '\"storage\" in list.groups'"
+    ],
+)
 @click.option("--auth-method", "method", metavar="NAME", required=True, help="The auth method to which it applies.")
 @click.option(
     "--selector", metavar="EXPRESSION", default="", help='Which users it matches: "storage in list.groups"; all.'
@@ -249,7 +255,7 @@ def create_rule(
         echo(f"Successfully created ACL binding rule {made['ID']}!")
 
 
-@binding_rule.command("delete")
+@binding_rule.command("delete", examples=["volstore acl binding-rule delete 7b1f3c2a"])
 @click.argument("id", metavar="ID")
 @connected
 def delete_rule(client: SyncClient, id: str) -> None:
@@ -281,7 +287,7 @@ def acl() -> None:
     """
 
 
-@acl.command()
+@acl.command(examples=["volstore acl bootstrap", "volstore acl bootstrap -secret-file token"])
 @click.argument("file", metavar="[FILE]", default="")
 @SECRET_FILE
 @output_options
@@ -299,7 +305,7 @@ def bootstrap(client: SyncClient, file: str, secret_file: Path | None, form: For
     show_token(lambda: anonymous.put("/v1/acl/bootstrap", body), "bootstrapping", form, secret_file)
 
 
-@acl.command()
+@acl.command(examples=["volstore acl why self csi-write-volume"])
 @click.argument("accessor_id", metavar="TOKEN")
 @click.argument("capability", metavar="CAPABILITY")
 @click.option("--volume", metavar="ID", default="", help="A volume in that namespace, to make sure of it.")
@@ -343,7 +349,7 @@ def policy() -> None:
     """Manage policies."""
 
 
-@policy.command("list")
+@policy.command("list", examples=["volstore acl policy list"])
 @list_options
 @output_options
 @reading
@@ -359,7 +365,7 @@ def list_policies(client: SyncClient, paging: Paging, form: Form) -> None:
         complain("No policies found")
 
 
-@policy.command("info")
+@policy.command("info", examples=["volstore acl policy info readers"])
 @_NAME
 @output_options
 @reading
@@ -375,7 +381,7 @@ def policy_info(client: SyncClient, name: str, form: Form) -> None:
         echo(printable(line, "\t"))
 
 
-@policy.command("apply")
+@policy.command("apply", examples=["volstore acl policy apply -description 'Reads volumes' readers readers.hcl"])
 @click.option("--description", metavar="TEXT", default="", help="The policy's purpose.")
 @_NAME
 @click.argument("file", metavar="FILE")
@@ -388,7 +394,7 @@ def apply_policy(client: SyncClient, name: str, file: str, description: str) -> 
     echo(f'Successfully wrote "{name}" ACL policy!')
 
 
-@policy.command("delete")
+@policy.command("delete", examples=["volstore acl policy delete readers"])
 @_NAME
 @connected
 def delete_policy(client: SyncClient, name: str) -> None:

@@ -18,7 +18,7 @@ def namespace() -> None:
 _NAME = click.argument("name", metavar="NAME")
 
 
-@namespace.command("list")
+@namespace.command("list", examples=["volstore namespace list"])
 @list_options
 @output_options
 @reading
@@ -34,7 +34,7 @@ def list_namespaces(client: SyncClient, paging: Paging, form: Form) -> None:
         complain("No namespaces found")
 
 
-@namespace.command()
+@namespace.command(examples=["volstore namespace status prod"])
 @_NAME
 @output_options
 @reading
@@ -46,7 +46,7 @@ def status(client: SyncClient, name: str, form: Form) -> None:
         describe(found)
 
 
-@namespace.command()
+@namespace.command(examples=["volstore namespace inspect prod"])
 @_NAME
 @click.option("-t", "template", metavar="TEMPLATE", help="Print by a Go template.")
 @connected
@@ -59,7 +59,7 @@ def inspect(client: SyncClient, name: str, template: str | None) -> None:
         print_json(found)
 
 
-@namespace.command()
+@namespace.command(examples=["volstore namespace apply -description 'Databases' prod"])
 @click.option("--description", metavar="TEXT", help="Its purpose. Without this option the old text stays.")
 @_NAME
 @connected
@@ -72,7 +72,7 @@ def apply(client: SyncClient, name: str, description: str | None) -> None:
     echo(f'Successfully applied namespace "{name}"!')
 
 
-@namespace.command()
+@namespace.command(examples=["volstore namespace delete prod"])
 @_NAME
 @connected
 def delete(client: SyncClient, name: str) -> None:

@@ -36,7 +36,7 @@ SECRET_FILE = click.option(
 )
 
 
-@token.command("list")
+@token.command("list", examples=["volstore acl token list"])
 @list_options
 @output_options
 @reading
@@ -53,7 +53,7 @@ def list_tokens(client: SyncClient, paging: Paging, form: Form) -> None:
         complain("No tokens found")
 
 
-@token.command("info")
+@token.command("info", examples=["volstore acl token info b49b5a0d"])
 @_ACCESSOR
 @output_options
 @reading
@@ -62,7 +62,7 @@ def token_info(client: SyncClient, accessor_id: str, form: Form) -> None:
     show_token(lambda: _token(client, accessor_id), "fetching token", form)
 
 
-@token.command("self")
+@token.command("self", examples=["volstore acl token self"])
 @output_options
 @reading
 def token_self(client: SyncClient, form: Form) -> None:
@@ -70,7 +70,7 @@ def token_self(client: SyncClient, form: Form) -> None:
     show_token(lambda: client.get("/v1/acl/token/self"), "fetching self token", form)
 
 
-@token.command("create")
+@token.command("create", examples=["volstore acl token create -name ci -policy readers -ttl 8h"])
 @click.option("--name", metavar="TEXT", default="", help="A name for people.")
 @click.option("--type", "kind", metavar="TYPE", default="client", help="client (default) or management.")
 @_POLICIES
@@ -110,7 +110,7 @@ def create_token(
     show_token(lambda: client.put("/v1/acl/token", body), "creating token", form, secret_file)
 
 
-@token.command("update")
+@token.command("update", examples=["volstore acl token update -name ci-2 b49b5a0d"])
 @_ACCESSOR
 @click.option("--name", metavar="TEXT", help="A new name.")
 @click.option("--type", "kind", metavar="TYPE", help="client or management.")
@@ -144,7 +144,7 @@ def update_token(
     show_token(change, "updating token", form)
 
 
-@token.command("delete")
+@token.command("delete", examples=["volstore acl token delete b49b5a0d"])
 @_ACCESSOR
 @connected
 def delete_token(client: SyncClient, accessor_id: str) -> None:

@@ -27,7 +27,9 @@ _wait = click.option(
 )
 
 
-@click.command("mount", cls=SingleDash, short_help="Mount a volume on this host.")
+@click.command(
+    "mount", cls=SingleDash, short_help="Mount a volume on this host.", examples=["volstore mount db1 /srv/db"]
+)
 @click.argument("volume")
 @click.argument("path")
 @click.option(
@@ -73,7 +75,9 @@ def mount(
     _show(ask(socket_path, request))
 
 
-@click.command("unmount", cls=SingleDash, short_help="Unmount a volume, and release it.")
+@click.command(
+    "unmount", cls=SingleDash, short_help="Unmount a volume, and release it.", examples=["volstore unmount db1"]
+)
 @click.argument("what", metavar="VOLUME|PATH")
 @click.option(
     "--force",
@@ -90,7 +94,7 @@ def unmount(what: str, force: bool, wait: float, namespace: str, socket_path: Pa
     _show(ask(socket_path, {"Do": "unmount", "What": what, "Force": force, "Wait": wait, "Namespace": namespace}))
 
 
-@click.command("mounts", cls=SingleDash)
+@click.command("mounts", cls=SingleDash, examples=["volstore mounts"])
 @choice_options
 @output_options
 @polled

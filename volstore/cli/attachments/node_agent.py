@@ -33,7 +33,13 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
     return function
 
 
-@click.command("run", cls=SingleDash)
+@click.command(
+    "run",
+    cls=SingleDash,
+    examples=[
+        "volstore node run -server https://s1:4646 -plugin nfs=/run/nfs/csi.sock -token-file /etc/volstore/token"
+    ],
+)
 @click.option("--config", "config_file", metavar="FILE", envvar=_CONFIG_VARIABLE, help="TOML file with settings.")
 @click.option("--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True)
 @_settings
@@ -53,7 +59,11 @@ def handed_over(config_file: str | None, log_format: str, **flags: Any) -> str:
     return json.dumps([{name: value for name, value in flags.items() if value}, config_file, log_format])
 
 
-@click.command("fence", cls=SingleDash)
+@click.command(
+    "fence",
+    cls=SingleDash,
+    examples=["volstore node fence d5000001 -reason 'power supply burnt'", "volstore node fence -off d5000001"],
+)
 @click.argument("node_id", metavar="NODE")
 @click.option("--reason", default="", help="Why; it is kept and shown.")
 @click.option("--force", is_flag=True, help="Also while its agent is heard.")
@@ -79,7 +89,7 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, off: bool)
     echo(f"Node {node} may have volumes again" if off else f"Node {node} is fenced: its volumes are free for others")
 
 
-@click.command("volumes", cls=SingleDash)
+@click.command("volumes", cls=SingleDash, examples=["volstore node volumes d5000001"])
 @click.argument("node_id", metavar="NODE")
 @choice_options
 @output_options
@@ -117,7 +127,7 @@ def volumes(client: SyncClient, paging: Paging, node_id: str, form: Form) -> Non
         echo(f"taken from it while it was fenced, and not yet given up: {one['ExternalID']}")
 
 
-@click.command("report", cls=SingleDash)
+@click.command("report", cls=SingleDash, examples=["volstore node report -heartbeat nodes.json"])
 @click.argument("file", type=click.File("r"))
 @click.option("--heartbeat", is_flag=True, help="Stay, and say again and again that the nodes are alive.")
 @connected
@@ -188,7 +198,12 @@ COMMANDS = (run, fence, volumes, report)
 _ASK_SECONDS = 0.25
 
 
-@click.command("wait", cls=SingleDash, short_help="Wait until this host's volumes are mounted.")
+@click.command(
+    "wait",
+    cls=SingleDash,
+    short_help="Wait until this host's volumes are mounted.",
+    examples=["volstore node wait", "volstore node wait -wait=2m"],
+)
 @click.option("--wait", type=Duration(), metavar="DURATION", help="Give up after so long.  [default: never]")
 @socket_option
 def node_wait(wait: float | None, socket_path: Path) -> None:

@@ -12,7 +12,7 @@ from volstore.cli.common.output import Failed, complain, echo
 from volstore.client import ClientError, SyncClient, segment
 
 
-@click.command("adopt", cls=SingleDash)
+@click.command("adopt", cls=SingleDash, examples=["volstore node adopt"])
 @socket_option
 def adopt(socket_path: Path) -> None:
     """Register all mounts on this host in the registry, which lacks some after an old backup was restored. Each such
@@ -34,7 +34,7 @@ def adopt(socket_path: Path) -> None:
         echo("The registry lists all that is here")
 
 
-@click.command("cancel", cls=SingleDash)
+@click.command("cancel", cls=SingleDash, examples=["volstore node cancel op-1234-0"])
 @click.argument("operation_id", metavar="OPERATION")
 @connected
 def cancel(client: SyncClient, operation_id: str) -> None:
@@ -50,7 +50,7 @@ def cancel(client: SyncClient, operation_id: str) -> None:
     echo(f"Operation {operation_id} counts as done")
 
 
-@click.command("hosts-checked", cls=SingleDash)
+@click.command("hosts-checked", cls=SingleDash, examples=["volstore node hosts-checked"])
 @connected
 def hosts_checked(client: SyncClient) -> None:
     """Let hosts get volumes again after a recovery.

@@ -6,7 +6,7 @@ import functools
 import importlib
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -40,7 +40,14 @@ class Duration(click.ParamType[float]):
 
 
 class SingleDash(click.Command):
-    """A command that accepts `-json` and `-address=x` for `--json` and `--address=x`, as Nomad's do."""
+    """A command that accepts `-json` and `-address=x` for `--json` and `--address=x`, as Nomad's do.
+
+    Its help ends with its `examples`. `tests/cli/test_help.py` reads each as the shell and the command line would.
+    """
+
+    def __init__(self, *args: Any, examples: Sequence[str] = (), **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.examples = examples
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         options = [parameter for parameter in self.get_params(ctx) if isinstance(parameter, click.Option)]
@@ -78,12 +85,9 @@ class SingleDash(click.Command):
             self.format_commands(ctx, formatter)
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        from volstore.cli.common.examples import EXAMPLES
-
-        examples = EXAMPLES.get(ctx.command_path.partition(" ")[2])
-        if examples:
+        if self.examples:
             with formatter.section("Examples"):
-                for line in examples:
+                for line in self.examples:
                     formatter.write(f"{'':{formatter.current_indent}}{line}\n")
         super().format_epilog(ctx, formatter)
 

@@ -11,10 +11,6 @@ from rich.console import Console
 from rich.live import Live
 from rich.text import Text
 
-from volstore.cli.common.watching import State
-
-# A part of the terminal that is redrawn in place.
-
 
 class Screen:
     """Shows each state in place of the last one. Other messages scroll away above it."""
@@ -31,19 +27,16 @@ class Screen:
     ) -> None:
         self._live.stop()
 
-    def draw(self, state: State) -> None:
-        self._live.update(Text.from_ansi((state.text + state.complaints).removesuffix("\n")), refresh=True)
+    def draw(self, text: str, complaints: str) -> None:
+        self._live.update(Text.from_ansi((text + complaints).removesuffix("\n")), refresh=True)
 
     def say(self, text: str) -> None:
         self._live.console.print(Text(f"# {text}", style="dim"))
 
 
-# Shows on a terminal how far a long command is; on stderr, as its output may go elsewhere.
-
-
 @contextmanager
 def progress(what: str, total: int | None = None) -> Iterator[Callable[[Callable[[], int]], None]]:
-    """A bar while the block runs; without a total it shows the time only.
+    """A bar on stderr while the block runs; without a total it shows the time only.
 
     The block gets a callback. It passes that a function which returns how many of `total` are done. It is asked only
     where somebody watches.
@@ -51,7 +44,6 @@ def progress(what: str, total: int | None = None) -> Iterator[Callable[[Callable
     if not sys.stderr.isatty():
         yield lambda done: None
         return
-    from rich.console import Console
     from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
 
     columns = (TextColumn("{task.description}", markup=False), BarColumn(), TaskProgressColumn(), TimeElapsedColumn())

@@ -48,7 +48,7 @@ class State:
 class Surface(Protocol):
     """Shows states and messages about the connection."""
 
-    def draw(self, state: State) -> None: ...
+    def draw(self, text: str, complaints: str) -> None: ...
 
     def say(self, text: str) -> None: ...
 
@@ -70,7 +70,8 @@ def poll(show: Callable[[], object]) -> NoReturn:
             if drawn is None and state.error is not None:
                 raise state.error
             if state != drawn:
-                surface.draw(drawn := state)
+                drawn = state
+                surface.draw(state.text, state.complaints)
             time.sleep(_POLL)
 
 
@@ -202,7 +203,7 @@ class _Watch:
 
     def _draw(self, state: State) -> None:
         if state != self._drawn:
-            self._surface.draw(state)
+            self._surface.draw(state.text, state.complaints)
             self._drawn = state
 
 
@@ -263,11 +264,11 @@ class _Changes:
 class _Lines:
     """Prints each state below the last one."""
 
-    def draw(self, state: State) -> None:
-        if state.text:
-            echo(state.text.removesuffix("\n"))
-        if state.complaints:
-            click.echo(state.complaints, err=True, nl=False)
+    def draw(self, text: str, complaints: str) -> None:
+        if text:
+            echo(text.removesuffix("\n"))
+        if complaints:
+            click.echo(complaints, err=True, nl=False)
 
     def say(self, text: str) -> None:
         complain(f"# {text}")

@@ -34,7 +34,7 @@ for _command in (*COMMANDS, *DRAINS, *REPAIRS):
     node.add_command(_command)
 
 
-@node.command()
+@node.command(examples=["volstore node status -allocs", "volstore node status d5000001", "volstore node status -self"])
 @click.argument("node_id", metavar="[ID]", required=False, shell_complete=complete_ids("/v1/nodes"))
 @own_node
 @click.option("--short", is_flag=True, help="Omit plugins, volumes and allocations.")

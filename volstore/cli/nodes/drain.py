@@ -31,7 +31,15 @@ def _chosen(client: SyncClient, given: str | None, own: bool) -> str:
     return own_node_id() if given is None else whole_node_id(client, given)
 
 
-@click.command("drain", cls=SingleDash)
+@click.command(
+    "drain",
+    cls=SingleDash,
+    examples=[
+        "volstore node drain d5000001",
+        "volstore node drain -detach -deadline=1h -m 'new disks' d5000001",
+        "volstore node drain -disable d5000001",
+    ],
+)
 @click.argument("node_id", metavar="[NODE]", required=False)
 @own_node
 @click.option("--enable/--disable", " /--off", "on", default=None, help="Drain it (the default), or end its drain.")
@@ -129,7 +137,7 @@ def _wait_for_end(client: SyncClient, id: str) -> None:
         raise Failed(f"The drain of node {id} was called off")
 
 
-@click.command("eligibility", cls=SingleDash)
+@click.command("eligibility", cls=SingleDash, examples=["volstore node eligibility -disable d5000001"])
 @click.argument("node_id", metavar="[NODE]", required=False)
 @own_node
 @click.option("--enable/--disable", "eligible", default=None, help="Let schedulers place on it again, or not.")

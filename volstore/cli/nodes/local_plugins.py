@@ -27,7 +27,7 @@ def _read_plugins(ctx: click.Context, parameter: click.Parameter, given: tuple[s
     return dict(plugins)
 
 
-@click.command("plugins", cls=SingleDash)
+@click.command("plugins", cls=SingleDash, examples=["volstore node plugins -plugin=nfs=/run/nfs/csi.sock"])
 @click.option(
     "--plugin", "plugins", multiple=True, required=True, metavar="ID=SOCKET", callback=_read_plugins,
     help="A plugin's ID and the path of its socket; repeat for others.",

@@ -20,7 +20,9 @@ from volstore.client import HttpError, SyncClient, segment
 # `volstore plugin dir`: runs the small CSI plugin that comes with volstore.
 
 
-@click.command("dir", cls=SingleDash)
+@click.command(
+    "dir", cls=SingleDash, examples=["volstore plugin dir /srv/volumes -socket=/run/dir/csi.sock -node-id=host-1"]
+)
 @click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
 @click.option(
     "--socket",
@@ -88,7 +90,7 @@ def plugin() -> None:
 plugin.add_command(plugin_dir)
 
 
-@plugin.command()
+@plugin.command(examples=["volstore plugin status", "volstore plugin status -verbose ebs"])
 @click.argument(
     "plugin_id", metavar="[ID]", required=False, shell_complete=complete_ids("/v1/plugins", prefixes=False, type="csi")
 )

@@ -45,7 +45,7 @@ def pool() -> None:
 _NAME = click.argument("name", metavar="NAME")
 
 
-@pool.command("list")
+@pool.command("list", examples=["volstore node pool list"])
 @list_options
 @output_options
 @reading
@@ -57,7 +57,7 @@ def list_pools(client: SyncClient, paging: Paging, form: Form) -> None:
         table(["Name", "Description"], [[item["Name"], item["Description"]] for item in found])
 
 
-@pool.command()
+@pool.command(examples=["volstore node pool info fast"])
 @_NAME
 @output_options
 @reading
@@ -69,7 +69,7 @@ def info(client: SyncClient, name: str, form: Form) -> None:
         describe(found)
 
 
-@pool.command()
+@pool.command(examples=["volstore node pool nodes fast"])
 @_NAME
 @list_options
 @output_options
@@ -87,7 +87,7 @@ def nodes(client: SyncClient, paging: Paging, name: str, form: Form) -> None:
         echo("No nodes")
 
 
-@pool.command()
+@pool.command(examples=["volstore node pool init", "volstore node pool init -json pool.json"])
 @click.argument("file", metavar="[FILE]", required=False, type=click.Path(allow_dash=True))
 @click.option("--json", "as_json", is_flag=True, help="Write JSON.")
 @click.option("--short", is_flag=True, help="Write it without comments.")
@@ -102,7 +102,7 @@ def init(file: str | None, as_json: bool, short: bool) -> None:
     write_example(Path(file or f"pool.nomad.{'json' if as_json else 'hcl'}"), text, "node pool specification")
 
 
-@pool.command()
+@pool.command(examples=["volstore node pool apply fast.hcl"])
 @click.argument("file", metavar="FILE")
 @connected
 def apply(client: SyncClient, file: str) -> None:
@@ -120,7 +120,7 @@ def apply(client: SyncClient, file: str) -> None:
         echo(f'Successfully applied node pool "{found["Name"]}"!')
 
 
-@pool.command()
+@pool.command(examples=["volstore node pool delete fast"])
 @_NAME
 @connected
 def delete(client: SyncClient, name: str) -> None:

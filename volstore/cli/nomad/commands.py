@@ -48,7 +48,13 @@ def _of_nomad(function: Callable[..., Any]) -> Callable[..., Any]:
     return function
 
 
-@imports.command(short_help="Copy volumes, nodes and claims from a running Nomad.")
+@imports.command(
+    short_help="Copy volumes, nodes and claims from a running Nomad.",
+    examples=[
+        "volstore import nomad -address=http://nomad:4646 -into=http://volstore:4646",
+        "volstore import nomad -address=http://nomad:4646 -into=http://volstore:4646 -secrets=volumes.hcl -follow",
+    ],
+)
 @_of_nomad
 @click.option("--namespace", metavar="NAME", default="*", help="Only volumes of this namespace. [all]")
 @click.option("--into", metavar="URL", help="The volstore. [VOLSTORE_ADDR, …, or the context]")

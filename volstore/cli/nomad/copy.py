@@ -15,9 +15,8 @@ from typing import Any, NamedTuple, NoReturn
 from volstore.cli.common.output import Failed, complain
 from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.cli.nomad.source import ENDED, NEVER_CHANGES, NOT_USED, Nomad, Used
-from volstore.cli.volumes.apply import SAME, Change, change
 from volstore.cli.volumes.bulk import Outcome, batches, deregister, register
-from volstore.cli.volumes.definitions import Key, each, listed, read_volume
+from volstore.cli.volumes.definitions import SAME, Change, Key, change, each, listed, read_volume
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.core.volumes.register import REDACTED
 from volstore.formats.hcl.api_json import definition

@@ -26,7 +26,13 @@ _LONGEST_WAIT = 700.0
 """Seconds without a byte. A blocking query may take ten minutes, and a sixteenth more."""
 
 
-@click.command(cls=SingleDash)
+@click.command(
+    cls=SingleDash,
+    examples=[
+        "volstore operator api '/v1/volumes?type=csi&per_page=5'",
+        "volstore operator api -X PUT -d @payload.json /v1/volume/csi/db1",
+    ],
+)
 @click.argument("path", metavar="PATH")
 @click.option("-X", "--method", metavar="METHOD", help="GET, PUT, POST or DELETE. [GET, or POST with a body]")
 @click.option("-d", "--data", metavar="TEXT", help="The body: text, @FILE, or @- for standard input.")

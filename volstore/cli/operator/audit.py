@@ -16,7 +16,7 @@ def audit() -> None:
     """Check the audit log of a server (--audit-file)."""
 
 
-@audit.command()
+@audit.command(examples=["volstore audit verify /var/log/volstore/audit.jsonl*"])
 @click.argument("files", metavar="FILE...", nargs=-1, required=True, type=click.Path(path_type=Path))
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @click.option("--allow-unchained", is_flag=True, help="Accept lines without a hash, as older builds wrote them.")

@@ -30,7 +30,7 @@ def history() -> None:
     """Show and change how much of volumes' histories is kept."""
 
 
-@history.command()
+@history.command(examples=["volstore operator history show"])
 @output_options
 @reading
 def show(client: SyncClient, form: Form) -> None:
@@ -47,7 +47,7 @@ def show(client: SyncClient, form: Form) -> None:
         )
 
 
-@history.command("set")
+@history.command("set", examples=["volstore operator history set -changes 200 -days 365"])
 @click.option("--changes", type=int, metavar="N", help="Changes of each volume.")
 @click.option("--days", type=int, metavar="N", help="Days since a volume's last change.")
 @click.option("--total", type=int, metavar="N", help="Changes of all volumes together.")
@@ -88,7 +88,7 @@ def raft() -> None:
     """Show and change the members of the cluster and its leader."""
 
 
-@raft.command("list-peers")
+@raft.command("list-peers", examples=["volstore operator raft list-peers"])
 @choice_options
 @output_options
 @reading
@@ -112,7 +112,7 @@ def list_peers(client: SyncClient, paging: Paging, form: Form) -> None:
     table(["Node", "ID", "Address", "State", "Voter", "RaftProtocol"], rows)
 
 
-@raft.command("remove-peer")
+@raft.command("remove-peer", examples=["volstore operator raft remove-peer -peer-id s3"])
 @click.option("--peer-id", metavar="ID", help="The member's ID or name.")
 @click.option("--peer-address", metavar="HOST:PORT", help="The member's raft address.")
 @connected
@@ -125,7 +125,7 @@ def remove_peer(client: SyncClient, peer_id: str | None, peer_address: str | Non
     echo(f"Removed peer {peer_id or peer_address}")
 
 
-@operator.command("move-peer")
+@operator.command("move-peer", examples=["volstore operator move-peer s3 10.0.0.7:4647"])
 @click.argument("name")
 @click.argument("raft_address", metavar="HOST:PORT")
 @connected
@@ -147,7 +147,7 @@ def move_peer(client: SyncClient, name: str, raft_address: str) -> None:
     echo(f"{name} is at {raft_address} now")
 
 
-@raft.command("transfer-leadership")
+@raft.command("transfer-leadership", examples=["volstore operator raft transfer-leadership -peer-id s2"])
 @click.option("--peer-id", metavar="ID", help="The new leader; without it, the member with the most of the log.")
 @click.option("--peer-address", metavar="HOST:PORT", help="The new leader, by its raft address.")
 @connected
@@ -159,7 +159,7 @@ def transfer_leadership(client: SyncClient, peer_id: str | None, peer_address: s
     echo(f"{answer['Leader']} leads now")
 
 
-@operator.command()
+@operator.command(examples=["volstore operator compact -address=https://10.0.0.1:4646"])
 @click.option("--forget-past", is_flag=True, help="Also remove the data for backups of earlier moments.")
 @connected
 def compact(client: SyncClient, forget_past: bool) -> None:
@@ -183,7 +183,7 @@ def compact(client: SyncClient, forget_past: bool) -> None:
         echo("Other servers and backups have copies of their own: run this at each server")
 
 
-@operator.command()
+@operator.command(examples=["volstore operator replace s3 s4"])
 @click.argument("old")
 @click.argument("new")
 @click.option("--timeout", metavar="SECONDS", type=click.FloatRange(min=1), default=600.0, show_default=True)
@@ -245,7 +245,7 @@ def _configuration(client: SyncClient) -> dict[str, Any]:
 _DATA_DIR = click.argument("directory", metavar="DATA_DIR", type=click.Path(path_type=Path))
 
 
-@operator.command()
+@operator.command(examples=["volstore operator encrypt --encryption-key-file data.keys /var/lib/volstore/data"])
 @_DATA_DIR
 @key_file_option
 def encrypt(directory: Path, key_file: Path | None) -> None:
@@ -262,7 +262,7 @@ def encrypt(directory: Path, key_file: Path | None) -> None:
         raise Failed(str(error)) from None
 
 
-@operator.command("reset-bootstrap")
+@operator.command("reset-bootstrap", examples=["volstore operator reset-bootstrap /var/lib/volstore/data 7"])
 @_DATA_DIR
 @click.argument("index", metavar="INDEX", type=click.IntRange(1, 10**18 - 1))
 @key_file_option
@@ -280,7 +280,7 @@ def reset_bootstrap(directory: Path, index: int, key_file: Path | None) -> None:
         raise Failed(str(error)) from None
 
 
-@operator.command()
+@operator.command(examples=["volstore operator recover /var/lib/volstore/data"])
 @_DATA_DIR
 @key_file_option
 @click.option("--raft-advertise", metavar="HOST:PORT", help="Where new members reach this node. [as before]")

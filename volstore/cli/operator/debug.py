@@ -31,7 +31,7 @@ _PATHS = {
 """None of these answers contains users' data: no volume, no token, no policy."""
 
 
-@click.command(cls=SingleDash)
+@click.command(cls=SingleDash, examples=["volstore operator debug"])
 @click.argument("file", required=False, type=click.Path(path_type=Path))
 @connected
 def debug(client: SyncClient, file: Path | None) -> None:

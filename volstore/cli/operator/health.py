@@ -14,7 +14,7 @@ from volstore.common.text import printable
 from volstore.common.units import format_duration
 
 
-@click.command(cls=SingleDash)
+@click.command(cls=SingleDash, examples=["volstore operator health", "volstore operator health -watch"])
 @output_options
 @reading
 def health(client: SyncClient, form: Form) -> None:

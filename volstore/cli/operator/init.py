@@ -45,7 +45,7 @@ def init() -> None:
     """Write the files of a new cluster, or of one more node."""
 
 
-@init.command()
+@init.command(examples=["volstore init cluster --host 10.0.0.1 --host 10.0.0.2 --host 10.0.0.3 --dir ~/cluster"])
 @click.option("--servers", type=click.IntRange(1, 7), help="How many nodes, all on this machine. [3]")
 @click.option("--host", "hosts", metavar="HOST", multiple=True, help="A node's host or IP address; one for each node.")
 @click.option("--port", type=click.IntRange(1, 65000), help=f"With --servers: the first node's port. [{HTTP_PORT}]")
@@ -97,7 +97,7 @@ def cluster(
     _show_first_steps(directory, nodes[0], insecure)
 
 
-@init.command("node")
+@init.command("node", examples=["volstore init node --name s4 --host 10.0.0.4 --join 10.0.0.1 --dir ~/cluster"])
 @click.option("--name", required=True, metavar="NAME", help="The new node's name, which no member has or had.")
 @click.option("--host", required=True, metavar="HOST", help="Its host or IP address.")
 @click.option("--join", "members", required=True, multiple=True, metavar="HOST", help="A member; repeat for others.")

@@ -19,7 +19,7 @@ def journal() -> None:
 _DIRECTORY = click.argument("directory", metavar="DIR", type=click.Path(path_type=Path))
 
 
-@journal.command()
+@journal.command(examples=["volstore journal verify /var/lib/volstore/data"])
 @_DIRECTORY
 @key_file_option
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
@@ -54,7 +54,7 @@ def _words(value: object) -> object:
     return value
 
 
-@journal.command()
+@journal.command(examples=["volstore journal dump /var/lib/volstore/data"])
 @_DIRECTORY
 def dump(directory: Path) -> None:
     """Print one line of JSON for each record of the log in DIR, without the content of commands: it may be secret.

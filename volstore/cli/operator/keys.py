@@ -24,7 +24,7 @@ def keys() -> None:
 _FILE = click.argument("file", metavar="FILE", type=click.Path(path_type=Path))
 
 
-@keys.command()
+@keys.command(examples=["volstore keys create /etc/volstore/data.keys"])
 @_FILE
 def create(file: Path) -> None:
     """Write one new key to FILE. An existing file is not overwritten."""
@@ -37,7 +37,7 @@ def create(file: Path) -> None:
     echo(f"{file}  key {name}: keep it secret, and a copy of it safe")
 
 
-@keys.command()
+@keys.command(examples=["volstore keys rotate /etc/volstore/data.keys"])
 @_FILE
 def rotate(file: Path) -> None:
     """Put a new key first in FILE, and keep the others.
@@ -55,7 +55,7 @@ def rotate(file: Path) -> None:
     echo(f"{file}  key {name} encrypts once the node is reloaded (SIGHUP); the old ones still decrypt")
 
 
-@keys.command(name="list")
+@keys.command(name="list", examples=["volstore keys list /etc/volstore/data.keys"])
 @_FILE
 @choice_options
 @output_options

@@ -23,7 +23,7 @@ def server() -> None:
     """Inspect the servers of the cluster."""
 
 
-@server.command()
+@server.command(examples=["volstore server members"])
 @click.option("--verbose", "--detailed", is_flag=True, help="Show the tags of each server, too.")
 @choice_options
 @output_options
@@ -59,7 +59,7 @@ def members(client: SyncClient, paging: Paging, form: Form, verbose: bool) -> No
         raise Failed(f"Error determining leader: {problem}")
 
 
-@click.command("agent-info", cls=SingleDash)
+@click.command("agent-info", cls=SingleDash, examples=["volstore agent-info"])
 @output_options
 @reading
 def agent_info(client: SyncClient, form: Form) -> None:
@@ -97,7 +97,11 @@ def _raft_address(member: dict[str, Any]) -> str:
     return join_address(str(member["Tags"].get("rpc_addr", member["Addr"])), member["Tags"].get("port"))
 
 
-@click.command(cls=SingleDash, short_help="Show the status of the cluster, or of anything by its ID.")
+@click.command(
+    cls=SingleDash,
+    short_help="Show the status of the cluster, or of anything by its ID.",
+    examples=["volstore status", "volstore status db1"],
+)
 @click.argument("identifier", metavar="[ID]", required=False)
 @output_options
 @reading

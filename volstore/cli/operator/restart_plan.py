@@ -22,7 +22,14 @@ _QUIET = 30.0
 """Seconds after which a wait is explained."""
 
 
-@click.command("restart-plan", cls=SingleDash)
+@click.command(
+    "restart-plan",
+    cls=SingleDash,
+    examples=[
+        "volstore operator restart-plan",
+        "volstore operator restart-plan --run 'ssh root@$HOST systemctl restart volstore'",
+    ],
+)
 @click.option("--run", metavar="COMMAND", help="Restart each node by this shell command, which finds $NODE and $HOST.")
 @click.option("--timeout", metavar="SECONDS", type=click.FloatRange(min=1), default=600.0, show_default=True)
 @connected

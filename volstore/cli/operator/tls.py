@@ -29,7 +29,7 @@ def ca() -> None:
     """Manage the cluster's own authority."""
 
 
-@ca.command(name="create")
+@ca.command(name="create", examples=["volstore tls ca create"])
 @_FOLDER
 @click.option("--days", type=int, metavar="DAYS", default=3650, help="Validity. [3650]")
 def create_ca(folder: Path, days: int) -> None:
@@ -56,7 +56,7 @@ def cert() -> None:
     """Manage certificates that the cluster's authority signs."""
 
 
-@cert.command(name="create")
+@cert.command(name="create", examples=["volstore tls cert create --server --name s1 --host 10.0.0.1"])
 @click.option("--server", "role", flag_value="server", help="For a member of the cluster: HTTPS and raft.")
 @click.option("--client", "role", flag_value="client", help="For a program that uses the HTTP API.")
 @click.option("--cli", "role", flag_value="cli", help="For a person at the command line.")
@@ -106,7 +106,7 @@ def create_cert(
     _tell(made.certificate, made.key, made.until)
 
 
-@tls.command()
+@tls.command(examples=["volstore tls revoke server-s4.pem"])
 @click.argument("certificates", metavar="CERTIFICATE...", nargs=-1, required=True)
 @click.option("--ca", "authority", metavar="FILE", type=click.Path(path_type=Path), help="The authority. [DIR/ca.pem]")
 @click.option("--ca-key", metavar="FILE", type=click.Path(path_type=Path), help="Its key. [DIR/ca-key.pem]")

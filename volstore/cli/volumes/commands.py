@@ -62,7 +62,13 @@ for _command in (apply, claim, release, detach, export, history, *HOST_VOLUME_CO
 _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 
 
-@volume.command()
+@volume.command(
+    examples=[
+        "volstore volume status db1",
+        "volstore volume status -filter 'Schedulable == false' -per-page 50",
+        "volstore volume status -watch",
+    ]
+)
 @click.argument("volume_id", metavar="[ID]", required=False, shell_complete=complete_volume)
 @click.option("--type", "kind", type=click.Choice(["csi", "host"]), help="Only volumes of this type.")
 @click.option("--plugin-id", metavar="ID", help="List the volumes of plugins whose ID begins with this.")
@@ -157,7 +163,10 @@ def _print_list(kind: str, volumes: Sequence[dict[str, Any]], *, verbose: bool, 
         complain("No dynamic host volumes")
 
 
-@volume.command(short_help="Register the volumes of a file.")
+@volume.command(
+    short_help="Register the volumes of a file.",
+    examples=["volstore volume register db1.hcl", "volstore volume status -json db1 | volstore volume register -"],
+)
 @click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
 @click.option("--create-only", is_flag=True, help="Refuse CSI volumes that exist. Nomad's servers ignore this.")
 @host_volume_id
@@ -221,7 +230,7 @@ def _register(
         show_warnings(answer.get("Warnings") or "")
 
 
-@volume.command(short_help="Deregister a volume.")
+@volume.command(short_help="Deregister a volume.", examples=["volstore volume deregister db1"])
 @_ID
 @click.option("--force", is_flag=True, help="Also if it has claims, when all claimants are terminal or gone.")
 @click.option("--yes", is_flag=True, help="Accepted for scripts written for Nomad; volstore never asks.")
@@ -238,7 +247,7 @@ def deregister(client: SyncClient, volume_id: str, force: bool, yes: bool) -> No
     echo(f'Successfully deregistered volume "{volume_id}"!')
 
 
-@volume.command(short_help="Bring back a volume that was deregistered.")
+@volume.command(short_help="Bring back a volume that was deregistered.", examples=["volstore volume restore db1"])
 @click.argument("volume_id", metavar="ID")
 @connected
 def restore(client: SyncClient, volume_id: str) -> None:
@@ -256,7 +265,10 @@ def restore(client: SyncClient, volume_id: str) -> None:
     echo(f'Restored volume "{volume_id}" as it was at index {answer["FromIndex"]}')
 
 
-@volume.command(short_help="Write an example volume file.")
+@volume.command(
+    short_help="Write an example volume file.",
+    examples=["volstore volume init", "volstore volume init -json db1.json", "volstore volume init -type=host"],
+)
 @click.argument("file", metavar="[FILE]", required=False, type=click.Path(allow_dash=True))
 @click.option("--json", "as_json", is_flag=True, help="Write JSON.")
 @click.option("--type", "kind", type=click.Choice(["csi", "host"]), default="csi", show_default=True, help="Of which.")

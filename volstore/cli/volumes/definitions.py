@@ -1,17 +1,21 @@
-"""Reads a server's volumes as definitions: the fields that a user has set, with the API's names (hcl/api_json.py)."""
+"""Volumes as definitions, the fields that a user has set (hcl/api_json.py): reads a server's, and compares them."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from volstore.cli.common.output import Failed
 from volstore.client import HttpError, SyncClient, segment
-
-if TYPE_CHECKING:
-    from volstore.core.model import Topology, Volume
+from volstore.common.text import shortened
+from volstore.core.model import READER_AS_INIT_WRITES, READER_ONLY, Topology, Volume, registered_modes
+from volstore.core.volumes.register import REDACTED
+from volstore.formats.hcl.api_json import definition
+from volstore.formats.hcl.volume_file import FILE_NAMES
 
 _PAGE = "1000"
 _AT_ONCE = 8
@@ -45,7 +49,6 @@ def each(keys: Collection[Key], read: Callable[[Key], T]) -> dict[Key, T]:
 
 def read_definitions(client: SyncClient, keys: Collection[Key]) -> dict[Key, dict[str, Any]]:
     """The definitions of the existing volumes. Raises ClientError."""
-    from volstore.formats.hcl.api_json import definition
 
     found = each(keys, lambda key: read_volume(client, key))
     return {key: definition(volume) for key, volume in found.items() if volume is not None}
@@ -75,8 +78,6 @@ def rows_of_backup(client: SyncClient, key_file: Path | None) -> dict[Key, Volum
 
 def of_row(row: Volume) -> dict[str, Any]:
     """The definition of a volume from a backup, with its secrets and mount flags."""
-    from volstore.core.model import registered_modes
-    from volstore.formats.hcl.api_json import definition
 
     options, request = row.mount_options, row.requested_topologies
     access_mode, attachment_mode = registered_modes(row)
@@ -112,3 +113,108 @@ def of_row(row: Volume) -> dict[str, Any]:
 
 def _topologies(topologies: tuple[Topology, ...]) -> list[dict[str, Any]]:
     return [dict(one.segments or {}) if one.flat else {"Segments": one.segments} for one in topologies]
+
+
+# What registering a definition would change.
+
+
+CREATED, CHANGED, UNKNOWN, SAME = "+", "~", "?", "="
+"""The kinds of changes. Unknown: only fields that reads hide may differ."""
+_LONGEST_VALUE = 60
+"""The most characters of a value in a line."""
+_GIVEN_AGAIN = ("PluginID", "RequestedCapabilities", "RequestedTopologies", "MountOptions")
+"""Fields that a register removes, or for which it is refused, if they aren't given."""
+_REFUSED_NOTE = " (refused: deregister it first)"
+_NEVER = frozenset(("Name", "ExternalID", "CloneID", "SnapshotID", "PluginID", "Parameters"))
+"""Fields that can't be changed once they are set."""
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """`body`: the volume to register. `differences`: in words, without secrets."""
+
+    key: Key
+    kind: str
+    body: dict[str, Any]
+    differences: list[str]
+
+    @property
+    def name(self) -> str:
+        return "/".join(self.key)
+
+
+def change(given: dict[str, Any], there: dict[str, Any] | None, *, hidden: bool) -> Change:
+    """The change that registering `given` would make to the existing volume `there`. `hidden`: `there` comes from a
+    read, so its secrets and mount flags are unknown.
+    """
+    top_level = not given.get("RequestedCapabilities")
+    given = _as_kept(given)
+    key = given["Namespace"], given["ID"]
+    if there is None:
+        return Change(key, CREATED, _with_top_level_modes(given) if top_level else given, [])
+    body = {**{name: there[name] for name in _GIVEN_AGAIN if name in there}, **given}
+    if "MountOptions" in there:
+        body["MountOptions"] = there["MountOptions"] | given.get("MountOptions", {})
+    unseen = ["secrets"] if hidden and "Secrets" in given else []
+    if hidden and _flags(there) == [REDACTED] != _flags(body):
+        unseen.append("mount flags")
+    differences = list(_differences(body, there, "mount flags" not in unseen, "secrets" not in unseen))
+    if top_level and "RequestedCapabilities" in given and not any(_REFUSED_NOTE in one for one in differences):
+        body = _with_top_level_modes(body)
+    if differences:
+        return Change(key, CHANGED, body, differences)
+    if unseen:
+        return Change(key, UNKNOWN, body, [f"{' and '.join(unseen)} can't be compared without -secrets"])
+    return Change(key, SAME, body, [])
+
+
+def _with_top_level_modes(volume: dict[str, Any]) -> dict[str, Any]:
+    """A definition with one capability as it was given, so that reads show its modes."""
+    modes = volume.get("RequestedCapabilities") or [{}]
+    return {name: value for name, value in volume.items() if name != "RequestedCapabilities"} | dict(modes[0])
+
+
+def _as_kept(given: dict[str, Any]) -> dict[str, Any]:
+    """The definition as the registry would store it, with the mode of Nomad 1.1 replaced."""
+    volume = definition(given)
+    if "RequestedCapabilities" in volume:
+        volume["RequestedCapabilities"] = [
+            {**one, "AccessMode": READER_ONLY} if one.get("AccessMode") == READER_AS_INIT_WRITES else one
+            for one in volume["RequestedCapabilities"]
+        ]
+    return volume
+
+
+def _flags(volume: dict[str, Any]) -> Any:
+    return volume.get("MountOptions", {}).get("MountFlags")
+
+
+def _differences(body: dict[str, Any], there: dict[str, Any], flags: bool, secrets: bool) -> Iterator[str]:
+    """The differences in words. `flags` and `secrets`: whether these can be compared. Their values are never shown."""
+    for field, value in body.items():
+        name, old = FILE_NAMES[field], there.get(field)
+        if field == "Secrets":
+            if secrets and value != old:
+                yield "secrets changed"
+        elif field == "MountOptions":
+            before = (old or {}).get("FSType")
+            if value.get("FSType") != before:
+                yield f"fs_type {_shown(before)} → {_shown(value.get('FSType'))}"
+            if flags and _flags(body) not in (_flags(there), [REDACTED]):
+                yield "mount_flags changed"
+        elif _wrapped(value) != _wrapped(old):
+            refused = _REFUSED_NOTE if old and field in _NEVER else ""
+            yield f"{name} {_shown(old)} → {_shown(value)}{refused}"
+
+
+def _wrapped(value: Any) -> Any:
+    """Topologies in one form: `{"zone": "a"}` becomes `{"Segments": {"zone": "a"}}`."""
+    if isinstance(value, dict) and ("Required" in value or "Preferred" in value):
+        return {kind: _wrapped(topologies) for kind, topologies in value.items()}
+    if isinstance(value, list):
+        return [one.get("Segments", one) if isinstance(one, dict) else one for one in value]
+    return value
+
+
+def _shown(value: Any) -> str:
+    return "nothing" if value is None else shortened(json.dumps(value, ensure_ascii=False), _LONGEST_VALUE)

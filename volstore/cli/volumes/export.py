@@ -19,7 +19,12 @@ _SHOWN = 10
 """The most files named in a warning."""
 
 
-@click.command("export", cls=SingleDash, short_help="Write volumes as files that `apply` takes.")
+@click.command(
+    "export",
+    cls=SingleDash,
+    short_help="Write volumes as files that `apply` takes.",
+    examples=["volstore volume export db1", "volstore volume export -namespace='*' -o volumes"],
+)
 @click.argument("volume_ids", metavar="[ID…]", nargs=-1, shell_complete=complete_volume)
 @click.option("-o", "--out", default=_STDOUT, metavar="DIR", help="A file for each, as DIR/NAMESPACE/ID.hcl. [stdout]")
 @click.option("--json", "as_json", is_flag=True, help="Write JSON, as `PUT /v1/volumes` takes it, and not HCL.")
