@@ -22,7 +22,8 @@ from aiohttp.http import HttpRequestParser
 from aiohttp.http_exceptions import HttpProcessingError
 
 from tests.bench.bodies import as_go_sends_it
-from volstore.http.wire.fast_path import PlainReader, PlainRequest
+from volstore.http.wire.fast_path import PlainReader
+from volstore.http.wire.request import Request
 
 _BODY = as_go_sends_it("db")
 SENT = (
@@ -123,7 +124,7 @@ class Aiohttp:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
 
-    def difference(self, data: bytes, ours: PlainRequest) -> str | None:
+    def difference(self, data: bytes, ours: Request) -> str | None:
         """How aiohttp's reading of `data` differs from the fast path's; None if they agree."""
         parser = HttpRequestParser(BaseProtocol(self._loop), self._loop, 2**16, max_line_size=8190, max_field_size=8190)
         try:
@@ -135,7 +136,7 @@ class Aiohttp:
         message, payload = messages[0]
         pairs: tuple[tuple[str, Any, Any], ...] = (
             ("method", message.method, ours.method),
-            ("target", message.path, ours.raw_path),
+            ("target", message.path, ours.target),
             ("headers", _lines(message.headers), _lines(ours.headers)),
             ("body", payload.read_nowait(-1) if ours.body else b"", ours.body),
             ("its end", payload.is_eof(), True),

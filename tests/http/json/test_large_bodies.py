@@ -42,7 +42,7 @@ from volstore.http.limits.capacity import Bodies
 from volstore.http.limits.scheduler import FairQueue, Scheduler
 from volstore.http.limits.table import LARGE_INPUT, SMALL_BODY
 from volstore.http.server.declaration import Write
-from volstore.http.wire.connection import Connection
+from volstore.http.wire.over_aiohttp import Connection
 
 
 def outcome(body: bytes, kind: Batch[Any]) -> object:

@@ -1,4 +1,4 @@
-"""Fails when an upgrade of aiohttp changes the private names that `connection.py` uses."""
+"""Fails when an upgrade of aiohttp changes the private names that `over_aiohttp.py` uses."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.process.agents import until
 from volstore.http.limits.capacity import Admission, Ticket
 from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.settings import HttpSettings
-from volstore.http.wire.connection import Connection
+from volstore.http.wire.over_aiohttp import Connection
 
 
 async def test_a_name_that_is_private_in_aiohttp_means_what_it_did() -> None:

@@ -43,7 +43,7 @@ def test_a_plain_request_is_read_whole() -> None:
     for body in (BODY, BODY + b" "):
         read = reader.read(request("PUT", "/v1/volume/csi/v%20?a=b#".rstrip("#"), body, b"X-Nomad-Token:  t \r\n"))
         assert read is not None
-        assert (read.method, read.raw_path, read.body) == ("PUT", "/v1/volume/csi/v%20?a=b", body)
+        assert (read.method, read.target, read.body) == ("PUT", "/v1/volume/csi/v%20?a=b", body)
         assert read.headers["x-nomad-token"] == "t"
         assert read.headers["content-length"] == str(len(body))
 

@@ -36,11 +36,10 @@ from volstore.http.json.reader import PIECE_BYTES, is_small_batch, read_batch
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.json.unknown import LENIENCE
 from volstore.http.limits.capacity import Admission, Bodies, Outgoing, Share, Ticket, client_of
-from volstore.http.limits.crowds import HEALTH, has_costly_head, waits_first
 from volstore.http.limits.rate import Rate
-from volstore.http.limits.table import LARGE_INPUT, LIGHT_BODY, LIGHT_QUERY
+from volstore.http.limits.table import HEALTH, LARGE_INPUT, LIGHT_BODY, LIGHT_QUERY
 from volstore.http.server.call import NO_ORIGIN, Call, Service
-from volstore.http.server.declaration import Read, Write, is_noted
+from volstore.http.server.declaration import Endpoint, Read, Write, is_noted
 from volstore.http.server.ignored import Ignored
 from volstore.http.server.openapi import document_route
 from volstore.http.server.pipeline import Pipeline
@@ -50,22 +49,10 @@ from volstore.http.server.router import Route, Router
 from volstore.http.server.settings import HttpSettings
 from volstore.http.watch.leaderless import watch_for_leader
 from volstore.http.wire.answers import Answer, answer_to, indent
-from volstore.http.wire.connection import Connection
-from volstore.http.wire.fast_path import PlainConnection, PlainConnections, PlainRequest
-from volstore.http.wire.incoming import (
-    Incoming,
-    check_head,
-    has_body,
-    idempotency_keys,
-    idempotency_of,
-    origin_of,
-    receive,
-    target_of,
-    too_large,
-    wants_absence,
-)
+from volstore.http.wire.fast_path import PlainConnection, PlainConnections
 from volstore.http.wire.listener import HttpListener, listen, room_for
-from volstore.http.wire.over_aiohttp import ConnectionLog, respond
+from volstore.http.wire.over_aiohttp import AiohttpRequest, Connection, ConnectionLog, respond
+from volstore.http.wire.request import Request, idempotency_keys, idempotency_of, origin_of, too_large, wants_absence
 
 _log = structlog.get_logger("volstore.http")
 
@@ -163,25 +150,24 @@ class HttpServer:
         self._waiters.most = self._settings.waiters_per_token if limited else 0
 
     async def _serve(self, request: BaseRequest) -> web.StreamResponse:
-        return await respond(request, await self.answer(request), self.outgoing)
+        return await respond(request, await self.answer(AiohttpRequest(request)), self.outgoing)
 
-    async def answer(self, request: Incoming) -> Answer:
+    async def answer(self, request: Request) -> Answer:
         """Answer any request. Internal errors are described only in the log."""
         started = time.perf_counter()
         given, origin = request.headers.get("X-Request-Id", ""), request.headers.get("Origin")
         shared = shared_with(origin, self._registry.cluster()) if origin else {}
         request_id = given if given and _SANE_REQUEST_ID.fullmatch(given) else f"{_RUN}-{next(_numbers)}"
-        path, _, raw_query = target_of(request).partition("?")
+        path, _, raw_query = request.target.partition("?")
         route: Route | None = None
         audited = NOT_AUDITED
         if self.audit is not None:
-            audited = AuditedRequest(self.audit, request_id, request.method, request.remote or "")
+            audited = AuditedRequest(self.audit, request_id, request.method, request.remote)
         failure = None
         try:
-            if self._settings.acl_enabled and has_costly_head(request, path) and self._scheduler.is_used_up():
-                await self._scheduler.work.wait(f"address {client_of(request.remote or '')}")
-            if not isinstance(request, PlainRequest):
-                check_head(request, self._settings)
+            if self._settings.acl_enabled and _has_costly_head(request, path) and self._scheduler.is_used_up():
+                await self._scheduler.work.wait(f"address {client_of(request.remote)}")
+            request.check_head(self._settings)
             access = self._registry.state.access if self._settings.acl_enabled else None
             if not shared and (access is None or not secret_of(request.headers) or path == BOOTSTRAP):
                 refuse_strangers(request.headers, self._settings.names, path, access)
@@ -191,7 +177,7 @@ class HttpServer:
             if error.status == 403 and route is not None:
                 error.text = text_of(error, route.endpoint(request.method), Parameters(raw_query))
             reply, failure = refusal(error), error
-            if "%0a" in target_of(request).lower():  # Some texts have lines, but a quoted target must not add any.
+            if "%0a" in request.target.lower():  # Some texts have lines, but a quoted target must not add any.
                 reply.text = reply.text.replace("\n", "\\n")
         except (asyncio.CancelledError, ConnectionError):
             audited.left()
@@ -245,7 +231,7 @@ class HttpServer:
 
     async def _reply(
         self,
-        request: Incoming,
+        request: Request,
         route: Route,
         ids: tuple[str, ...],
         path: str,
@@ -267,7 +253,7 @@ class HttpServer:
             )
         restricted = self._settings.acl_enabled
         secret = secret_of(request.headers) if restricted else ""
-        caller = HttpCaller(secret, request.remote or "", restricted=restricted, clock=self._registry.log_now)
+        caller = HttpCaller(secret, request.remote, restricted=restricted, clock=self._registry.log_now)
         if secret and endpoint.need is nothing and isinstance(endpoint, Write):
             caller.drop_if_unknown(self._registry.state)
         if caller.restricted and not path.startswith(HEALTH):
@@ -275,7 +261,7 @@ class HttpServer:
         audited.begins(endpoint.name, caller, ids, query, always=is_noted(endpoint, method))
         origin = origin_of(request, path, raw_query) if not isinstance(endpoint, (Read, Write)) else NO_ORIGIN
         limit = endpoint.body_limit(self._settings.max_body_bytes)
-        stray = not limit and has_body(request)
+        stray = not limit and request.has_body()
         if caller.restricted and (endpoint.body is not None or stray or not isinstance(endpoint, Read)):
             await self._pipeline.admit(endpoint, Call(self._service, query, ids, b"", origin, caller))
         share: Share | None = None
@@ -285,17 +271,17 @@ class HttpServer:
                 if stray:
                     share = self._bodies.share(caller.name(self._registry.state))
                     most = min(self._settings.max_body_bytes, PIECE_BYTES)
-                    unread = await receive(request, endpoint, most, self._settings.body_deadline, share)
+                    unread = await request.receive(endpoint, most, self._settings.body_deadline, share)
                     if len(unread) > LIGHT_BODY:
                         await self._scheduler.work.wait(caller.name(self._registry.state))
                     ignored.body(unread)
-            elif isinstance(request, PlainRequest) and len(request.body) <= LIGHT_BODY:
+            elif request.is_plain and len(request.body) <= LIGHT_BODY:
                 body = request.body  # It needs no share: the limits of connections bound these.
                 if len(body) > limit:
                     raise too_large(limit)
             else:
                 share = self._bodies.share(caller.name(self._registry.state))
-                body = await receive(request, endpoint, limit, self._settings.body_deadline, share)
+                body = await request.receive(endpoint, limit, self._settings.body_deadline, share)
             if body:
                 LENIENCE.set(ignored)  # Each request has its own task, and so its own context.
             batch = None
@@ -324,7 +310,7 @@ class HttpServer:
             if (
                 len(body) > LIGHT_BODY
                 or len(raw_query) > LIGHT_QUERY
-                or (restricted and waits_first(call, endpoint, path))
+                or (restricted and _waits_first(call, endpoint, path))
             ):
                 await call.turn()
             reply = await self._pipeline.run(endpoint, call)
@@ -337,3 +323,16 @@ class HttpServer:
             with call.in_slices() if isinstance(endpoint, Read) or method in ("GET", "HEAD") else nullcontext():
                 await indent(reply)
         return reply
+
+
+def _has_costly_head(request: Request, path: str) -> bool:
+    """Whether it may take long to find out who calls, and what for."""
+    return len(request.target) > LIGHT_QUERY or not (request.is_plain or path.startswith(HEALTH))
+
+
+def _waits_first(call: Call, endpoint: Endpoint, path: str) -> bool:
+    """Whether a light request waits for a turn before it begins. A cheap read does so after its barrier, and a write
+    has a lane of its own."""
+    if path.startswith(HEALTH) or (isinstance(endpoint, Read) and not endpoint.is_costly):
+        return False
+    return call.is_in_a_crowd(queues=not isinstance(endpoint, Write))

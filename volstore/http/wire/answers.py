@@ -17,6 +17,8 @@ from volstore.http.json.replies import JSON, TEXT, Json, Reply, Stream, indented
 from volstore.http.limits.scheduler import next_slice
 from volstore.http.limits.table import LARGE_ANSWER
 
+FAREWELL = 1.0
+"""Seconds for a refused client to read the reason."""
 _LONG_WORK = 64 * 1024
 """The size of an answer from which compressing takes more than a millisecond."""
 _JSON_HEADERS = {"Server": "volstore", "Content-Type": JSON, "Vary": "Accept-Encoding"}
@@ -134,3 +136,9 @@ def encode_head(answer: Answer) -> bytes:
     if head.count("\n") != len(lines) + 2:
         raise ValueError("a header of an answer has a line break in it")
     return head.encode()
+
+
+def last_words(status: int, phrase: str, text: str, more: str = "") -> bytes:
+    """A complete answer before the connection is closed. `more`: header lines, each with its line end."""
+    head = f"HTTP/1.1 {status} {phrase}\r\nServer: volstore\r\nContent-Type: text/plain; charset=utf-8\r\n{more}"
+    return f"{head}Content-Length: {len(text.encode())}\r\nConnection: close\r\n\r\n{text}".encode()

@@ -1,8 +1,8 @@
 """The fast path for HTTP connections: handles plain requests, and leaves all others to aiohttp.
 
 Parsing and answering a request with aiohttp costs as much as a register itself. Most requests are small and arrive at
-once; they don't need it. Nothing is refused here: aiohttp takes over the connection from the first unusual request
-on. Both paths share everything after the parsing (`HttpServer.answer`).
+once; they don't need it. A request is plain if HTTP parsers can't read it in different ways. Nothing is refused here:
+aiohttp takes over the connection from the first other request on. Both paths hand a `Request` to `HttpServer.answer`.
 """
 
 from __future__ import annotations
@@ -22,10 +22,7 @@ from volstore.http.limits.scheduler import FairQueue
 from volstore.http.limits.table import LARGE_ANSWER, LARGE_INPUT
 from volstore.http.server.settings import HttpSettings
 from volstore.http.wire.answers import Answer, encode_head
-from volstore.http.wire.connection import MOST_HEADERS
-
-# Parses plain requests: those that HTTP parsers can't read in different ways. `fast_path.py` answers them.
-
+from volstore.http.wire.request import MOST_HEADERS, Request
 
 _FIRST_LINE = re.compile(rb"(GET|PUT|POST|DELETE) (/[!\"$-~]*) HTTP/1\.1")
 """The request line of a plain request. Its target has no fragment."""
@@ -44,20 +41,20 @@ _UNUSUAL = (
 """Headers about the framing of the request or its connection: requests with these go to aiohttp."""
 _LONGEST_FOLLOWING = 8 * 1024
 """Bytes of the largest body that may come after its head."""
+_LONGEST_HEAD = 4096
+_MOST_HELD = 64 * 1024
+"""Bytes (and one read more) accepted after a request while it is being answered: a hang-up is only noticed while
+reading."""
+_BODY_FOLLOWS = 0.05
+"""Seconds for a small body to follow its head, in one piece: Python's clients send them apart."""
+_LOOK = 1.0
+"""Seconds between two checks for a hang-up while reading is paused."""
 
 
-class PlainRequest:
-    """A complete request, with the attributes of aiohttp's. Each header is there once; `raw_path` includes the
-    query."""
-
-    __slots__ = ("body", "headers", "method", "raw_path", "remote")
-
-    def __init__(self, method: str, raw_path: str, headers: CIMultiDictProxy[str], body: bytes) -> None:
-        self.method = method
-        self.raw_path = raw_path
-        self.headers = headers
-        self.body = body
-        self.remote: str | None = None
+Serve = Callable[[Request], Awaitable[Answer]]
+"""Answers a request. Raises only CancelledError."""
+Other = Callable[[Ticket], asyncio.Protocol]
+"""Makes aiohttp's protocol, which takes over a connection."""
 
 
 class _Head(NamedTuple):
@@ -79,7 +76,7 @@ class PlainReader:
         self.body_follows = False
         """Whether the last `read` found a plain request that lacks only its small body, or the end of it."""
 
-    def read(self, data: bytes) -> PlainRequest | None:
+    def read(self, data: bytes) -> Request | None:
         """The request if `data` is exactly one plain request; otherwise None."""
         self.body_follows = False
         end = data.find(b"\r\n\r\n", 0, self._longest_head)
@@ -96,7 +93,7 @@ class PlainReader:
             self.body_follows = len(data) - start < head.length <= _LONGEST_FOLLOWING
             return None
         method, target = found.groups()
-        return PlainRequest(method.decode(), target.decode(), head.headers, data[start:])
+        return Request(method.decode(), target.decode(), head.headers, data[start:])
 
 
 def _head(lines: bytes) -> _Head | None:
@@ -118,34 +115,15 @@ def _head(lines: bytes) -> _Head | None:
     return _Head(lines, CIMultiDictProxy(headers), int(length))
 
 
-# The fast path for HTTP connections: handles plain requests, and leaves all others to aiohttp.
-
-
-_LONGEST_HEAD = 4096
-_MOST_HELD = 64 * 1024
-"""Bytes (and one read more) accepted after a request while it is being answered: a hang-up is only noticed while
-reading."""
-_BODY_FOLLOWS = 0.05
-"""Seconds for a small body to follow its head, in one piece: Python's clients send them apart."""
-_LOOK = 1.0
-"""Seconds between two checks for a hang-up while reading is paused."""
-
-
-Serve = Callable[[PlainRequest], Awaitable[Answer]]
-"""Answers a request. Raises only CancelledError."""
-Other = Callable[[Ticket], asyncio.Protocol]
-"""Makes aiohttp's protocol, which takes over a connection."""
-
-
 class PlainConnections:
     """The connections on the fast path. All methods belong to one event loop."""
 
-    def __init__(self, serve: Serve, other: Other, outgoing: Outgoing, turns: FairQueue) -> None:
+    def __init__(self, serve: Serve, other: Other, outgoing: Outgoing, queue: FairQueue) -> None:
         self.serve = serve
         self.outgoing = outgoing
         self.open: set[PlainConnection] = set()
         self._other = other
-        self._turns = turns
+        self._queue = queue
         self._handed: dict[asyncio.Task[None], asyncio.Transport] = {}
 
     def hand_over(self, transport: asyncio.Transport, data: bytes, ticket: Ticket) -> None:
@@ -158,7 +136,7 @@ class PlainConnections:
         transport.pause_reading()  # aiohttp's protocol resumes it when it has handled so much data.
 
         async def in_turn() -> None:
-            await self._turns.wait(ticket.client)
+            await self._queue.wait(ticket.client)
             if not transport.is_closing():
                 self._hand_over(transport, data, ticket)
 
@@ -189,7 +167,7 @@ class PlainConnections:
 
 class PlainConnection(asyncio.Protocol):
     """Answers one request at a time. Further ones wait in a buffer of `_MOST_HELD` bytes; then reading pauses. It has
-    the limits of `connection.Connection`: the first request must come within `head_deadline`, the next ones within
+    the limits of `over_aiohttp.Connection`: the first request must come within `head_deadline`, the next ones within
     `idle_timeout`, and an answer must make progress within `send_deadline`.
     """
 
@@ -268,7 +246,7 @@ class PlainConnection(asyncio.Protocol):
 
     # Requests.
 
-    async def _answer(self, request: PlainRequest) -> None:
+    async def _answer(self, request: Request) -> None:
         try:
             answer = await self._connections.serve(request)
             head = encode_head(answer)
@@ -279,7 +257,7 @@ class PlainConnection(asyncio.Protocol):
                 await self._write(head + answer.body)
             else:
                 await self._write(head)
-                await self._connections.outgoing.send(answer.body, self._write, self.abort, request.remote or "")
+                await self._connections.outgoing.send(answer.body, self._write, self.abort, request.remote)
         except Exception as fault:
             # A part of the answer may be sent already, so only log the error.
             self._loop.call_exception_handler({"message": "answering a request failed", "exception": fault})

@@ -18,14 +18,14 @@ from volstore.http.limits.capacity import Admission, Ticket, TurnedAway
 from volstore.http.limits.handshakes import bounded
 from volstore.http.limits.scheduler import Scheduler
 from volstore.http.watch.waiters import wake
-from volstore.http.wire.connection import FAREWELL, last_words
+from volstore.http.wire.answers import FAREWELL, last_words
 
 _ACCEPT_PAUSE = 1.0
 """Seconds to wait after `accept` failed for lack of descriptors or memory."""
 _MOST_FAREWELLS = 64
 """The most refused connections that stay open at a time, until their clients have read the reason."""
 _OTHER_DESCRIPTORS = 256
-"""Descriptors that a node needs besides its HTTP connections: members, journal, snapshots, logs."""
+"""Descriptors that a server needs besides its HTTP connections: members, journal, snapshots, logs."""
 # With keep-alives the kernel notices within about a minute that a client's machine is gone.
 _DEAD_AFTER = (("TCP_KEEPIDLE", 30), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 3), ("TCP_USER_TIMEOUT", 60_000))
 
