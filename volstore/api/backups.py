@@ -7,7 +7,9 @@ import os
 import re
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from hashlib import sha256
 
 import structlog
@@ -29,11 +31,9 @@ from volstore.core.commands import (
     RESTORE_PIECE_BYTES,
     AbandonRestore,
     BeginRestore,
-    Command,
     RestorePiece,
     RestoreState,
 )
-from volstore.core.log_format import Outcome
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.authorize import authorize
@@ -41,6 +41,11 @@ from volstore.http.auth.rights import management
 from volstore.http.json.parameters import BOOLEAN, STALE, Parameter
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    Refused,
+    commit,
+    further,
+)
 from volstore.http.server.declaration import Admin
 from volstore.http.server.registry import Registry
 
@@ -288,7 +293,7 @@ async def _admitted(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[
             "(--replace-tokens) to have the backup's all the same",
         )
     registry = call.service.registry
-    await registry.barrier(stale=False, deadline=asyncio.get_running_loop().time() + call.service.settings.deadline)
+    await call.barrier()
     own = meta.cluster_id == admin.node().cluster_id and meta.index <= registry.state.index
     own, checked = own and is_own(registry.state, lineage), call.query.flag("hosts_checked")
     if not own and (why := unknown_hosts(registry.state, lineage, checked=checked)):
@@ -318,19 +323,21 @@ async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
     id = command.id
     _log.info("restore_begins", restore=id, backup=meta.id, index=meta.index, bytes=len(data))
     digest = await asyncio.to_thread(lambda: sha256(data).digest())
+    step = partial(commit, further(call), seconds=STEP_DEADLINE)
     try:
-        await _done(call, BeginRestore(id, len(data), digest))
+        await step(BeginRestore(id, len(data), digest))
         for number, start in enumerate(range(0, len(data), RESTORE_PIECE_BYTES), 1):
-            await _done(call, RestorePiece(id, number, data[start : start + RESTORE_PIECE_BYTES]))
-        outcome = await _done(call, command)
+            await step(RestorePiece(id, number, data[start : start + RESTORE_PIECE_BYTES]))
+        done = await step(command)
     except ApiError as error:
         # If the pieces can't be dropped now, the next restore drops them, or they expire after an hour.
         _log.warning("restore_failed", restore=id, reason=error.text)
         if error.status != 503:
-            await _submit(call, AbandonRestore(id))
+            with suppress(Refused):
+                await step(AbandonRestore(id))
         raise
-    _log.info("restored", restore=id, backup=meta.id, index=outcome.index)
-    return Reply(headers={"X-Nomad-Index": str(outcome.index)})
+    _log.info("restored", restore=id, backup=meta.id, index=done.index)
+    return done.reply(index_only=True)
 
 
 def _checked(packed: bytes, keys: BackupKeys) -> tuple[BackupMeta, bytes, bool, Lineage]:
@@ -345,16 +352,3 @@ def _checked(packed: bytes, keys: BackupKeys) -> tuple[BackupMeta, bytes, bool, 
         raise BadBackup(str(error)) from None
     managed = any(one.type == MANAGEMENT_TYPE and not one.expiration_time for one in restored.access.tokens)
     return meta, data, managed, lineage_of(restored)
-
-
-async def _done(call: Call, command: Command) -> Outcome:
-    outcome = await _submit(call, command)
-    if outcome.status != 200:
-        raise ApiError(outcome.status, outcome.text)
-    return outcome
-
-
-async def _submit(call: Call, command: Command) -> Outcome:
-    registry = call.service.registry
-    deadline = asyncio.get_running_loop().time() + STEP_DEADLINE
-    return await registry.submit(command, deadline, caller=call.caller.identity(registry.state))

@@ -23,6 +23,8 @@ from volstore.http.server.router import Route, routes_of
 
 DOCUMENT = "/v1/openapi.json"
 PATHS = [*(route.path.replace("{id}", "v") for route in API), DOCUMENT]
+INDEX_ONLY = ("/v1/acl/", "/v1/namespace", "/v1/node/pool", "/v1/operator/history")
+"""Writes at these paths answer with the index alone, as in Nomad."""
 FRESHNESS = ("X-Nomad-Index", "X-Nomad-KnownLeader", "X-Nomad-LastContact")
 
 ALL_OPERATIONS = [(route, method, endpoint) for route in API for method, endpoint in route.endpoints.items()]
@@ -101,7 +103,7 @@ async def test_every_operation_answers_as_documented(api: Api, route: Route, met
             return
         assert response.status == (501 if 501 in statuses(endpoint) else 200), text
         fresh = [name in response.headers for name in FRESHNESS]
-        if isinstance(endpoint, Write) and endpoint.index_only:
+        if isinstance(endpoint, Write) and route.path.startswith(INDEX_ONLY):
             assert fresh == [True, False, False]
         else:
             assert all(fresh) if isinstance(endpoint, Read | Write) else not any(fresh)
@@ -118,7 +120,7 @@ async def test_every_operation_answers_as_documented(api: Api, route: Route, met
         assert response.headers["X-Nomad-KnownLeader"] == "true"
         assert response.headers["X-Nomad-LastContact"] == "0"
     if any(fresh):
-        after = 1 if isinstance(endpoint, Write) and endpoint.then is not None else 0  # a second command of its own
+        after = 1 if endpoint.name == "drainNode" else 0  # a second command of its own
         assert response.headers["X-Nomad-Index"] == str(api.registry.state.index - after)
 
 

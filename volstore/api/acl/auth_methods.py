@@ -18,21 +18,21 @@ from volstore.api.common.paging import Order, wanted
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import DEFAULT_NAME, check_template
 from volstore.api.login.provider import ProviderError, check_url
-from volstore.api.volumes.endpoints import no_body
 from volstore.core.acl.commands import DeleteAuthMethod, PutAuthMethod
 from volstore.core.acl.methods import METHOD_NOT_FOUND, OIDC, REDACTED, method_refusal, with_kept_secret
 from volstore.core.acl.rows import AuthMethod, MethodConfig
 from volstore.core.acl.tables import METHOD
-from volstore.core.commands import Command
-from volstore.core.log_format import Outcome
 from volstore.core.rules import Refusal
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.rights import management, must_be_on, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.reader import InvalidBody, read_json
-from volstore.http.json.replies import Json
+from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, ListOf, MapOf, Object, Schema, Text
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    commit,
+)
 from volstore.http.server.declaration import Query, Read, Write
 
 _ORDER = Order(attrgetter("name"))
@@ -177,20 +177,20 @@ def _read(call: Call) -> Query:
     return ReadRow(_METHODS, call.path_id(_MISSING), method_view)
 
 
-def _put(call: Call) -> Command:
+async def _put(call: Call) -> Reply:
     must_be_on(call)
-    return _checked(read_json(call.body, BODY))
+    return await _store(call, read_json(call.body, BODY))
 
 
-def _change(call: Call) -> Command:
+async def _change(call: Call) -> Reply:
     must_be_on(call)
     name, body = call.path_id(_MISSING), read_json(call.body, BODY)
     if body.name != name:
         raise ApiError(400, "ACL auth method name does not match request path")
-    return _checked(body)
+    return await _store(call, body)
 
 
-def _checked(body: MethodBody) -> Command:
+async def _store(call: Call, body: MethodBody) -> Reply:
     command = PutAuthMethod(
         name=body.name,
         kind=body.type,
@@ -210,7 +210,11 @@ def _checked(body: MethodBody) -> Command:
         _check_config(body.type, body.config)
     except (ValueError, ProviderError) as error:
         raise InvalidBody(f"Config: {error}") from None
-    return command
+    done = await commit(call, command, _with_secret)
+    return done.reply(
+        Json(encode(method_view(made(_METHODS, call.service.registry.state, command.name, done.index)))),
+        index_only=True,
+    )
 
 
 def _check_config(kind: str, config: MethodConfig) -> None:
@@ -242,22 +246,18 @@ def _check_config(kind: str, config: MethodConfig) -> None:
             raise ValueError(f"SigningAlgs: {algorithm!r} is none of {', '.join(ALGORITHMS)}")
 
 
-async def _complete(call: Call, command: Command) -> Command:
-    assert isinstance(command, PutAuthMethod)
+async def _with_secret(call: Call, command: PutAuthMethod) -> PutAuthMethod:
+    await call.barrier()
     completed = with_kept_secret(call.service.registry.state, command)
     if isinstance(completed, Refusal):
         raise ApiError(*completed)
     return completed
 
 
-def _made(call: Call, command: Command, outcome: Outcome) -> Json:
-    assert isinstance(command, PutAuthMethod)
-    return Json(encode(method_view(made(_METHODS, call.service.registry.state, command.name, outcome))))
-
-
-def _delete(call: Call) -> Command:
+async def _delete(call: Call) -> Reply:
     must_be_on(call)
-    return DeleteAuthMethod(call.path_id(_MISSING))
+    done = await commit(call, DeleteAuthMethod(call.path_id(_MISSING)))
+    return done.reply(index_only=True)
 
 
 LIST = Read(
@@ -286,10 +286,7 @@ MAKE = Write(
     answer=MethodView,
     statuses=(404,),
     body=BODY,
-    command=_put,
-    complete=_complete,
-    render=_made,
-    index_only=True,
+    reply=_put,
 )
 CHANGE = Write(
     route="PUT /v1/acl/auth-method/{id}",
@@ -298,17 +295,12 @@ CHANGE = Write(
     answer=MethodView,
     statuses=(404,),
     body=BODY,
-    command=_change,
-    complete=_complete,
-    render=_made,
-    index_only=True,
+    reply=_change,
 )
 DELETE = Write(
     route="DELETE /v1/acl/auth-method/{id}",
     name="deleteAuthMethod",
     summary="Remove an auth method, and its binding rules",
     statuses=(404,),
-    command=_delete,
-    render=no_body,
-    index_only=True,
+    reply=_delete,
 )

@@ -14,20 +14,20 @@ from volstore.api.common.filters import shape_of
 from volstore.api.common.paging import Order, wanted
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import check_selector, check_template
-from volstore.api.volumes.endpoints import no_body
 from volstore.core.acl.commands import DeleteBindingRule, PutBindingRule
 from volstore.core.acl.methods import RULE_NOT_FOUND, rule_refusal
 from volstore.core.acl.rows import BindingRule
 from volstore.core.acl.tables import RULE
-from volstore.core.commands import Command
-from volstore.core.log_format import Outcome
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.rights import management, must_be_on
 from volstore.http.json.parameters import BLOCKING, LISTING
 from volstore.http.json.reader import InvalidBody, read_json
-from volstore.http.json.replies import Json
+from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Object, Text
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    commit,
+)
 from volstore.http.server.declaration import Query, Read, Write
 
 _ORDER = Order(attrgetter("id"))
@@ -108,20 +108,20 @@ def _read(call: Call) -> Query:
     return ReadRow(_RULES, call.path_id(_MISSING), rule_view)
 
 
-def _put(call: Call) -> Command:
+async def _put(call: Call) -> Reply:
     must_be_on(call)
-    return _checked(read_json(call.body, BODY))
+    return await _store(call, read_json(call.body, BODY))
 
 
-def _change(call: Call) -> Command:
+async def _change(call: Call) -> Reply:
     must_be_on(call)
     id, body = call.path_id(_MISSING), read_json(call.body, BODY)
     if body.id != id:
         raise ApiError(400, "ACL binding rule ID does not match request path")
-    return _checked(body)
+    return await _store(call, body)
 
 
-def _checked(body: RuleBody) -> Command:
+async def _store(call: Call, body: RuleBody) -> Reply:
     command = PutBindingRule(
         id=body.id or str(uuid.uuid4()),
         description=body.description,
@@ -139,17 +139,16 @@ def _checked(body: RuleBody) -> Command:
         check_template(body.bind_name)
     except ValueError as error:
         raise InvalidBody(str(error)) from None
-    return command
+    done = await commit(call, command)
+    return done.reply(
+        Json(encode(rule_view(made(_RULES, call.service.registry.state, command.id, done.index)))), index_only=True
+    )
 
 
-def _made(call: Call, command: Command, outcome: Outcome) -> Json:
-    assert isinstance(command, PutBindingRule)
-    return Json(encode(rule_view(made(_RULES, call.service.registry.state, command.id, outcome))))
-
-
-def _delete(call: Call) -> Command:
+async def _delete(call: Call) -> Reply:
     must_be_on(call)
-    return DeleteBindingRule(call.path_id(_MISSING))
+    done = await commit(call, DeleteBindingRule(call.path_id(_MISSING)))
+    return done.reply(index_only=True)
 
 
 LIST = Read(
@@ -178,9 +177,7 @@ MAKE = Write(
     answer=RuleView,
     statuses=(404,),
     body=BODY,
-    command=_put,
-    render=_made,
-    index_only=True,
+    reply=_put,
 )
 CHANGE = Write(
     route="PUT /v1/acl/binding-rule/{id}",
@@ -189,16 +186,12 @@ CHANGE = Write(
     answer=RuleView,
     statuses=(404,),
     body=BODY,
-    command=_change,
-    render=_made,
-    index_only=True,
+    reply=_change,
 )
 DELETE = Write(
     route="DELETE /v1/acl/binding-rule/{id}",
     name="deleteBindingRule",
     summary="Remove a binding rule",
     statuses=(404,),
-    command=_delete,
-    render=no_body,
-    index_only=True,
+    reply=_delete,
 )

@@ -13,11 +13,9 @@ from volstore.api.acl.views import NamespaceView, namespace_view
 from volstore.api.common.filter_schemas import NAMESPACE
 from volstore.api.common.paging import Asked, Order, answer, wanted
 from volstore.api.common.views import encode
-from volstore.api.volumes.endpoints import no_body
 from volstore.core.acl.apply import namespace_refusal
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import DeleteNamespace, StoreNamespace
-from volstore.core.commands import Command
 from volstore.core.model import DEFAULT_NAMESPACE, Choice, TaskRules
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
@@ -31,6 +29,10 @@ from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import ListOf, MapOf, Nullable, Object, Schema, SchemaError, Text
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    commit,
+    unless,
+)
 from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import NamespacesTopic, Topic
@@ -144,32 +146,34 @@ def _read(call: Call) -> Query:
     return ReadNamespace(call.path_id(_MISSING))
 
 
-def _put(call: Call) -> Command:
+async def _put(call: Call) -> Reply:
     name, body = call.path_id(_MISSING), read_json(call.body, BODY)
     if body.name not in ("", name):
         raise ApiError(400, "Namespace name does not match request path")
-    return _checked(replace(body, name=name))
+    done = await commit(call, _checked(replace(body, name=name)))
+    return done.reply(index_only=True)
 
 
-def _put_unnamed(call: Call) -> Command:
+async def _put_unnamed(call: Call) -> Reply:
     """The name is in the body, as Nomad's clients send it."""
-    return _checked(read_json(call.body, BODY))
+    done = await commit(call, _checked(read_json(call.body, BODY)))
+    return done.reply(index_only=True)
 
 
-def _checked(command: StoreNamespace) -> Command:
+def _checked(command: StoreNamespace) -> StoreNamespace:
     refusal = namespace_refusal(command.name, command.description)
     if refusal is not None:
         raise ApiError(refusal.status, f"Invalid namespace {quoted(command.name)}: {refusal.text}")
     return command
 
 
-def _delete(call: Call) -> Command:
-    return DeleteNamespace(call.path_id(_MISSING))
+async def _delete(call: Call) -> Reply:
+    done = await commit(call, DeleteNamespace(call.path_id(_MISSING)), unless(_stays))
+    return done.reply(index_only=True)
 
 
-def _stays(state: State, command: Command) -> Refusal | None:
+def _stays(state: State, command: DeleteNamespace) -> Refusal | None:
     """The refusals of a delete that Nomad's clients know by their words."""
-    assert isinstance(command, DeleteNamespace)
     if command.name == DEFAULT_NAMESPACE:
         return Refusal(400, "validation: can not delete default namespace")
     volume = next(state.volumes(VolumeQuery(namespace=command.name)), None)
@@ -208,26 +212,19 @@ PUT = Write(
     name="putNamespace",
     summary="Make or change a namespace",
     body=BODY,
-    command=_put,
-    render=no_body,
-    index_only=True,
+    reply=_put,
 )
 PUT_UNNAMED = Write(
     route="PUT /v1/namespace",
     name="putNamedNamespace",
     summary="Make or change the namespace that the body names",
     body=BODY,
-    command=_put_unnamed,
-    render=no_body,
-    index_only=True,
+    reply=_put_unnamed,
 )
 DELETE = Write(
     route="DELETE /v1/namespace/{id}",
     name="deleteNamespace",
     summary="Remove a namespace that holds nothing",
     statuses=(404,),
-    command=_delete,
-    foresee=_stays,
-    render=no_body,
-    index_only=True,
+    reply=_delete,
 )

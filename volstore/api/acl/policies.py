@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from operator import attrgetter
 
 from volstore.api.acl import bodies
@@ -10,13 +11,11 @@ from volstore.api.acl.rows import ReadRow, Rows
 from volstore.api.acl.views import AclPolicyItem, AclPolicyView, policy_item, policy_view
 from volstore.api.common.filter_schemas import ACL_POLICY
 from volstore.api.common.paging import Asked, Order, answer, wanted
-from volstore.api.volumes.endpoints import no_body
 from volstore.core.acl.apply import job_refusal, policy_refusal
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import DeleteAclPolicy, PutAclPolicy, PutJobPolicy
 from volstore.core.acl.policy import PolicyError, parse_policy
 from volstore.core.acl.tables import POLICY
-from volstore.core.commands import Command
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import HttpCaller
@@ -24,7 +23,11 @@ from volstore.http.auth.rights import must_be_on, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Reply
+from volstore.http.limits.bodies import QUICK, apart
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    commit,
+)
 from volstore.http.server.declaration import Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AccessTopic, Topic
@@ -90,7 +93,17 @@ def _read_policy(call: Call) -> Query:
     return ReadRow(_POLICIES, call.path_id(_MISSING), policy_view)
 
 
-def _put_policy(call: Call) -> Command:
+async def _put_policy(call: Call) -> Reply:
+    if len(call.body) > QUICK:  # Long rules are parsed in a thread.
+        with call.in_slices():
+            command = await apart(partial(_policy_command, call))
+    else:
+        command = _policy_command(call)
+    done = await commit(call, command)
+    return done.reply(index_only=True)
+
+
+def _policy_command(call: Call) -> PutAclPolicy | PutJobPolicy:
     must_be_on(call)
     name, body = call.path_id(_MISSING), read_json(call.body, bodies.POLICY)
     if body.name != name:
@@ -111,9 +124,10 @@ def _put_policy(call: Call) -> Command:
     return PutJobPolicy(name, body.description, body.text, rules, body.job_acl)
 
 
-def _delete_policy(call: Call) -> Command:
+async def _delete_policy(call: Call) -> Reply:
     must_be_on(call)
-    return DeleteAclPolicy(call.path_id(_MISSING))
+    done = await commit(call, DeleteAclPolicy(call.path_id(_MISSING)))
+    return done.reply(index_only=True)
 
 
 def _own(call: Call, state: State, rights: Rights) -> bool:
@@ -155,16 +169,11 @@ PUT = Write(
     name="putAclPolicy",
     summary="Make or replace a policy",
     body=bodies.POLICY,
-    command=_put_policy,
-    apart=True,
-    render=no_body,
-    index_only=True,
+    reply=_put_policy,
 )
 DELETE = Write(
     route="DELETE /v1/acl/policy/{id}",
     name="deleteAclPolicy",
     summary="Remove a policy",
-    command=_delete_policy,
-    render=no_body,
-    index_only=True,
+    reply=_delete_policy,
 )

@@ -14,14 +14,11 @@ from volstore.api.acl.views import AclRoleView, role_view
 from volstore.api.common.filter_schemas import ACL_ROLE
 from volstore.api.common.paging import Asked, Order, answer, wanted
 from volstore.api.common.views import encode
-from volstore.api.volumes.endpoints import no_body
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import DeleteAclRole, PutAclRole
 from volstore.core.acl.grants import ROLE_NOT_FOUND, role_refusal
 from volstore.core.acl.rows import AclRole
 from volstore.core.acl.tables import ROLE
-from volstore.core.commands import Command
-from volstore.core.log_format import Outcome
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import HttpCaller
@@ -30,6 +27,9 @@ from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    commit,
+)
 from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AccessTopic, Topic
@@ -111,37 +111,36 @@ def _read_named(call: Call) -> Query:
     return ReadRole(name=call.path_id("Missing Role Name"))
 
 
-def _put(call: Call) -> Command:
+async def _put(call: Call) -> Reply:
     """Make a role, or change the one that the body names."""
     must_be_on(call)
-    return _checked(read_json(call.body, bodies.ROLE))
+    return await _store(call, read_json(call.body, bodies.ROLE))
 
 
-def _change(call: Call) -> Command:
+async def _change(call: Call) -> Reply:
     must_be_on(call)
     id, body = call.path_id(_MISSING), read_json(call.body, bodies.ROLE)
     if body.id != id:
         raise ApiError(400, "ACL role ID does not match request path")
-    return _checked(body)
+    return await _store(call, body)
 
 
-def _checked(body: RoleBody) -> Command:
+async def _store(call: Call, body: RoleBody) -> Reply:
     new = not body.id
     command = PutAclRole(body.id or str(uuid.uuid4()), body.name, body.description, body.policies, new)
     refusal = role_refusal(command)
     if refusal is not None:
         raise ApiError(*refusal)
-    return command
+    done = await commit(call, command)
+    return done.reply(
+        Json(encode(role_view(made(_ROLES, call.service.registry.state, command.id, done.index)))), index_only=True
+    )
 
 
-def _made(call: Call, command: Command, outcome: Outcome) -> Json:
-    assert isinstance(command, PutAclRole)
-    return Json(encode(role_view(made(_ROLES, call.service.registry.state, command.id, outcome))))
-
-
-def _delete(call: Call) -> Command:
+async def _delete(call: Call) -> Reply:
     must_be_on(call)
-    return DeleteAclRole(call.path_id(_MISSING))
+    done = await commit(call, DeleteAclRole(call.path_id(_MISSING)))
+    return done.reply(index_only=True)
 
 
 def _own(call: Call, state: State, rights: Rights) -> bool:
@@ -192,9 +191,7 @@ MAKE = Write(
     answer=AclRoleView,
     statuses=(404,),
     body=bodies.ROLE,
-    command=_put,
-    render=_made,
-    index_only=True,
+    reply=_put,
 )
 CHANGE = Write(
     route="PUT /v1/acl/role/{id}",
@@ -203,16 +200,12 @@ CHANGE = Write(
     answer=AclRoleView,
     statuses=(404,),
     body=bodies.ROLE,
-    command=_change,
-    render=_made,
-    index_only=True,
+    reply=_change,
 )
 DELETE = Write(
     route="DELETE /v1/acl/role/{id}",
     name="deleteAclRole",
     summary="Remove a role; its tokens lose the role's policies",
     statuses=(404,),
-    command=_delete,
-    render=no_body,
-    index_only=True,
+    reply=_delete,
 )

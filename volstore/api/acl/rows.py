@@ -9,7 +9,6 @@ from msgspec import Struct
 
 from volstore.api.common.paging import Asked, Order, answer
 from volstore.api.common.views import encode
-from volstore.core.log_format import Outcome
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.formats.filter.schema import Record
@@ -77,11 +76,11 @@ class ReadRow(Struct, Generic[T], frozen=True):
         return Reply(json=Json(encode(self.view(row))))
 
 
-def made(rows: Rows[M], state: State, id: str, outcome: Outcome) -> M:
+def made(rows: Rows[M], state: State, id: str, index: int) -> M:
     """The present row that a command made. A repeated request with an Idempotency-Key has drawn another ID: it gets the
     row of the first request. Raises ApiError 404.
     """
-    row = rows.get(state, id) or next((row for row in rows.all(state) if row.create_index == outcome.index), None)
+    row = rows.get(state, id) or next((row for row in rows.all(state) if row.create_index == index), None)
     if row is None:
         raise ApiError(404, f"{rows.missing}: somebody else has removed it meanwhile")
     return row

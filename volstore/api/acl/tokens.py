@@ -18,7 +18,6 @@ from volstore.api.acl.views import AclTokenView, go_time, token_view
 from volstore.api.common.filter_schemas import ACL_TOKEN
 from volstore.api.common.paging import Asked, Order, answer, by_index_and, wanted
 from volstore.api.common.views import View, encode
-from volstore.api.volumes.endpoints import no_body
 from volstore.backup.token_secrets import SecretUnreadable, TokenSecrets
 from volstore.core.acl.apply import bootstrap_refusal
 from volstore.core.acl.callers import Rights
@@ -27,8 +26,6 @@ from volstore.core.acl.commands import BootstrapAcl, DeleteAclToken, GrantAclTok
 from volstore.core.acl.grants import SECRET_IN_USE, grant_refusal, session_refusal
 from volstore.core.acl.rows import AclToken, GrantedToken
 from volstore.core.acl.tables import TOKEN
-from volstore.core.commands import Command
-from volstore.core.log_format import Outcome
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -39,6 +36,10 @@ from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import SchemaError
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    commit,
+    unless,
+)
 from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AccessTopic, Topic
@@ -151,22 +152,24 @@ _OFF = AclTokenView(
 )
 
 
-def _make_token(call: Call) -> Command:
+async def _make_token(call: Call) -> Reply:
     """Make a token, or (as Nomad does) change the one that the body names."""
     must_be_on(call)
     body = read_json(call.body, bodies.TOKEN)
-    return _token_command(call, body)
+    done = await commit(call, _token_command(call, body))
+    return done.reply(_made(call, done.command.accessor_id, done.index), index_only=True)
 
 
-def _change_token(call: Call) -> Command:
+async def _change_token(call: Call) -> Reply:
     must_be_on(call)
     accessor_id, body = call.path_id(_MISSING), read_json(call.body, bodies.TOKEN)
     if body.accessor_id != accessor_id:
         raise ApiError(400, "Token accessor does not match request path")
-    return _token_command(call, body)
+    done = await commit(call, _token_command(call, body))
+    return done.reply(_made(call, done.command.accessor_id, done.index), index_only=True)
 
 
-def _token_command(call: Call, body: TokenBody) -> Command:
+def _token_command(call: Call, body: TokenBody) -> GrantAclToken:
     if body.ttl > LONGEST_TTL:
         raise InvalidBody("ExpirationTTL: at most 100 years")
     new = not body.accessor_id
@@ -223,15 +226,14 @@ def draw(call: Call) -> bytes:
     return hash_secret(secret)
 
 
-def made(call: Call, command: Command, outcome: Outcome) -> Json:
+def _made(call: Call, accessor_id: str, index: int) -> Json:
     """The new or changed token. Its secret is included if this request made it or if a copy is stored. Otherwise it is
     empty but present, as Ansible's module requires the field.
 
     A repeated request with an Idempotency-Key gets the token of the first one, without its secret.
     """
     access = call.service.registry.state.access
-    assert isinstance(command, BootstrapAcl | GrantAclToken)
-    token = access.token(command.accessor_id)
+    token = access.token(accessor_id)
     if token is not None:
         secrets = call.service.settings.token_secrets
         if call.drawn:
@@ -242,15 +244,16 @@ def made(call: Call, command: Command, outcome: Outcome) -> Json:
         with contextlib.suppress(SecretUnreadable):  # the change is done, even if its secret can't be shown
             return Json(encode(token_view(access, token, _kept(secrets, token) or "")))
         return Json(encode(token_view(access, token, "")))
-    first = next((row for row in access.tokens if row.create_index == outcome.index), None)
+    first = next((row for row in access.tokens if row.create_index == index), None)
     if first is None:
         raise ApiError(404, "ACL token not found: somebody else has removed it meanwhile")
     return Json(encode(token_view(access, first, "")))
 
 
-def _delete_token(call: Call) -> Command:
+async def _delete_token(call: Call) -> Reply:
     must_be_on(call)
-    return DeleteAclToken(call.path_id(_MISSING))
+    done = await commit(call, DeleteAclToken(call.path_id(_MISSING)))
+    return done.reply(index_only=True)
 
 
 def _own(call: Call, state: State, rights: Rights) -> bool:
@@ -294,9 +297,7 @@ MAKE = Write(
     answer=AclTokenView,
     statuses=(404,),
     body=bodies.TOKEN,
-    command=_make_token,
-    render=made,
-    index_only=True,
+    reply=_make_token,
 )
 CHANGE = Write(
     route="PUT /v1/acl/token/{id}",
@@ -305,17 +306,13 @@ CHANGE = Write(
     answer=AclTokenView,
     statuses=(404,),
     body=bodies.TOKEN,
-    command=_change_token,
-    render=made,
-    index_only=True,
+    reply=_change_token,
 )
 DELETE = Write(
     route="DELETE /v1/acl/token/{id}",
     name="deleteAclToken",
     summary="Remove a token",
-    command=_delete_token,
-    render=no_body,
-    index_only=True,
+    reply=_delete_token,
 )
 
 
@@ -325,7 +322,7 @@ DELETE = Write(
 _BOOTSTRAP = secret_as("BootstrapSecret")
 
 
-def _bootstrap(call: Call) -> Command:
+async def _bootstrap(call: Call) -> Reply:
     """Make the token, with the operator's secret or a new one."""
     must_be_on(call)
     secret = read_json(call.body or b"{}", _BOOTSTRAP).secret
@@ -336,11 +333,12 @@ def _bootstrap(call: Call) -> Command:
             raise ApiError(400, "invalid acl token: BootstrapSecret must be a UUID") from None
         call.drawn.append(secret)
     secret_hash = hash_secret(secret) if secret else draw(call)
-    return BootstrapAcl(str(uuid.uuid4()), secret_hash, _reset_index(call))
+    command = BootstrapAcl(str(uuid.uuid4()), secret_hash, _reset_index(call))
+    done = await commit(call, command, unless(_foreseen))
+    return done.reply(_made(call, command.accessor_id, done.index), index_only=True)
 
 
-def _foreseen(state: State, command: Command) -> Refusal | None:
-    assert isinstance(command, BootstrapAcl)
+def _foreseen(state: State, command: BootstrapAcl) -> Refusal | None:
     refusal = bootstrap_refusal(state, command)
     return refusal or (SECRET_IN_USE if state.access.knows_secret(command.secret_hash) else None)
 
@@ -371,12 +369,9 @@ BOOTSTRAP = Write(
     need=nothing,
     summary="Make the first management token",
     answer=AclTokenView,
-    command=_bootstrap,
+    reply=_bootstrap,
     before_body=nothing,
     body=_BOOTSTRAP,
-    foresee=_foreseen,
-    render=made,
-    index_only=True,
 )
 
 
@@ -410,16 +405,13 @@ class OpenedView(View):
 _EXCHANGE = secret_as("OneTimeSecretID")
 
 
-def _offer(call: Call) -> Command:
+async def _offer(call: Call) -> Reply:
     must_be_on(call)
     token = call.caller.rights(call.service.registry.state).token
     if token is None:
         raise Denied(*PERMISSION_DENIED)
-    return OfferSession(token.accessor_id, draw(call))
-
-
-def _offered(call: Call, command: Command, outcome: Outcome) -> Json:
-    assert isinstance(command, OfferSession)
+    command = OfferSession(token.accessor_id, draw(call))
+    done = await commit(call, command)
     row = call.service.registry.state.access.one_time.get(command.accessor_id)
     if row is None or row.secret_hash != command.secret_hash:
         raise ApiError(409, "another one-time token was made for this token meanwhile: repeat")
@@ -430,24 +422,21 @@ def _offered(call: Call, command: Command, outcome: Outcome) -> Json:
         modify_index=row.create_index,
         one_time_secret_id=call.drawn[0],
     )
-    return Json(encode(OfferedView(outcome.index, view)))
+    return done.reply(Json(encode(OfferedView(done.index, view))), index_only=True)
 
 
-def _exchange(call: Call) -> Command:
+async def _exchange(call: Call) -> Reply:
     must_be_on(call)
     body = read_json(call.body, _EXCHANGE)
     if not body.secret:
         raise ApiError(400, "missing one-time token")
-    return OpenSession(hash_secret(body.secret), str(uuid.uuid4()), draw(call), SESSION)
-
-
-def _opened(call: Call, command: Command, outcome: Outcome) -> Json:
-    assert isinstance(command, OpenSession)
+    command = OpenSession(hash_secret(body.secret), str(uuid.uuid4()), draw(call), SESSION)
+    done = await commit(call, command, unless(session_refusal))
     access = call.service.registry.state.access
     token = access.token(command.accessor_id)
     if token is None:
         raise ApiError(404, "ACL token not found: it was removed meanwhile")
-    return Json(encode(OpenedView(outcome.index, token_view(access, token, call.drawn[0]))))
+    return done.reply(Json(encode(OpenedView(done.index, token_view(access, token, call.drawn[0])))), index_only=True)
 
 
 OFFER = Write(
@@ -456,9 +445,7 @@ OFFER = Write(
     denial="a token",
     summary="Make a token that is good for one session within ten minutes, with the rights of the caller's own",
     answer=OfferedView,
-    command=_offer,
-    render=_offered,
-    index_only=True,
+    reply=_offer,
 )
 OPEN = Write(
     route="PUT /v1/acl/token/onetime/exchange",
@@ -468,8 +455,5 @@ OPEN = Write(
     summary="Open a session with a one-time token: a token that ends after eight hours, or with the first one",
     answer=OpenedView,
     body=_EXCHANGE,
-    command=_exchange,
-    foresee=session_refusal,
-    render=_opened,
-    index_only=True,
+    reply=_exchange,
 )

@@ -31,7 +31,6 @@ from volstore.api.attachments.views import (
     WorkView,
 )
 from volstore.api.common.views import View, encode
-from volstore.api.volumes.endpoints import no_body
 from volstore.core.acl.callers import Rights
 from volstore.core.attachments.commands import (
     CancelOperation,
@@ -54,9 +53,7 @@ from volstore.core.attachments.rows import (
     UnexpectedMount,
 )
 from volstore.core.backups.restored import call_waits, waits
-from volstore.core.commands import Command
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.log_format import Outcome
 from volstore.core.model import READ
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -70,6 +67,10 @@ from volstore.http.json.reader import BODY_WEIGHT, at_once
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    Unchanged,
+    commit,
+)
 from volstore.http.server.declaration import AtOnce, NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import Topic, WorkTopic
@@ -361,9 +362,10 @@ def _host(call: Call) -> Query:
     return ReadHost(call.path_id(_MISSING), call.caller)
 
 
-def _report(call: Call) -> Command:
+async def _report(call: Call) -> Reply:
     report: ReportHost = at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
-    return replace(report, node_id=call.path_id(_MISSING))
+    done = await commit(call, replace(report, node_id=call.path_id(_MISSING)), _only_news)
+    return done.reply(Json(encode(ReportedView(index=done.index))))
 
 
 def _read_report(text: bytes) -> Generator[None, None, ReportHost]:
@@ -401,22 +403,23 @@ def _id(text: str) -> str:
     return text
 
 
-def _unchanged(state: State, command: Command) -> bool:
-    return isinstance(command, ReportHost) and says_nothing_new(state, command)
+async def _only_news(call: Call, command: ReportHost) -> ReportHost | Unchanged:
+    """A report that says nothing new needs no entry of the log."""
+    registry = call.service.registry
+    if not says_nothing_new(registry.state, command):
+        return command
+    contact = await call.barrier()  # Another report may have been applied meanwhile.
+    return Unchanged(contact) if says_nothing_new(registry.state, command) else command
 
 
-def _reported(call: Call, command: Command, outcome: Outcome) -> Json:
-    return Json(encode(ReportedView(index=outcome.index)))
-
-
-def _outcome(call: Call) -> Command:
+async def _outcome(call: Call) -> Reply:
     body = _OUTCOME.of(call.body)
     context = body.result.get("publish_context") or {}
     if not isinstance(context, dict) or not all(isinstance(value, str) for value in context.values()):
         raise ApiError(400, "validation: Result.publish_context: expected an object of strings")
     if sum(len(key) + len(value) for key, value in context.items()) > PUBLISH_CONTEXT_BYTES:
         raise ApiError(400, f"validation: Result.publish_context has more than {PUBLISH_CONTEXT_BYTES} bytes")
-    return FinishAttempt(
+    command = FinishAttempt(
         call.path_id("missing operation ID"),
         body.attempt,
         body.code[:64],
@@ -424,19 +427,29 @@ def _outcome(call: Call) -> Command:
         context,
         body.unanswered,
     )
+    done = await commit(call, command)
+    return done.reply(Json(encode(ReportedView(index=done.index))))
 
 
-def _fence(call: Call) -> Command:
+async def _fence(call: Call) -> Reply:
     body = _FENCE.of(call.body or b"{}")
-    return FenceHostV2(call.path_id(_MISSING), True, body.reason, body.force)
+    done = await commit(call, FenceHostV2(call.path_id(_MISSING), True, body.reason, body.force))
+    return done.reply()
 
 
-def _unfence(call: Call) -> Command:
-    return FenceHostV2(call.path_id(_MISSING), False)
+async def _unfence(call: Call) -> Reply:
+    done = await commit(call, FenceHostV2(call.path_id(_MISSING), False))
+    return done.reply()
 
 
-def _cancel(call: Call) -> Command:
-    return CancelOperation(call.path_id("missing operation ID"))
+async def _confirm(call: Call) -> Reply:
+    done = await commit(call, ConfirmHosts())
+    return done.reply()
+
+
+async def _cancel(call: Call) -> Reply:
+    done = await commit(call, CancelOperation(call.path_id("missing operation ID")))
+    return done.reply()
 
 
 def _own(call: Call, state: State, rights: Rights) -> bool:
@@ -481,9 +494,7 @@ REPORT = Write(
     answer=ReportedView,
     statuses=(404,),
     body=_REPORT,
-    command=_report,
-    unchanged=_unchanged,
-    render=_reported,
+    reply=_report,
 )
 OUTCOME = Write(
     route="PUT /v1/operation/{id}/outcome",
@@ -493,8 +504,7 @@ OUTCOME = Write(
     summary="Report the result of an operation's attempt",
     answer=ReportedView,
     body=_OUTCOME,
-    command=_outcome,
-    render=_reported,
+    reply=_outcome,
 )
 FENCE = Write(
     route="PUT /v1/node/{id}/fence",
@@ -502,31 +512,27 @@ FENCE = Write(
     summary="Declare that a node's host is off",
     statuses=(404,),
     body=_FENCE,
-    command=_fence,
-    render=no_body,
+    reply=_fence,
 )
 UNFENCE = Write(
     route="DELETE /v1/node/{id}/fence",
     name="unfenceNode",
     summary="Let a node have volumes again",
     statuses=(404,),
-    command=_unfence,
-    render=no_body,
+    reply=_unfence,
 )
 CANCEL = Write(
     route="DELETE /v1/operation/{id}",
     name="cancelOperation",
     summary="Treat a detach that doesn't succeed as done",
     statuses=(404,),
-    command=_cancel,
-    render=no_body,
+    reply=_cancel,
 )
 CONFIRM = Write(
     route="PUT /v1/operator/hosts-checked",
     name="confirmHosts",
     summary="Declare after a recovery or restore that each host with an agent is off or known",
-    command=lambda call: ConfirmHosts(),
-    render=no_body,
+    reply=_confirm,
 )
 
 

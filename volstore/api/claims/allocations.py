@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from functools import cache, partial
 from itertools import islice
@@ -18,12 +17,10 @@ from volstore.api.common.filter_schemas import ALLOCATION
 from volstore.api.common.paging import SORTED, Asked, Order, answer, by_index_and, wanted
 from volstore.api.common.parameters import RESOURCES
 from volstore.api.common.views import View, encode
-from volstore.api.volumes.endpoints import no_body
 from volstore.core.acl.apply import name_errors
 from volstore.core.acl.callers import READ_JOB, Rights
 from volstore.core.claims.rules import MOST_REFUSED, allocation_refusal, refused_parts_of
-from volstore.core.commands import Command, DeleteAllocation, StoreAllocations, StoreAllocationsV2
-from volstore.core.log_format import Outcome
+from volstore.core.commands import DeleteAllocation, StoreAllocations, StoreAllocationsV2
 from volstore.core.model import Allocation
 from volstore.core.quota import allocation_room_refusal, too_much_claimed
 from volstore.core.rules import Refusal, quoted, refused_parts
@@ -39,32 +36,39 @@ from volstore.http.json.schema import path_text
 from volstore.http.limits.shares import has_quota
 from volstore.http.limits.slices import next_slice
 from volstore.http.server.call import Call, path_disagrees
+from volstore.http.server.commit import (
+    Committed,
+    Pieces,
+    commit,
+    repeats,
+)
 from volstore.http.server.declaration import NotFound, Query, Read, Write
-from volstore.http.server.pieces import Pieces
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AllocationsTopic, AllocationTopic, Topic
 
-# Leaves out the allocations of a batch that lack room in their namespaces or in one command. The others are stored.
-
+LeftOut = list[tuple[str, str]]
+"""The allocations of a batch that are not stored: ID and refusal, for the answer."""
 
 _AT_ONCE = 16
 """Allocations compared with their stored rows in one slice. Each may have 256 KiB."""
 
 
-async def fitting(call: Call, command: Command) -> Command:
-    """Raises ApiError 413 if none is left."""
-    assert isinstance(command, StoreAllocations)
+async def _fitting(left_out: LeftOut, call: Call, command: StoreAllocations) -> StoreAllocations:
+    """Leave out the allocations that exceed their namespace's quota, or that of one command. Raises ApiError 413 if
+    none is left."""
     with call.in_slices():
         if not await _refused_for_quota(call, command):
             return command
-        # This node's state may be old.
-        deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
-        await call.service.registry.barrier(stale=False, deadline=deadline)
+        await call.barrier()
         refused = await _refused_for_quota(call, command)
     if len(refused) == len(command.allocations):
         raise ApiError(*next(iter(refused.values())))
-    call.left_out.extend((id, refusal.text) for id, refusal in refused.items())
-    return StoreAllocations(tuple(one for one in command.allocations if one.id not in refused))
+    return _without(command, refused, left_out)
+
+
+def _without(command: StoreAllocations, refused: dict[str, Refusal], left_out: LeftOut) -> StoreAllocations:
+    left_out.extend((id, refusal.text) for id, refusal in refused.items())
+    return replace(command, allocations=tuple(one for one in command.allocations if one.id not in refused))
 
 
 async def _refused_for_quota(call: Call, command: StoreAllocations) -> dict[str, Refusal]:
@@ -79,9 +83,6 @@ async def _refused_for_quota(call: Call, command: StoreAllocations) -> dict[str,
             await next_slice()
     others = StoreAllocations(tuple(one for one in command.allocations if one.id not in refused))
     return refused | too_much_claimed(call.service.registry.state, others)
-
-
-# The endpoints of allocations. Schedulers and node agents report allocations here (in Nomad by internal RPC).
 
 
 class RefusedView(View):
@@ -171,27 +172,34 @@ def _read(call: Call) -> Query:
     return ReadAllocation(call.path_id(_MISSING))
 
 
-def _put(call: Call) -> Command:
+async def _put(call: Call) -> Reply:
     path_id, allocation = call.new_id(_MISSING), read_allocation(call.body)
     if allocation.id not in ("", path_id):
         raise path_disagrees("allocation", path_id, allocation.id)
-    return _storing(call, (_placed(call, replace(allocation, id=path_id)),))
+    done = await commit(call, _storing(call, (_placed(call, replace(allocation, id=path_id)),)))
+    return done.reply()
 
 
-def _put_many(call: Call) -> Command:
+async def _put_many(call: Call) -> Reply:
     """Malformed allocations never reach the log. The request is refused only if no other is left."""
     listed = read_allocations(call.body) if call.batch is None else call.batch
     times = Counter(one.id for one in listed)
-    sound = []
+    sound, left_out = [], LeftOut()
     for place, one in enumerate(listed):
         try:
             sound.append(_placed(call, _sound(one, place, times[one.id])))
         except ApiError as error:
-            call.left_out.append((one.id, error.text))
+            left_out.append((one.id, error.text))
     if not sound:
-        first, more = call.left_out[0][1], len(listed) - 1
+        first, more = left_out[0][1], len(listed) - 1
         raise ApiError(400, f"{first}; {more} more are refused, and none was stored" if more else first)
-    return _storing(call, tuple(sound))
+    command = _storing(call, tuple(sound))
+    if call.cuts:
+        return await _put_in_pieces(call, command, left_out)
+    done = await commit(call, command, partial(_sifted, left_out), quota=partial(_fitting, left_out))
+    refused = _refused(call, done, check=call.caller.restricted or not _is_short(done.command))
+    stored = [one.id for one in done.command.allocations if one.id not in refused]
+    return done.reply(_reported(call, stored, [*left_out, *refused.items()]))
 
 
 def _storing(call: Call, allocations: tuple[Allocation, ...]) -> StoreAllocations:
@@ -204,41 +212,43 @@ def _storing(call: Call, allocations: tuple[Allocation, ...]) -> StoreAllocation
     return StoreAllocationsV2(allocations)
 
 
-async def _put_in_pieces(call: Call, command: Command, pieces: Pieces) -> Json:
-    assert isinstance(command, StoreAllocations)
+async def _put_in_pieces(call: Call, command: StoreAllocations, left_out: LeftOut) -> Reply:
+    pieces = await Pieces.begin(call, command)
     sound, stored = {one.id: one for one in command.allocations}, []
-    for number, listed in enumerate(pieces.of(call.batch or ())):
-        await next_slice()
-        piece = replace(command, allocations=tuple(sound[one.id] for one in listed if one.id in sound))
-        refused = {id: why.text for id, why in refused_parts_of(call.service.registry.state, piece).items()}
-        piece = replace(piece, allocations=tuple(one for one in piece.allocations if one.id not in refused))
-        if piece.allocations:
-            refused |= _refused(call, piece, await pieces.write(number, piece), check=True)
-        call.left_out.extend(refused.items())
-        stored += [one.id for one in piece.allocations if one.id not in refused]
-    if not stored:
-        raise ApiError(400, f"{call.left_out[0][1]}; {len(call.left_out) - 1} more are refused, and none was stored")
-    return _reported(call, stored)
-
-
-def _is_short(command: Command) -> bool:
-    """Whether the command's outcome has room for the refusals of all its allocations."""
-    return isinstance(command, StoreAllocations) and len(command.allocations) <= MOST_REFUSED
-
-
-async def _sifted(call: Call, command: Command) -> Command:
-    """Leave out the allocations that the state refuses, if they are too many for an outcome and others remain."""
-    assert isinstance(command, StoreAllocations)
-    refused: dict[str, Refusal] = {}
-    for start in range(0, len(command.allocations), _SIFTED_AT_ONCE):
-        if start:
+    with call.in_slices():
+        for number, listed in enumerate(pieces.of(call.batch or ())):
             await next_slice()
-        some = replace(command, allocations=command.allocations[start : start + _SIFTED_AT_ONCE])
-        refused |= refused_parts_of(call.service.registry.state, some)
-    if not MOST_REFUSED < len(refused) < len(command.allocations):
+            piece = replace(command, allocations=tuple(sound[one.id] for one in listed if one.id in sound))
+            piece = _without(piece, refused_parts_of(call.service.registry.state, piece), left_out)
+            if piece.allocations:
+                refused = _refused(call, await pieces.commit(number, piece), check=True)
+                left_out.extend(refused.items())
+                stored += [one.id for one in piece.allocations if one.id not in refused]
+    if not stored:
+        raise ApiError(400, f"{left_out[0][1]}; {len(left_out) - 1} more are refused, and none was stored")
+    return pieces.reply(_reported(call, stored, left_out))
+
+
+def _is_short(command: StoreAllocations) -> bool:
+    """Whether the command's outcome can hold the refusals of all its allocations."""
+    return len(command.allocations) <= MOST_REFUSED
+
+
+async def _sifted(left_out: LeftOut, call: Call, command: StoreAllocations) -> StoreAllocations:
+    """Leave out the allocations that the state refuses, if they are too many for an outcome and others remain."""
+    if _is_short(command):
         return command
-    call.left_out.extend((id, refusal.text) for id, refusal in refused.items())
-    return replace(command, allocations=tuple(one for one in command.allocations if one.id not in refused))
+    await call.barrier()
+    if repeats(call):
+        return command
+    refused: dict[str, Refusal] = {}
+    with call.in_slices():
+        for start in range(0, len(command.allocations), _SIFTED_AT_ONCE):
+            if start:
+                await next_slice()
+            some = replace(command, allocations=command.allocations[start : start + _SIFTED_AT_ONCE])
+            refused |= refused_parts_of(call.service.registry.state, some)
+    return _without(command, refused, left_out) if MOST_REFUSED < len(refused) < len(command.allocations) else command
 
 
 def _sound(one: Listed, place: int, times: int) -> Allocation:
@@ -264,35 +274,27 @@ def _placed(call: Call, allocation: Allocation) -> Allocation:
     return replace(allocation, namespace=namespace)
 
 
-def _stored(call: Call, command: Command, outcome: Outcome) -> Json:
-    """The stored allocations, and the others with their refusals."""
-    if not isinstance(command, StoreAllocations):
-        raise TypeError(f"{type(command).__name__} reports no allocations")
-    refused = _refused(call, command, outcome, check=call.caller.restricted or not _is_short(command))
-    call.left_out.extend(refused.items())
-    return _reported(call, [allocation.id for allocation in command.allocations if allocation.id not in refused])
-
-
-def _refused(call: Call, command: StoreAllocations, outcome: Outcome, *, check: bool) -> dict[str, str]:
+def _refused(call: Call, done: Committed[StoreAllocations], *, check: bool) -> dict[str, str]:
     """The refusals by ID. `check`: some may have been left out before the log. A repeated request gets the first one's
     outcome, which doesn't name these."""
-    refused, state = refused_parts(outcome), call.service.registry.state
+    command, refused, state = done.command, refused_parts(done.outcome), call.service.registry.state
     for one in command.allocations if check else ():
         row = state.allocation(one.id)
-        if one.id not in refused and (row is None or row.modify_index < outcome.index):
+        if one.id not in refused and (row is None or row.modify_index < done.index):
             why = refused_parts_of(state, replace(command, allocations=(one,))).get(one.id)
             refused[one.id] = why.text if why else "it was refused at first, or deleted since: send a new request"
     return refused
 
 
-def _reported(call: Call, stored: list[str]) -> Json:
-    if call.left_out:
-        call.remarks.append(f"{len(call.left_out)} allocation(s) of this report were not stored: see Refused")
-    return Json(encode(ReportedView([RefusedView(error=error, id=id) for id, error in call.left_out], stored)))
+def _reported(call: Call, stored: list[str], left_out: LeftOut) -> Json:
+    if left_out:
+        call.remarks.append(f"{len(left_out)} allocation(s) of this report were not stored: see Refused")
+    return Json(encode(ReportedView([RefusedView(error=error, id=id) for id, error in left_out], stored)))
 
 
-def _delete(call: Call) -> Command:
-    return DeleteAllocation(call.path_id(_MISSING))
+async def _delete(call: Call) -> Reply:
+    done = await commit(call, DeleteAllocation(call.path_id(_MISSING)))
+    return done.reply()
 
 
 def _may_read(call: Call, state: State, rights: Rights) -> bool:
@@ -337,8 +339,7 @@ PUT = Write(
     summary="Report an allocation",
     parameters=(NAMESPACE,),
     body=ONE,
-    command=_put,
-    render=no_body,
+    reply=_put,
 )
 PUT_MANY = Write(
     route="PUT /v1/allocations",
@@ -350,12 +351,7 @@ PUT_MANY = Write(
     parameters=(NAMESPACE,),
     body=MANY,
     batch=MANY,
-    command=_put_many,
-    fitting=fitting,
-    in_pieces=_put_in_pieces,
-    complete=_sifted,
-    is_complete=_is_short,
-    render=_stored,
+    reply=_put_many,
 )
 DELETE = Write(
     route="DELETE /v1/allocation/{id}",
@@ -363,6 +359,5 @@ DELETE = Write(
     denial=NODE_WRITE_OR_SECRET,
     summary="Forget an allocation",
     statuses=(404,),
-    command=_delete,
-    render=no_body,
+    reply=_delete,
 )

@@ -1,18 +1,22 @@
-"""The endpoints of claims: claim and release a volume, and detach it from a node."""
+"""The endpoints of claims: claim and release a volume, and detach it from a node.
+
+A claim with `wait` is answered once its volume is attached to the allocation's node.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from contextlib import nullcontext
 from functools import partial
 from itertools import chain
-from typing import Any
+from typing import Any, TypeVar
 
 from msgspec import Struct
 
 from volstore.api.common.schemas import IDENTIFIER, NAME
 from volstore.api.common.views import encode
-from volstore.api.volumes.endpoints import MISSING_ID, no_body
+from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.views import ClaimedVolumeView, Sees, claimed_volume_view, nobody
 from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
 from volstore.core.acl.check import may
@@ -30,21 +34,27 @@ from volstore.core.wording import for_people
 from volstore.http.auth.caller import Denied, permission_denied
 from volstore.http.json.parameters import NAMESPACE, WAIT, Parameter
 from volstore.http.json.reader import read_json
-from volstore.http.json.replies import Json
+from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, Integer, Nullable, Object, SchemaError, Text, expected, printable
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    Committed,
+    Refused,
+    Unchanged,
+    commit,
+    repeats,
+)
 from volstore.http.server.declaration import Write
 from volstore.http.watch.topics import WorkTopic
 
-# A claim with `wait` is answered once its volume is attached to the allocation's node.
-
+C = TypeVar("C", bound=Command)
 
 LOOK_SECONDS = 1.0
-"""Seconds between two looks while a claim waits for other hosts after a restore: their reports don't wake it."""
+"""Seconds between two looks while a claim waits for other nodes after a restore: their reports don't wake it."""
 
 
 def attachment_of(state: State, command: UseVolume) -> Attachment | None:
-    """None on a node without an agent. Raises ApiError 409 if the claim isn't held."""
+    """None on a node without a node agent. Raises ApiError 409 if the claim isn't held."""
     volume = state.volume(command.namespace, command.id)
     if volume is None or not is_held(volume, command):
         raise ApiError(409, "the claim was released while it waited for its volume")
@@ -52,10 +62,8 @@ def attachment_of(state: State, command: UseVolume) -> Attachment | None:
     return state.attachments.get((volume.plugin_id, volume.external_id, claim.node_id))
 
 
-async def until_attached(call: Call, command: Command, outcome: Outcome) -> None:
+async def _until_attached(call: Call, command: UseVolume) -> None:
     """Raises ApiError: 503 when the time is over, 403 if the caller has lost its right to the answer's secrets."""
-    if not call.query.given("wait") or not isinstance(command, UseVolume):
-        return
     registry, loop, caller = call.service.registry, asyncio.get_running_loop(), call.caller
     until = loop.time() + (call.query.wait if caller.may_wait(registry.state) else 0)
     while (row := attachment_of(registry.state, command)) is not None:
@@ -75,9 +83,6 @@ async def until_attached(call: Call, command: Command, outcome: Outcome) -> None
             await call.turn()
         if caller.restricted and not may(registry.state, caller.rights(registry.state), command):
             raise permission_denied()
-
-
-# The endpoints of claims: claim and release a volume, and detach it from a node.
 
 
 MODES = ("read", "write", "release")
@@ -139,8 +144,47 @@ REQUEST = _RequestKind(
 )
 
 
-def _claim(call: Call) -> Command:
-    asked = read_json(call.body, REQUEST)
+async def _claim(call: Call) -> Reply:
+    """With `wait` it counts as a blocking query: at the caller's limit nothing is written."""
+    blocks = call.query.given("wait")
+    with call.service.waiters.one(call.caller.name(call.service.registry.state)) if blocks else nullcontext():
+        asked = read_json(call.body, REQUEST)
+        command = _claim_or_release(call, asked)
+        done = await _commit_repeatable(call, command, _foreseen, partial(_released_already, asked))
+        if blocks and isinstance(command, UseVolume):
+            await _until_attached(call, command)
+    return done.reply(_claimed(call, command))
+
+
+async def _commit_repeatable(
+    call: Call, command: C, check: Callable[[State, C], Refusal | None], is_done: Callable[[State, C, str], bool]
+) -> Committed[C]:
+    """Commit a command, unless `check` refuses it after a barrier. A refusal that only says that there was nothing to
+    do (`is_done`) is a success, with a warning."""
+    registry = call.service.registry
+
+    async def prepare(call: Call, command: C) -> C | Unchanged:
+        if check(registry.state, command) is None:
+            return command
+        contact = await call.barrier()
+        refusal = check(registry.state, command)
+        if refusal is None or repeats(call):
+            return command
+        if not is_done(registry.state, command, refusal.text):
+            raise Refused(registry.state, command, *refusal)
+        call.remarks.append(refusal.text)
+        return Unchanged(contact)
+
+    try:
+        return await commit(call, command, prepare)
+    except Refused as refused:
+        if not is_done(registry.state, command, refused.text):
+            raise
+        call.remarks.append(refused.text)
+        return Committed(command, Outcome(refused.index))
+
+
+def _claim_or_release(call: Call, asked: ClaimRequest) -> UseVolumeV2 | ReleaseClaim:
     if asked.mode is None:
         raise ApiError(400, f"validation: missing claim mode, one of: {', '.join(MODES)}")
     namespace, id, state = call.query.namespace, call.path_id(MISSING_ID), asked.state
@@ -174,27 +218,25 @@ def _foreseen(state: State, command: Command) -> Refusal | None:
     return used if isinstance(used, Refusal) else None
 
 
-def _released_already(call: Call, command: Command, refusal: str) -> bool:
+def _released_already(asked: ClaimRequest, state: State, command: Command, refusal: str) -> bool:
     """A release may be repeated. Two callers need the 404: the command line then looks for the claimant whose ID begins
     with the given one, and a node agent, which always names `Force`, would wait for work that never comes."""
     if not isinstance(command, ReleaseClaim) or not refusal.startswith("nothing to release"):
         return False
-    state, id = call.service.registry.state, command.allocation_id
+    id = command.allocation_id
     volume = state.volume(command.namespace, command.id)
     claimants = chain(volume.read_claims, volume.write_claims, volume.past_claims) if volume else ()
     is_short = state.allocation(id) is None and _begins_any(id, claimants)
-    return not is_short and read_json(call.body, REQUEST).force is None
+    return not is_short and asked.force is None
 
 
 def _begins_any(short: str, ids: Iterable[str]) -> bool:
     return any(id.startswith(short) and id != short for id in ids)
 
 
-def _claimed(call: Call, command: Command, outcome: Outcome) -> Json:
+def _claimed(call: Call, command: UseVolume | ReleaseClaim) -> Json:
     """The volume as in reads. If the allocation holds the claim now (also after a repeated request), it includes
     everything needed to mount it: the right to claim includes mounting."""
-    if not isinstance(command, UseVolume | ReleaseClaim):
-        raise TypeError(f"{type(command).__name__} is no claim")
     state = call.service.registry.state
     volume = state.volume(command.namespace, command.id)
     if volume is None:  # removed by another request meanwhile
@@ -218,18 +260,20 @@ def _claimed(call: Call, command: Command, outcome: Outcome) -> Json:
     return Json(encode(view))
 
 
-def _detach(call: Call) -> Command:
+async def _detach(call: Call) -> Reply:
     node_id = call.query.text("node")
     if not node_id:
         raise ApiError(400, "detach requires node ID")
-    return DetachVolume(call.query.namespace, call.path_id(MISSING_ID), node_id)
+    command = DetachVolume(call.query.namespace, call.path_id(MISSING_ID), node_id)
+    done = await _commit_repeatable(call, command, nothing_to_detach, _detached_already)
+    return done.reply()
 
 
-def _detached_already(call: Call, command: Command, refusal: str) -> bool:
+def _detached_already(state: State, command: DetachVolume, refusal: str) -> bool:
     """A detach may be repeated. A claiming node's name, or the beginning of its ID, needs the 404, as in a release."""
-    if not isinstance(command, DetachVolume) or not refusal.startswith("nothing to detach"):
+    if not refusal.startswith("nothing to detach"):
         return False
-    state, id = call.service.registry.state, command.node_id
+    id = command.node_id
     volume = state.volume(command.namespace, command.id)
     if volume is None or state.node(id) is not None:
         return True
@@ -253,11 +297,7 @@ CLAIM = Write(
     parameters=(NAMESPACE, WAIT),
     statuses=(404,),
     body=REQUEST,
-    command=_claim,
-    foresee=_foreseen,
-    done_already=_released_already,
-    settled=until_attached,
-    render=_claimed,
+    reply=_claim,
 )
 DETACH = Write(
     route="DELETE /v1/volume/csi/{id}/detach",
@@ -266,8 +306,5 @@ DETACH = Write(
     summary="Release a volume's claims on a node where no claimant runs",
     parameters=(NAMESPACE, Parameter("node", "The node to detach from.", required=True)),
     statuses=(404,),
-    command=_detach,
-    foresee=nothing_to_detach,
-    done_already=_detached_already,
-    render=no_body,
+    reply=_detach,
 )

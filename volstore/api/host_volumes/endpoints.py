@@ -10,6 +10,7 @@ import asyncio
 import time
 import uuid
 from collections.abc import Generator
+from contextlib import suppress
 from dataclasses import replace as replaced
 from functools import lru_cache, partial
 from typing import Any, TypeVar
@@ -32,12 +33,10 @@ from volstore.api.host_volumes.views import (
     visible_users,
 )
 from volstore.core.acl.callers import HOST_VOLUME_CREATE, HOST_VOLUME_READ, HOST_VOLUME_REGISTER, Rights
-from volstore.core.commands import Command
 from volstore.core.host_volumes.apply import refusal_anywhere
 from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.placement import MOST_CONSTRAINTS, constraint_flaw, place
 from volstore.core.host_volumes.rows import DEFAULT_PLUGIN, Constraint, HostVolume
-from volstore.core.log_format import Outcome
 from volstore.core.model import Capability
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -53,6 +52,13 @@ from volstore.http.json.schema import Boolean, FlatOrWrapped, Integer, ListOf, O
 from volstore.http.limits.scheduler import next_slice
 from volstore.http.limits.table import SLICE
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    Committed,
+    Refused,
+    as_cluster,
+    commit,
+    further,
+)
 from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import HostVolumesTopic, HostVolumeTopic, Topic
@@ -263,7 +269,7 @@ def _read(call: Call) -> Query:
 # Making and changing.
 
 
-def _create(call: Call) -> Command:
+async def _create(call: Call) -> Reply:
     volume = read_host_volume(call.body)
     if volume.path:
         raise ApiError(
@@ -271,19 +277,21 @@ def _create(call: Call) -> Command:
             "validation: HostPath: its node says where a new volume is; to register one that is there, "
             "use /v1/volume/host/register",
         )
-    return _put(call, volume)
+    done = await commit(call, _put(call, volume), _placed)
+    await _until_made(call, done)
+    return _answer(call, done)
 
 
-def _register(call: Call) -> Command:
+async def _register(call: Call) -> Reply:
     volume = read_host_volume(call.body)
     if not volume.node_id:
         raise ApiError(400, "validation: cannot register volume: node ID is required")
     if not volume.path:
         raise ApiError(400, "validation: cannot register volume: host path is required")
-    return _put(call, replace(volume, registered=True))
+    return _answer(call, await commit(call, _put(call, replace(volume, registered=True))))
 
 
-def _put(call: Call, volume: HostVolume) -> Command:
+def _put(call: Call, volume: HostVolume) -> PutHostVolume:
     """The body's namespace takes precedence. A volume without an ID is a new one."""
     new = not volume.id
     named = replace(
@@ -294,16 +302,18 @@ def _put(call: Call, volume: HostVolume) -> Command:
     return PutHostVolume(named, update=not new)
 
 
-async def _placed(call: Call, command: Command) -> Command:
+async def _placed(call: Call, command: PutHostVolume) -> PutHostVolume:
     """A new volume on the node that fits. Raises ApiError."""
+    await call.barrier()
     state = call.service.registry.state
-    if not isinstance(command, PutHostVolume) or command.update or command.volume.registered:
+    if command.update:
         return command
     if refusal_anywhere(state, command.volume) is not None:
         return command  # `apply` reports all errors
-    found = await _result(place(state, command.volume, found_in))
+    with call.in_slices():
+        found = await _result(place(state, command.volume, found_in))
     if isinstance(found, str):
-        return replaced_node(command, found)
+        return replace(command, volume=replace(command.volume, node_id=found))
     raise ApiError(found.status, for_people(state, found.text) if found.status == 409 else found.text)
 
 
@@ -321,27 +331,23 @@ async def _result(steps: Generator[None, None, T]) -> T:
             until = time.perf_counter() + SLICE
 
 
-def replaced_node(command: PutHostVolume, node_id: str) -> PutHostVolume:
-    return replace(command, volume=replace(command.volume, node_id=node_id))
-
-
-def _made(state: State, command: Command, outcome: Outcome) -> HostVolume | None:
+def _made(state: State, done: Committed[PutHostVolume]) -> HostVolume | None:
     """The new volume. A repeated request with an Idempotency-Key gets that of the first one."""
-    assert isinstance(command, PutHostVolume)
-    return state.host_volumes.get(command.volume.id) or next(
-        (row for row in state.host_volumes.volumes if row.create_index == outcome.index), None
+    return state.host_volumes.get(done.command.volume.id) or next(
+        (row for row in state.host_volumes.volumes if row.create_index == done.index), None
     )
 
 
-async def _until_made(call: Call, command: Command, outcome: Outcome) -> None:
+async def _until_made(call: Call, done: Committed[PutHostVolume]) -> None:
     """Wait until the volume is made. Raises ApiError if the node fails; a new volume is then removed."""
     registry = call.service.registry
     until = asyncio.get_running_loop().time() + call.service.settings.deadline
-    while (row := _made(registry.state, command, outcome)) is not None and row.todo and not _late(until):
+    while (row := _made(registry.state, done)) is not None and row.todo and not _late(until):
         await registry.watch.wait(HostVolumeTopic(row.id), until)
     if row is not None and row.error:
         if not row.path:
-            await registry.submit(DeleteHostVolume(row.id, True, row.modify_index), until + 1)
+            with suppress(Refused):  # It was changed or removed meanwhile.
+                await commit(as_cluster(further(call)), DeleteHostVolume(row.id, True, row.modify_index))
         node = for_people(registry.state, f"node {row.node_id}")
         raise ApiError(409, f"could not create volume {printable(row.name)} on {node}: {row.error}")
 
@@ -350,9 +356,9 @@ def _late(until: float) -> bool:
     return asyncio.get_running_loop().time() >= until
 
 
-def _answered(call: Call, command: Command, outcome: Outcome) -> Json:
+def _answer(call: Call, done: Committed[PutHostVolume]) -> Reply:
     state = call.service.registry.state
-    row = _made(state, command, outcome)
+    row = _made(state, done)
     if row is None:
         raise ApiError(404, "volume not found: somebody else has removed it meanwhile")
     try:
@@ -361,31 +367,34 @@ def _answered(call: Call, command: Command, outcome: Outcome) -> Json:
         shown, warnings = [], ""
     if weight(state, (one.id for one in shown)) > AT_ONCE_BYTES:
         shown, warnings = [], "this answer has no room for the volume's allocations: a read shows them"
-    return Json(encode(HostVolumePutView(index=outcome.index, volume=host_volume_view(row, shown), warnings=warnings)))
+    view = HostVolumePutView(index=done.index, volume=host_volume_view(row, shown), warnings=warnings)
+    return done.reply(Json(encode(view)))
 
 
 # Removing.
 
 
-def _delete(call: Call) -> Command:
+async def _delete(call: Call) -> Reply:
     text = call.query.text("force")
     if text not in ("", "true", "false", "1", "0"):
         raise ApiError(400, "invalid force value")
-    return DeleteHostVolume(call.path_id("missing volume ID to delete"), text in ("true", "1"))
+    command = DeleteHostVolume(call.path_id("missing volume ID to delete"), text in ("true", "1"))
+    done = await commit(call, command, _in_its_namespace)
+    await _until_removed(call, command)
+    return done.reply(Json(encode(IndexView(index=done.index))))  # Go's client treats an empty answer as an error.
 
 
-async def _in_its_namespace(call: Call, command: Command) -> Command:
+async def _in_its_namespace(call: Call, command: DeleteHostVolume) -> DeleteHostVolume:
     """Raises ApiError 404 if the request names another namespace than the volume's."""
-    assert isinstance(command, DeleteHostVolume)
+    await call.barrier()
     volume = call.service.registry.state.host_volumes.get(command.id)
     if volume is not None and call.query.given("namespace") and call.query.namespace not in (EVERY, volume.namespace):
         raise ApiError(404, f"no such volume: {printable(command.id)}")
     return command
 
 
-async def _until_removed(call: Call, command: Command, outcome: Outcome) -> None:
+async def _until_removed(call: Call, command: DeleteHostVolume) -> None:
     """Wait until the volume is removed. Raises ApiError if the node fails; its agent keeps trying."""
-    assert isinstance(command, DeleteHostVolume)
     registry = call.service.registry
     until = asyncio.get_running_loop().time() + call.service.settings.deadline
     while (row := registry.state.host_volumes.get(command.id)) is not None and not row.error and not _late(until):
@@ -399,25 +408,18 @@ async def _until_removed(call: Call, command: Command, outcome: Outcome) -> None
         )
 
 
-def _index(call: Call, command: Command, outcome: Outcome) -> Json:
-    """Go's client treats an empty answer as an error."""
-    return Json(encode(IndexView(index=outcome.index)))
-
-
 # The outcome that a node's agent reports.
 
 
-def _report(call: Call) -> Command:
+async def _report(call: Call) -> Reply:
     body = _REPORT.of(call.body)
     if len(body.path.encode(errors="surrogatepass")) > _LONGEST:
         raise ApiError(400, f"validation: Path has more than {_LONGEST} bytes")
-    return ReportHostVolume(
+    command = ReportHostVolume(
         call.path_id("missing node ID"), body.id, body.path, body.capacity_bytes, body.removed, body.error[:_LONGEST]
     )
-
-
-def _reported(call: Call, command: Command, outcome: Outcome) -> Json:
-    return Json(encode(ReportedView(index=outcome.index)))
+    done = await commit(call, command)
+    return done.reply(Json(encode(ReportedView(index=done.index))))
 
 
 # Rights.
@@ -459,10 +461,7 @@ CREATE = Write(
     answer=HostVolumePutView,
     statuses=(404,),
     body=BODY,
-    command=_create,
-    complete=_placed,
-    settled=_until_made,
-    render=_answered,
+    reply=_create,
 )
 REGISTER = Write(
     route="PUT /v1/volume/host/register",
@@ -473,8 +472,7 @@ REGISTER = Write(
     answer=HostVolumePutView,
     statuses=(404,),
     body=BODY,
-    command=_register,
-    render=_answered,
+    reply=_register,
 )
 DELETE = Write(
     route="DELETE /v1/volume/host/{id}",
@@ -484,10 +482,7 @@ DELETE = Write(
     answer=IndexView,
     parameters=(FORCE,),
     statuses=(404,),
-    command=_delete,
-    complete=_in_its_namespace,
-    settled=_until_removed,
-    render=_index,
+    reply=_delete,
 )
 DELETE_SO = replaced(DELETE, route="DELETE /v1/volume/host/{id}/delete", name="deleteHostVolumeSo")
 """The same by a longer path, which some clients use."""
@@ -500,6 +495,5 @@ REPORT = Write(
     answer=ReportedView,
     statuses=(404,),
     body=_REPORT,
-    command=_report,
-    render=_reported,
+    reply=_report,
 )

@@ -8,9 +8,7 @@ from volstore.api.common.filters import shape_of
 from volstore.api.common.paging import Asked, answer, wanted
 from volstore.api.common.views import View
 from volstore.api.host_volumes.endpoints import by_namespace_and_id
-from volstore.api.volumes.endpoints import no_body
 from volstore.core.acl.callers import HOST_VOLUME_READ
-from volstore.core.commands import Command
 from volstore.core.host_volumes.commands import DeleteGroupClaim
 from volstore.core.host_volumes.rows import GroupClaim
 from volstore.core.state import State
@@ -20,6 +18,9 @@ from volstore.http.auth.rights import EVERY, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING, NAMESPACE, PREFIX, Parameter
 from volstore.http.json.replies import Reply
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    commit,
+)
 from volstore.http.server.declaration import Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import GroupClaimsTopic, Topic
@@ -103,13 +104,14 @@ def _list(call: Call) -> Query:
     )
 
 
-def _delete(call: Call) -> Command:
-    return DeleteGroupClaim(call.path_id("missing claim ID"))
+async def _delete(call: Call) -> Reply:
+    done = await commit(call, DeleteGroupClaim(call.path_id("missing claim ID")), _in_its_namespace)
+    return done.reply()
 
 
-async def _in_its_namespace(call: Call, command: Command) -> Command:
+async def _in_its_namespace(call: Call, command: DeleteGroupClaim) -> DeleteGroupClaim:
     """Raises ApiError 404 if the request names another namespace than the claim's."""
-    assert isinstance(command, DeleteGroupClaim)
+    await call.barrier()
     claim = call.service.registry.state.host_volumes.claims.get(command.id)
     if claim is not None and call.query.given("namespace") and call.query.namespace not in (EVERY, claim.namespace):
         raise ApiError(404, "task group volume claim does not exist")
@@ -139,7 +141,5 @@ DELETE = Write(
     denial="host-volume-delete in its namespace",
     summary="Delete a task group's claim on a host volume",
     statuses=(404,),
-    command=_delete,
-    complete=_in_its_namespace,
-    render=no_body,
+    reply=_delete,
 )

@@ -21,7 +21,6 @@ from volstore.api.login.provider import ProviderError
 from volstore.core.acl.commands import LogIn
 from volstore.core.acl.methods import JWT, OIDC
 from volstore.core.acl.rows import AuthMethod
-from volstore.core.named import named_in
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import hash_secret
 from volstore.http.auth.rights import must_be_on, nothing
@@ -30,6 +29,10 @@ from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Object, Text, printable
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    as_cluster,
+    commit,
+)
 from volstore.http.server.declaration import Admin
 
 LONGEST_SUBJECT = 512
@@ -149,10 +152,9 @@ async def _complete(call: Call) -> Reply:
 
 
 async def _method(call: Call, name: str, kind: str) -> AuthMethod:
-    """Looks after a barrier: the method, its rules or their roles may just have been made through another node."""
-    registry = call.service.registry
-    await registry.barrier(stale=False, deadline=_deadline(call))
-    method = registry.state.access.methods.get(name)
+    """Looks after a barrier: the method, its rules or their roles may just have been made through another server."""
+    await call.barrier()
+    method = call.service.registry.state.access.methods.get(name)
     if method is None:
         raise ApiError(400, f'auth-method "{printable(name, 128)}" not found')
     if method.type != kind:
@@ -163,10 +165,6 @@ async def _method(call: Call, name: str, kind: str) -> AuthMethod:
 def _unverified(call: Call, method: AuthMethod, error: Exception) -> ApiError:
     call.warn("login_refused", method=method.name, reason=str(error))
     return ApiError(401, f"unable to validate provided token: {error}")
-
-
-def _deadline(call: Call) -> float:
-    return asyncio.get_running_loop().time() + call.service.settings.deadline
 
 
 async def _token_for(call: Call, method: AuthMethod, claims: Mapping[str, Any], share: str = "") -> Reply:
@@ -196,18 +194,13 @@ async def _token_for(call: Call, method: AuthMethod, claims: Mapping[str, Any], 
         roles=bound.roles,
         management=bound.management,
     )
-    call.audited.concerns(named_in(command))
-    await call.audited.attempted()
-    outcome = await registry.submit(command, _deadline(call))
-    if outcome.status != 200:
-        raise ApiError(outcome.status, outcome.text)
+    done = await commit(as_cluster(call), command)  # The verified claims are the right.
     access = registry.state.access
     token = access.token(command.accessor_id)
     if token is None:
         raise ApiError(404, "ACL token not found: it was removed meanwhile")
     _log.info("logged_in", method=method.name, subject=subject, accessor_id=token.accessor_id)
-    body = Json(encode(token_view(access, token, call.drawn[0])))
-    return Reply(json=body, headers={"X-Nomad-Index": str(outcome.index)})
+    return done.reply(Json(encode(token_view(access, token, call.drawn[0]))), index_only=True)
 
 
 LOGIN = Admin(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
@@ -27,16 +28,14 @@ from volstore.api.nodes.views import (
     node_item,
     node_view,
 )
-from volstore.api.volumes.endpoints import no_body
 from volstore.core.acl.callers import Rights, may_control, may_join, sees_allocation
-from volstore.core.commands import Command, DeleteNode, SetNodeStatus
-from volstore.core.log_format import Outcome
+from volstore.core.commands import DeleteNode, SetNodeStatus
 from volstore.core.model import Allocation
 from volstore.core.nodes.apply import not_allowed
-from volstore.core.nodes.commands import DescribeNode, EndDrain, SetEligibility, UpdateDrain, UpdateDrainV2
+from volstore.core.nodes.commands import DescribeNode, EndDrain, SetEligibility, UpdateDrainV2
 from volstore.core.nodes.rows import Drain
 from volstore.core.state import State
-from volstore.core.store.errors import ApiError
+from volstore.core.store.errors import ApiError, NoLeader
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.denials import NODE_WRITE_OR_SECRET
 from volstore.http.auth.rights import Need, nothing, speaks_for_nodes
@@ -46,6 +45,12 @@ from volstore.http.json.reader import PIECE_BYTES, read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, Integer, Nullable, Object, Text, printable
 from volstore.http.server.call import Call, path_disagrees
+from volstore.http.server.commit import (
+    Refused,
+    as_cluster,
+    commit,
+    further,
+)
 from volstore.http.server.declaration import Admin, AtOnce, Local, NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import AllocationsTopic, NodesTopic, NodeTopic, Topic
@@ -140,7 +145,7 @@ def _read(call: Call) -> Query:
     return ReadNode(call.path_id(_MISSING))
 
 
-def _put(call: Call) -> Command:
+async def _put(call: Call) -> Reply:
     path_id, report = call.new_id(_MISSING), read_node(call.body)
     if path_id in NO_NODES:
         raise ApiError(400, f"validation: {path_id} is no node's ID, but what is asked of one: /v1/node/ID/{path_id}")
@@ -150,13 +155,14 @@ def _put(call: Call) -> Command:
     if not report.says:
         raise ApiError(400, f"validation: the body says nothing of node {printable(path_id)}: give it a Name, at least")
     call.caller.shows(call.service.registry.state, node.secret_hash)
-    return DescribeNode(replace(node, id=path_id), report.manages)
+    done = await commit(call, DescribeNode(replace(node, id=path_id), report.manages), _vouched)
+    return done.reply(_reported(call, done.index))
 
 
-async def _vouched(call: Call, command: Command) -> Command:
+async def _vouched(call: Call, command: DescribeNode) -> DescribeNode:
     """The report, in which the controllers that this node may not have are unhealthy (core.acl.check). So they get no
     calls."""
-    assert isinstance(command, DescribeNode)
+    await call.barrier()
     if not call.caller.restricted:
         return command
     state = call.service.registry.state
@@ -175,15 +181,17 @@ async def _vouched(call: Call, command: Command) -> Command:
     return replace(command, node=node, trusted=False)
 
 
-def _set_status(call: Call) -> Command:
-    return SetNodeStatus(call.path_id(_MISSING), read_status(call.body))
+async def _set_status(call: Call) -> Reply:
+    done = await commit(call, SetNodeStatus(call.path_id(_MISSING), read_status(call.body)))
+    return done.reply(_reported(call, done.index))
 
 
-def _delete(call: Call) -> Command:
-    return DeleteNode(call.path_id(_MISSING))
+async def _delete(call: Call) -> Reply:
+    done = await commit(call, DeleteNode(call.path_id(_MISSING)))
+    return done.reply()
 
 
-def _reported(call: Call, command: Command, outcome: Outcome) -> Json:
+def _reported(call: Call, index: int) -> Json:
     """The answer to a report. A node that is down needn't send heartbeats."""
     registry, id = call.service.registry, call.path_id(_MISSING)
     node = registry.state.node(id)
@@ -191,8 +199,8 @@ def _reported(call: Call, command: Command, outcome: Outcome) -> Json:
         encode(
             NodeReportedView(
                 heartbeat_ttl=0 if node is None or node.status == "down" else registry.heartbeat_ttl(id),
-                index=outcome.index,
-                node_modify_index=outcome.index if node is None else node.modify_index,
+                index=index,
+                node_modify_index=index if node is None else node.modify_index,
                 num_nodes=registry.state.node_count(),
             )
         )
@@ -281,9 +289,7 @@ PUT = Write(
     answer=NodeReportedView,
     statuses=(403,),
     body=REPORT,
-    command=_put,
-    complete=_vouched,
-    render=_reported,
+    reply=_put,
 )
 SET_STATUS = Write(
     route="PUT /v1/node/{id}/status",
@@ -294,8 +300,7 @@ SET_STATUS = Write(
     answer=NodeReportedView,
     statuses=(404,),
     body=STATUS,
-    command=_set_status,
-    render=_reported,
+    reply=_set_status,
 )
 HEARTBEAT = Admin(
     route="PUT /v1/node/{id}/heartbeat",
@@ -314,8 +319,7 @@ DELETE = Write(
     denial=NODE_WRITE_OR_SECRET,
     summary="Remove a node",
     statuses=(404,),
-    command=_delete,
-    render=no_body,
+    reply=_delete,
 )
 
 
@@ -416,7 +420,17 @@ def _id(call: Call, given: str) -> str:
 _AT_ONCE = -1_000_000_000
 
 
-def _drain(call: Call) -> Command:
+async def _drain(call: Call) -> Reply:
+    """Without claims the drain ends at once. That is a separate change, as clients wait for one."""
+    command = _drain_command(call)
+    done = await commit(call, command)
+    if command.drain is not None and not call.service.registry.state.volumes_claimed_on(command.id):
+        with suppress(NoLeader, Refused):  # A leader ends it later, or has done so.
+            await commit(as_cluster(further(call)), EndDrain(command.id))
+    return done.reply(_updated(call, done.index))
+
+
+def _drain_command(call: Call) -> UpdateDrainV2:
     if call.query.text("enable"):  # the form of clients before Nomad 0.8, and of python-nomad today
         on = call.query.flag("enable")
         return UpdateDrainV2(call.path_id(_MISSING), Drain(deadline=_AT_ONCE) if on else None, eligible=not on)
@@ -428,18 +442,12 @@ def _drain(call: Call) -> Command:
     return UpdateDrainV2(_id(call, request.node_id), request.spec, request.eligible, request.meta)
 
 
-def _undrain(call: Call) -> Command:
-    return UpdateDrainV2(call.path_id(_MISSING), eligible=True)
+async def _undrain(call: Call) -> Reply:
+    done = await commit(call, UpdateDrainV2(call.path_id(_MISSING), eligible=True))
+    return done.reply(_updated(call, done.index))
 
 
-def _end_if_done(state: State, command: Command) -> Command | None:
-    """Without claims the drain ends at once. That is a separate change, as clients wait for one."""
-    if isinstance(command, UpdateDrain) and command.drain is not None and not state.volumes_claimed_on(command.id):
-        return EndDrain(command.id)
-    return None
-
-
-def _eligibility(call: Call) -> Command:
+async def _eligibility(call: Call) -> Reply:
     request = read_json(call.body, ELIGIBILITY_REQUEST)
     if request.eligibility not in ELIGIBILITIES:
         raise ApiError(
@@ -447,18 +455,20 @@ def _eligibility(call: Call) -> Command:
             f'validation: invalid scheduling eligibility "{printable(request.eligibility, 64)}", one of: '
             f"{', '.join(ELIGIBILITIES)}",
         )
-    return SetEligibility(_id(call, request.node_id), ELIGIBILITIES[request.eligibility])
+    done = await commit(call, SetEligibility(_id(call, request.node_id), ELIGIBILITIES[request.eligibility]))
+    return done.reply(_updated(call, done.index))
 
 
-def _purge(call: Call) -> Command:
-    return DeleteNode(call.path_id(_MISSING))
+async def _purge(call: Call) -> Reply:
+    done = await commit(call, DeleteNode(call.path_id(_MISSING)))
+    return done.reply(_updated(call, done.index))
 
 
-def _updated(call: Call, command: Command, outcome: Outcome) -> Json:
+def _updated(call: Call, index: int) -> Json:
     """There are no evaluations: nothing is scheduled here."""
     node = call.service.registry.state.node(call.path_id(_MISSING))
-    index = outcome.index if node is None else min(node.modify_index, outcome.index)
-    return Json(encode(NodeUpdatedView(eval_create_index=0, eval_ids=[], index=outcome.index, node_modify_index=index)))
+    modified = index if node is None else min(node.modify_index, index)
+    return Json(encode(NodeUpdatedView(eval_create_index=0, eval_ids=[], index=index, node_modify_index=modified)))
 
 
 def _writes_nodes(call: Call, state: State, rights: Rights) -> bool:
@@ -484,9 +494,7 @@ DRAIN = Write(
     parameters=(Parameter("enable", "Drain it at once, or end its drain; there is no body then.", BOOLEAN),),
     statuses=(404,),
     body=DRAIN_REQUEST,
-    command=_drain,
-    then=_end_if_done,
-    render=_updated,
+    reply=_drain,
 )
 UNDRAIN = Write(
     route="DELETE /v1/node/{id}/drain",
@@ -495,8 +503,7 @@ UNDRAIN = Write(
     summary="Let a node take volumes again",
     answer=NodeUpdatedView,
     statuses=(404,),
-    command=_undrain,
-    render=_updated,
+    reply=_undrain,
 )
 ELIGIBILITY = Write(
     route="PUT /v1/node/{id}/eligibility",
@@ -507,8 +514,7 @@ ELIGIBILITY = Write(
     answer=NodeUpdatedView,
     statuses=(404,),
     body=ELIGIBILITY_REQUEST,
-    command=_eligibility,
-    render=_updated,
+    reply=_eligibility,
 )
 PURGE = Write(
     route="PUT /v1/node/{id}/purge",
@@ -517,6 +523,5 @@ PURGE = Write(
     summary="Remove a node",
     answer=NodeUpdatedView,
     statuses=(404,),
-    command=_purge,
-    render=_updated,
+    reply=_purge,
 )

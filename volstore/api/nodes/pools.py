@@ -20,8 +20,6 @@ from volstore.api.common.schemas import IDENTIFIER, NAME
 from volstore.api.common.views import View, encode
 from volstore.api.nodes.body import TEXTS
 from volstore.api.nodes.views import NodeItem, node_item
-from volstore.api.volumes.endpoints import no_body
-from volstore.core.commands import Command
 from volstore.core.nodes.commands import DeleteNodePool, PutNodePool
 from volstore.core.nodes.rows import ALL_NODES, NodePool
 from volstore.core.state import State
@@ -33,6 +31,9 @@ from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, Nullable, Object, Text
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    commit,
+)
 from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import NodesTopic, PoolsTopic, Topic
@@ -158,20 +159,23 @@ def _nodes(call: Call) -> Query:
     return PoolNodes(call.path_id(_MISSING), wanted(call.query, NODE), os, resources)
 
 
-def _put(call: Call) -> Command:
+async def _put(call: Call) -> Reply:
     name, pool = call.path_id(_MISSING), read_json(call.body, BODY)
     if pool.name not in ("", name):
         raise ApiError(400, "Node pool name does not match request path")
-    return PutNodePool(replace(pool, name=name))
+    done = await commit(call, PutNodePool(replace(pool, name=name)))
+    return done.reply(index_only=True)
 
 
-def _put_unnamed(call: Call) -> Command:
+async def _put_unnamed(call: Call) -> Reply:
     """The name is in the body, as Nomad's clients send it."""
-    return PutNodePool(read_json(call.body, BODY))
+    done = await commit(call, PutNodePool(read_json(call.body, BODY)))
+    return done.reply(index_only=True)
 
 
-def _delete(call: Call) -> Command:
-    return DeleteNodePool(call.path_id(_MISSING))
+async def _delete(call: Call) -> Reply:
+    done = await commit(call, DeleteNodePool(call.path_id(_MISSING)))
+    return done.reply(index_only=True)
 
 
 _READS = Need(area=("node", "read"))
@@ -210,25 +214,19 @@ PUT = Write(
     name="putNodePool",
     summary="Make or change a node pool",
     body=BODY,
-    command=_put,
-    render=no_body,
-    index_only=True,
+    reply=_put,
 )
 PUT_UNNAMED = Write(
     route="PUT /v1/node/pools",
     name="putNamedNodePool",
     summary="Make or change the node pool that the body names",
     body=BODY,
-    command=_put_unnamed,
-    render=no_body,
-    index_only=True,
+    reply=_put_unnamed,
 )
 DELETE = Write(
     route="DELETE /v1/node/pool/{id}",
     name="deleteNodePool",
     summary="Remove a node pool without nodes",
     statuses=(404,),
-    command=_delete,
-    render=no_body,
-    index_only=True,
+    reply=_delete,
 )

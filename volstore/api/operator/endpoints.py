@@ -14,13 +14,12 @@ from volstore.api.backups import backup_endpoints
 from volstore.api.common.views import ZERO_TIME, View, encode
 from volstore.api.operator.cluster_admin import ClusterAdmin, NewPeer, NodeView, PeerView
 from volstore.api.operator.health import Report, judge, waiting
-from volstore.api.volumes.endpoints import no_body
 from volstore.api.volumes.restore import restore_volume
 from volstore.backup.sealed import BackupKeys
 from volstore.common.quorum import majority
 from volstore.common.text import command_line, host_and_port
 from volstore.core.attachments.problems import SERVER, Problem
-from volstore.core.commands import BoundHistory, Command
+from volstore.core.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds, refusal_of
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -31,6 +30,9 @@ from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import Boolean, Integer, Object, Schema, Text
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    commit,
+)
 from volstore.http.server.declaration import Admin, AtOnce, Local, Read, Write
 from volstore.http.server.members import MemberUnreachable
 from volstore.http.server.registry import Contact, ServerView
@@ -63,7 +65,7 @@ BODY: Object[dict[str, int]] = Object(
 )
 
 
-def _set(call: Call) -> Command:
+async def _set(call: Call) -> Reply:
     """Bounds that aren't given stay the same."""
     given, kept = read_json(call.body, BODY), call.service.registry.state.recorder.table.bounds
     bounds = HistoryBounds(
@@ -73,7 +75,8 @@ def _set(call: Call) -> Command:
     )
     if why := refusal_of(bounds):
         raise ApiError(400, why)
-    return BoundHistory(bounds)
+    done = await commit(call, BoundHistory(bounds))
+    return done.reply(index_only=True)
 
 
 READ_BOUNDS = Read(
@@ -91,9 +94,7 @@ SET_BOUNDS = Write(
     name="setHistoryBounds",
     summary="Change how much of volumes' histories is kept",
     body=BODY,
-    command=_set,
-    render=no_body,
-    index_only=True,
+    reply=_set,
 )
 
 

@@ -33,8 +33,7 @@ from volstore.api.volumes.views import (
 )
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, sees_allocation
 from volstore.core.attachments.claiming import listed_refusal
-from volstore.core.commands import Command, DeregisterVolume, PutVolumes
-from volstore.core.log_format import Outcome
+from volstore.core.commands import DeregisterVolume, PutVolumes
 from volstore.core.model import Key, Volume
 from volstore.core.quota import rewriting_refusal
 from volstore.core.rules import Refusal, quoted
@@ -70,8 +69,14 @@ from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.limits.scheduler import next_slice
 from volstore.http.server.call import Call, path_disagrees
+from volstore.http.server.commit import (
+    Pieces,
+    Prepare,
+    commit,
+    repeats,
+    unless,
+)
 from volstore.http.server.declaration import Local, NotFound, Query, Read, Write
-from volstore.http.server.pieces import Pieces
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import Topic, VolumeTopic
 
@@ -182,8 +187,21 @@ def _read(call: Call) -> Query:
     return ReadVolume(call.query.namespace, call.path_id(MISSING_ID), call)
 
 
-def _register(call: Call) -> Command:
-    """Register each volume in the namespace that it names, as in Nomad since 1.3, otherwise in the request's."""
+async def _register(call: Call) -> Reply:
+    command = _put_volumes(call)
+    if call.cuts:
+        return await _register_in_pieces(call, command)
+    done = await commit(call, command, _NOT_TOO_LARGE)
+    answer = _Registered(call)
+    answer.add(command)
+    return done.reply(answer.json(done.index))
+
+
+_NOT_TOO_LARGE: Prepare[PutVolumes] = unless(rewriting_refusal)
+
+
+def _put_volumes(call: Call) -> PutVolumes:
+    """Each volume is in the namespace that it names, as in Nomad since 1.3, otherwise in the request's."""
     volumes = read_volumes(call.body) if call.batch is None else call.batch
     if len(volumes) == 1 and call.ids:
         volumes = (_named_by_path(volumes[0], call.ids[0]),)
@@ -196,26 +214,27 @@ def _register(call: Call) -> Command:
     return PutVolumes(placed, call.query.flag("keep_secrets"), if_exists, empty)
 
 
-async def _register_in_pieces(call: Call, command: Command, pieces: Pieces) -> Json:
+async def _register_in_pieces(call: Call, command: PutVolumes) -> Reply:
     """Check all volumes before any is written. Only a failure or another request can stop it halfway."""
-    assert isinstance(command, PutVolumes)
-    registry, seen, commands = call.service.registry, set[Key](), []
-    for volumes in pieces.of(command.volumes):
-        await next_slice()
-        keys = [(volume.namespace, volume.id) for volume in volumes]
-        empty = {key: command.empty[key] for key in keys if key in command.empty}
-        commands.append(piece := replace(command, volumes=tuple(volumes), empty=empty))
-        if twice := seen.intersection(keys):
-            raise ApiError(400, f"validation: volume id {quoted(min(twice)[1])} is given twice")
-        seen.update(keys)
-        refusal = check_merge(registry.state, piece) or rewriting_refusal(registry.state, piece)
-        if refusal is not None and not pieces.is_repeated:
-            raise ApiError(*refusal)
+    pieces = await Pieces.begin(call, command)
+    registry, seen, commands, is_repeated = call.service.registry, set[Key](), [], repeats(call)
+    with call.in_slices():
+        for volumes in pieces.of(command.volumes):
+            await next_slice()
+            keys = [(volume.namespace, volume.id) for volume in volumes]
+            empty = {key: command.empty[key] for key in keys if key in command.empty}
+            commands.append(piece := replace(command, volumes=tuple(volumes), empty=empty))
+            if twice := seen.intersection(keys):
+                raise ApiError(400, f"validation: volume id {quoted(min(twice)[1])} is given twice")
+            seen.update(keys)
+            refusal = check_merge(registry.state, piece) or rewriting_refusal(registry.state, piece)
+            if refusal is not None and not is_repeated:
+                raise ApiError(*refusal)
     answer = _Registered(call)
     for number, piece in enumerate(commands):
-        await pieces.write(number, piece)
+        await pieces.commit(number, piece)
         answer.add(piece)
-    return answer.json(pieces.index)
+    return pieces.reply(answer.json(pieces.index))
 
 
 def _named_by_path(volume: Volume, path_id: str) -> Volume:
@@ -238,14 +257,6 @@ def _named_by_path(volume: Volume, path_id: str) -> Volume:
 
 def _has_modes(volume: Volume) -> bool:
     return bool(volume.requested_capabilities or (volume.access_mode and volume.attachment_mode))
-
-
-def _registered(call: Call, command: Command, outcome: Outcome) -> Json:
-    if not isinstance(command, PutVolumes):
-        raise TypeError(f"{type(command).__name__} registers no volumes")
-    answer = _Registered(call)
-    answer.add(command)
-    return answer.json(outcome.index)
 
 
 class _Registered:
@@ -301,20 +312,17 @@ def _rights(call: Call) -> Rights | None:
         return None
 
 
-def _deregister(call: Call) -> Command:
-    return DeregisterVolume(call.query.namespace, call.path_id(MISSING_ID), call.query.flag("force"))
-
-
-def _still_listed(state: State, command: Command) -> Refusal | None:
-    return (
-        listed_refusal(state, state.volume(command.namespace, command.id))
-        if isinstance(command, DeregisterVolume)
-        else None
+async def _deregister(call: Call) -> Reply:
+    done = await commit(
+        call,
+        DeregisterVolume(call.query.namespace, call.path_id(MISSING_ID), call.query.flag("force")),
+        unless(_still_listed),
     )
+    return done.reply()
 
 
-def no_body(call: Call, command: Command, outcome: Outcome) -> None:
-    return None
+def _still_listed(state: State, command: DeregisterVolume) -> Refusal | None:
+    return listed_refusal(state, state.volume(command.namespace, command.id))
 
 
 def _not_ours(call: Call) -> Reply:
@@ -383,10 +391,7 @@ REGISTER_VOLUMES = Write(
     statuses=(412,),
     body=REGISTER,
     batch=REGISTER,
-    command=_register,
-    foresee=rewriting_refusal,
-    in_pieces=_register_in_pieces,
-    render=_registered,
+    reply=_register,
 )
 REGISTER_ANY = replaced(REGISTER_VOLUMES, route="PUT /v1/volumes", name="putVolumes")
 """A register by the path of the list, which names no volume."""
@@ -397,9 +402,7 @@ DEREGISTER = Write(
     summary="Deregister a volume",
     parameters=(NAMESPACE, FORCE, INDEX, WAIT),
     statuses=(404,),
-    command=_deregister,
-    foresee=_still_listed,
-    render=no_body,
+    reply=_deregister,
 )
 _PAGED = (PLUGIN_ID, PER_PAGE, NEXT_TOKEN)
 

@@ -17,14 +17,17 @@ from volstore.core.commands import PutVolumes
 from volstore.core.history.reading import own_changes
 from volstore.core.history.table import RESTORES
 from volstore.core.model import NOTHING, Volume, dates, given_empty, is_top_level, registered_modes
-from volstore.core.quota import room_refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import permission_denied
 from volstore.http.json.parameters import NAMESPACE
 from volstore.http.json.replies import Json, Reply
-from volstore.http.limits.shares import has_quota
 from volstore.http.server.call import Call
+from volstore.http.server.commit import (
+    Refused,
+    commit,
+    further,
+)
 from volstore.http.server.declaration import Admin
 
 _EXISTS = 412
@@ -45,19 +48,19 @@ def _may_register(call: Call, state: State, rights: Rights) -> bool:
 
 def restore_volume(admin: ClusterAdmin) -> Admin:
     async def reply(call: Call) -> Reply:
-        registry, settings, now = call.service.registry, call.service.settings, asyncio.get_running_loop().time
         namespace, id = call.query.namespace, call.path_id(MISSING_ID)
         call.audited.concerns((f"{namespace}/{id}",))
-        await registry.barrier(stale=False, deadline=now() + settings.deadline)
-        row, index = await _last_row(admin, registry.state, namespace, id)
-        command = _registering(row)
+        await call.barrier()
+        row, index = await _last_row(admin, call.service.registry.state, namespace, id)
         if call.caller.restricted:
-            _check_caller(call, row, command)
-        outcome = await registry.submit(command, now() + settings.deadline, caller=call.caller.identity(registry.state))
-        if outcome.status != 200:
-            raise _exists(id) if outcome.status == _EXISTS else ApiError(outcome.status, outcome.text)
-        view = RestoredVolumeView(index, id, outcome.index, namespace)
-        return Reply(json=Json(encode(view)), headers={"X-Nomad-Index": str(outcome.index)})
+            _check_caller(call, row)
+        try:
+            done = await commit(further(call), _registering(row))
+        except Refused as refused:
+            if refused.status == _EXISTS:
+                raise _exists(id) from None
+            raise
+        return done.reply(Json(encode(RestoredVolumeView(index, id, done.index, namespace))), index_only=True)
 
     return Admin(
         route="PUT /v1/volume/csi/{id}/restore",
@@ -123,14 +126,12 @@ def _registering(row: Volume) -> PutVolumes:
     return PutVolumes((given,), if_exists=_EXISTS, empty={(row.namespace, row.id): given_empty(row)})
 
 
-def _check_caller(call: Call, row: Volume, command: PutVolumes) -> None:
+def _check_caller(call: Call, row: Volume) -> None:
     """Raises ApiError. The caller may never have known the secrets and mount flags, so it needs the right to use them.
     A namespace that was made again may be somebody else's."""
-    state, most_bytes = call.service.registry.state, call.service.settings.namespace_bytes
+    state = call.service.registry.state
     acl, namespace = call.caller.rights(state).acl, state.namespace(row.namespace)
     if (row.secrets or (row.mount_options and row.mount_options.mount_flags)) and not acl.allows(MOUNT, row.namespace):
         raise permission_denied()
     if namespace is not None and namespace.create_index > row.create_index and not acl.management:
         raise ApiError(403, "Permission denied: the namespace was made again since, so this needs a management token")
-    if most_bytes and has_quota(call) and (refusal := room_refusal(most_bytes, state, command)):
-        raise ApiError(*refusal)

@@ -88,11 +88,9 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     """The members of a batch that was already read in turns; None: the endpoint reads `body`."""
     drawn: list[str] = msgspec.field(default_factory=list)
     """New secrets of this request. Only its own answer may show them."""
-    left_out: list[tuple[str, str]] = msgspec.field(default_factory=list)
-    """The members of a batch that its command doesn't have: ID and refusal, for the answer."""
     audited: AuditedRequest = NOT_AUDITED
     cuts: Sequence[int] = ()
-    """The places in `batch` where a further piece begins, if it is too large for one command (pieces.py)."""
+    """The places in `batch` where a further piece begins, if it is too large for one command (`commit.Pieces`)."""
     only_if_absent: bool = False
     """The request has `If-None-Match: *`."""
     remarks: list[str] = msgspec.field(default_factory=list)

@@ -6,18 +6,14 @@ from collections.abc import Awaitable, Callable, Generator
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Protocol
 
-from volstore.core.commands import Command
-from volstore.core.log_format import Outcome
-from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.rights import Rule, management
 from volstore.http.json.parameters import EVERYWHERE, READS, WRITING, Parameter
 from volstore.http.json.reader import PIECE_BYTES
-from volstore.http.json.replies import Json, Reply
+from volstore.http.json.replies import Reply
 from volstore.http.json.schema import Batch, Schema
 from volstore.http.server.call import Call
-from volstore.http.server.pieces import Pieces
 from volstore.http.server.registry import Contact
 from volstore.http.watch.topics import Topic
 
@@ -126,38 +122,16 @@ class Read(Endpoint):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Write(Endpoint):
-    """parse → validate → authorize → submit → render. `render` makes the answer's JSON, None for an empty body. The
-    command determines the needed rights (`core.acl.check`). `before_body`: whether the caller may send any such
-    command, checked before the body is read. It must allow at least as much as `core.acl.check.ALLOWED`. `need` is
-    `nothing` for a write that is authenticated in another way. `foresee`: the refusal of a command that is certain to
-    fail in the present state, which saves a log entry. `unchanged`: whether the command would change nothing, checked
-    after a barrier. It then succeeds without a log entry. `apart`: the body contains HCL, which is parsed in a thread
-    if it is long (bodies.py). `complete`: adds values from the state to the command, after a barrier. `settled`: waits
-    for a condition after the command was applied, before the answer. `then`: makes a second command of the cluster
-    itself, from the state after the first. `index_only`: the answer has only the index of the three freshness headers,
-    as in Nomad.
+    """A request that changes the state. `reply` parses it, calls `commit` (commit.py), and makes the answer.
+
+    The command determines the needed rights. `before_body`: whether the caller may send any such command, checked
+    before the body is read; it must allow at least as much as the command's own rule. `need` is `nothing` for a write
+    that is authenticated in another way.
     """
 
     need: Rule = management
     before_body: Rule = management
-    reply: Callable[[Call], Awaitable[Reply]] | None = None
-    command: Any = None
-    render: Any = None
-    foresee: Callable[[State, Command], Refusal | None] | None = None
-    index_only: bool = False
-    apart: bool = False
-    unchanged: Callable[[State, Command], bool] | None = None
-    then: Callable[[State, Command], Command | None] | None = None
-    complete: Callable[[Call, Command], Awaitable[Command]] | None = None
-    is_complete: Callable[[Command], bool] | None = None
-    """Whether a command needs no `complete`, and so no barrier."""
-    fitting: Callable[[Call, Command], Awaitable[Command]] | None = None
-    """Leaves out the parts of a batch that their namespaces have no room for. Without it they refuse the whole."""
-    in_pieces: Callable[[Call, Command, Pieces], Awaitable[Json]] | None = None
-    """Writes a batch that is too large for one command, after a barrier, and makes the answer."""
-    done_already: Callable[[Call, Command, str], bool] | None = None
-    """Whether a refusal's text only says that there was nothing to do. The answer is then a success, with a warning."""
-    settled: Callable[[Call, Command, Outcome], Awaitable[None]] | None = None
+    reply: Callable[[Call], Awaitable[Reply]]
     always: ClassVar[tuple[Parameter, ...]] = (*EVERYWHERE, *WRITING)
 
 

@@ -3,40 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
 from collections.abc import Awaitable, Callable
-from functools import partial
 
-from volstore.core.acl.check import may
-from volstore.core.commands import Command
-from volstore.core.cost import effort_of
-from volstore.core.log_format import Idempotency, Outcome
-from volstore.core.named import named_in
-from volstore.core.quota import REWRITTEN_BYTES, room_refusal
-from volstore.core.rules import Refusal
 from volstore.core.state import State
-from volstore.core.store.errors import ApiError, NoLeader, Overloaded
-from volstore.core.wording import for_people
+from volstore.core.store.errors import ApiError, NoLeader
 from volstore.http.auth.authorize import admit, authorize
-from volstore.http.auth.caller import Denied, permission_denied
+from volstore.http.auth.caller import Denied
 from volstore.http.auth.rights import prepare_rights
 from volstore.http.json.parameters import WAIT_JITTER
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.limits.capacity import WaitersOfCallers
-from volstore.http.limits.scheduler import apart
-from volstore.http.limits.shares import has_quota, is_repeated, key_of
-from volstore.http.limits.table import LIGHT_BODY
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Admin, Endpoint, Local, NotFound, Query, Read, Streaming, Write
 from volstore.http.server.forward import on_leader
-from volstore.http.server.pieces import Pieces
 from volstore.http.server.registry import Contact, freshness
 from volstore.http.wire.answers import indent
 
-Foresee = Callable[[State, Command], Refusal | None]
-
-_WRITTEN = Contact(last_contact=0, known_leader=True)
 _IN_STEP = 150
 """Milliseconds: a node with an older state lags. By default three heartbeats come in this time."""
 UNKNOWN_INDEX = "X-Volstore-Unknown-Index"
@@ -62,12 +45,7 @@ class Pipeline:
 
     def run(self, endpoint: Endpoint, call: Call) -> Awaitable[Reply]:
         if isinstance(endpoint, Write):
-            if endpoint.reply is not None:
-                return endpoint.reply(call)
-            idempotency = call.idempotency
-            if endpoint.settled is not None and call.query.given("wait"):
-                return self._write_and_wait(endpoint, call, idempotency)
-            return self._write(endpoint, call, idempotency)
+            return endpoint.reply(call)
         if isinstance(endpoint, Read):
             return self._read(endpoint, call)
         return self._other(endpoint, call)
@@ -195,127 +173,13 @@ class Pipeline:
                 await call.turn()
         return contact
 
-    async def _write_and_wait(self, endpoint: Write, call: Call, idempotency: Idempotency | None) -> Reply:
-        """It counts as a blocking query. At the caller's limit nothing is written."""
-        with self._waiters.one(call.caller.name(call.service.registry.state)):
-            return await self._write(endpoint, call, idempotency)
-
-    async def _write(self, endpoint: Write, call: Call, idempotency: Idempotency | None) -> Reply:
-        registry, settings = call.service.registry, call.service.settings
-        if endpoint.apart and len(call.body) > LIGHT_BODY:
-            with call.in_slices():
-                command = await apart(partial(endpoint.command, call))
-        else:
-            command = endpoint.command(call)
-        caller = call.caller
-        call.audited.concerns(named_in(command))
-        if caller.restricted:
-            await self._authorize_here(call, endpoint, command)
-        if idempotency is not None and caller.restricted:
-            idempotency = key_of(call, idempotency)
-        if call.cuts and endpoint.in_pieces is not None:
-            await registry.barrier(stale=False, deadline=_now() + settings.deadline)
-            await call.audited.attempted()
-            pieces = Pieces(call, idempotency)
-            with call.in_slices():
-                json = await endpoint.in_pieces(call, command, pieces)
-            return Reply(json=json, headers=freshness(pieces.index, _WRITTEN))
-        leave = await self._enter(call, command) if caller.restricted and has_quota(call) else None
-        try:
-            if leave is not None and settings.namespace_bytes:
-                command = await self._within_quota(endpoint, call, command, idempotency)
-            if endpoint.foresee is not None and endpoint.foresee(registry.state, command):
-                if (reply := await self._done_already(endpoint, call, command, idempotency)) is not None:
-                    return reply
-                await self._refuse_here(call, endpoint.foresee, command, idempotency)
-            deadline = asyncio.get_running_loop().time() + settings.deadline
-            if endpoint.unchanged is not None and endpoint.unchanged(registry.state, command):
-                # This node's state may be old: another report may have been applied meanwhile.
-                contact = await registry.barrier(stale=False, deadline=deadline)
-                if endpoint.unchanged(registry.state, command):
-                    index = registry.state.index
-                    return Reply(json=endpoint.render(call, command, Outcome(index)), headers=freshness(index, contact))
-            if endpoint.complete is not None and not (endpoint.is_complete and endpoint.is_complete(command)):
-                await registry.barrier(stale=False, deadline=deadline)
-                if not is_repeated(registry.state, idempotency):
-                    with call.in_slices():
-                        command = await endpoint.complete(call, command)
-            if caller.restricted:
-                call.service.written.take(caller.name(registry.state), len(call.body))
-            await call.audited.attempted()
-            light = 1 if len(call.body) <= LIGHT_BODY else 0
-            call.service.scheduler.writes += light
-            try:
-                outcome = await registry.submit(command, deadline, idempotency, caller.identity(registry.state))
-            finally:
-                call.service.scheduler.writes -= light
-        finally:
-            if leave is not None:
-                leave()
-        if outcome.status != 200 and endpoint.done_already and endpoint.done_already(call, command, outcome.text):
-            call.remarks.append(outcome.text)
-        elif outcome.status != 200:
-            raise _refused(registry.state, command, outcome.status, outcome.text)
-        if endpoint.then is not None and (more := endpoint.then(registry.state, command)) is not None:
-            with contextlib.suppress(NoLeader):  # a later leader will do it
-                await registry.submit(more, deadline)
-        if endpoint.settled is not None:
-            await endpoint.settled(call, command, outcome)
-        headers = freshness(outcome.index, _WRITTEN)
-        if endpoint.index_only:
-            headers = {"X-Nomad-Index": headers["X-Nomad-Index"]}
-        return Reply(json=endpoint.render(call, command, outcome), headers=headers)
-
-    async def _done_already(
-        self, endpoint: Write, call: Call, command: Command, key: Idempotency | None
-    ) -> Reply | None:
-        """The answer to a write that finds nothing to do. It needs a barrier, and no entry of the log."""
-        if endpoint.foresee is None or endpoint.done_already is None:
-            return None
-        registry = call.service.registry
-        contact = await registry.barrier(stale=False, deadline=_now() + call.service.settings.deadline)
-        refusal = _foreseen(registry.state, endpoint.foresee, command, key)
-        if refusal is None or not endpoint.done_already(call, command, refusal.text):
-            return None
-        if call.caller.restricted:
-            _allow(call, endpoint, command, registry.state)
-        call.remarks.append(refusal.text)
-        index = registry.state.index
-        return Reply(json=endpoint.render(call, command, Outcome(index)), headers=freshness(index, contact))
-
-    async def _enter(self, call: Call, command: Command) -> Callable[[], None]:
-        """Wait for room in the caller's lane. The checks of a command come afterwards, as they are costly, too."""
-        registry = call.service.registry
-        try:
-            return await call.service.lanes.enter(
-                call.caller.name(registry.state),
-                lambda: len(call.body) + effort_of(registry.state, command, REWRITTEN_BYTES),
-                call.service.settings.deadline,
-            )
-        except Overloaded:
-            if (await registry.barrier(stale=True, deadline=_now())).known_leader:
-                raise
-            raise NoLeader(may_happen=False) from None  # Fewer writes would have fared no better.
-
-    async def _within_quota(self, endpoint: Write, call: Call, command: Command, key: Idempotency | None) -> Command:
-        """The part of the command that has room. Raises ApiError 413."""
-        state, refusal = call.service.registry.state, partial(room_refusal, call.service.settings.namespace_bytes)
-        if endpoint.fitting is not None:
-            if not is_repeated(state, key):
-                return await endpoint.fitting(call, command)
-        elif refusal(state, command):
-            await self._refuse_here(call, refusal, command, key)
-        return command
-
-    async def _authorize_here(self, call: Call, endpoint: Endpoint, command: Command | None = None) -> None:
-        await self._here(
-            call, lambda state: _allow(call, endpoint, command, state), patient=isinstance(endpoint, Write)
-        )
+    async def _authorize_here(self, call: Call, endpoint: Endpoint) -> None:
+        await self._here(call, lambda state: authorize(call, endpoint, state), patient=False)
 
     async def _here(self, call: Call, allow: Callable[[State], None], *, patient: bool) -> None:
         """Check the rights in this node's state. If that refuses, check again after a barrier: the token may just have
-        been made through another node. A write's rights are checked again when it is applied. `patient`: without a
-        leader, raise NoLeader instead of Denied, after which clients give up.
+        been made through another node. `patient`: without a leader, raise NoLeader instead of Denied, after which
+        clients give up.
         """
         if not call.caller.restricted:
             return
@@ -334,19 +198,6 @@ class Pipeline:
                 raise denied from None
             await _prepare_rights(call)
             allow(registry.state)
-
-    async def _refuse_here(self, call: Call, foresee: Foresee, command: Command, key: Idempotency | None) -> None:
-        """Raises ApiError if the state would certainly refuse the command, also after a barrier. A request with a
-        remembered idempotency key isn't refused: its outcome is known already."""
-        registry = call.service.registry
-        refusal = _foreseen(registry.state, foresee, command, key)
-        if refusal is None:
-            return
-        with contextlib.suppress(NoLeader):
-            await self._barrier(call)
-            refusal = _foreseen(registry.state, foresee, command, key)
-        if refusal is not None:
-            raise _refused(registry.state, command, *refusal)
 
     async def _barrier(self, call: Call, began: float = math.inf) -> Contact:
         deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
@@ -386,20 +237,3 @@ async def _never_had(call: Call, index: int, wait: float) -> bool:
         except NoLeader:
             return False
     return index > max(registry.state.index, 1)
-
-
-def _refused(state: State, command: Command, status: int, text: str) -> ApiError:
-    """Only conflicts name nodes. Other refusals may quote the request, which must not reveal a node's name."""
-    if status == 409:
-        text = for_people(state, text, getattr(command, "namespace", ""))
-    return ApiError(status, text, retry_after=1 if status in (429, 503) else None)
-
-
-def _foreseen(state: State, foresee: Foresee, command: Command, key: Idempotency | None) -> Refusal | None:
-    return None if is_repeated(state, key) else foresee(state, command)
-
-
-def _allow(call: Call, endpoint: Endpoint, command: Command | None, state: State) -> None:
-    authorize(call, endpoint, state)
-    if command is not None and not may(state, call.caller.rights(state), command):
-        raise permission_denied()
