@@ -20,11 +20,10 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import LIST_VOLUMES, Need, sees_namespace, visible_namespaces
-from volstore.http.json.names import REQUESTS
 from volstore.http.json.parameters import NAMESPACE, READS
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Object, Text, printable
+from volstore.http.json.schema import REQUESTS, Object, Text, printable
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import AtOnce, Query, Read
 from volstore.http.server.registry import Contact

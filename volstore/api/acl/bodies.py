@@ -14,8 +14,7 @@ from volstore.common.units import parse_duration
 from volstore.core.acl.commands import RoleName
 from volstore.core.acl.grants import MOST_POLICIES, MOST_ROLES
 from volstore.core.acl.rows import JobAcl
-from volstore.http.json.names import REQUESTS
-from volstore.http.json.schema import Boolean, ListOf, Nullable, Object, SchemaError, Text, expected
+from volstore.http.json.schema import REQUESTS, Boolean, ListOf, Nullable, Object, SchemaError, Text, expected
 
 LINE = Text(longest=1024, one_line=True)
 NAME = Text(longest=128, one_line=True)

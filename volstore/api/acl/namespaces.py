@@ -23,11 +23,10 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import nothing, sees_namespace
-from volstore.http.json.names import REQUESTS
 from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import ListOf, MapOf, Nullable, Object, Schema, SchemaError, Text
+from volstore.http.json.schema import REQUESTS, ListOf, MapOf, Nullable, Object, Schema, SchemaError, Text
 from volstore.http.server.call import Call
 from volstore.http.server.commit import (
     commit,

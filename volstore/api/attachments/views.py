@@ -13,8 +13,8 @@ import msgspec
 from msgspec import Struct
 
 from volstore.api.common.views import go_name
-from volstore.http.json.errors import SchemaError
 from volstore.http.json.reader import PIECE_WEIGHT, InvalidBody, Outline, at_once, outline
+from volstore.http.json.schema import SchemaError
 
 T = TypeVar("T")
 

@@ -12,16 +12,17 @@ from typing import Any, NamedTuple
 
 from volstore.api.common.schemas import IDENTIFIER, NAME, TimeKind
 from volstore.core.model import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
-from volstore.http.json.names import REQUESTS, Names
 from volstore.http.json.reader import DEEPEST, PIECE_WEIGHT, read_json, weight_at_most
 from volstore.http.json.schema import (
     INT64_MIN,
     MOST_MEMBERS,
+    REQUESTS,
     Boolean,
     FlatOrWrapped,
     Integer,
     ListOf,
     MapOf,
+    Names,
     Schema,
     SchemaError,
     Text,

@@ -44,11 +44,20 @@ from volstore.core.wording import for_people
 from volstore.formats.filter.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW, BadPattern, compile_pattern
 from volstore.http.auth.caller import Denied, HttpCaller
 from volstore.http.auth.rights import EVERY, allows_somewhere
-from volstore.http.json.names import REQUESTS
 from volstore.http.json.parameters import BLOCKING, NAMESPACE
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Boolean, FlatOrWrapped, Integer, ListOf, Object, SchemaError, Text, printable
+from volstore.http.json.schema import (
+    REQUESTS,
+    Boolean,
+    FlatOrWrapped,
+    Integer,
+    ListOf,
+    Object,
+    SchemaError,
+    Text,
+    printable,
+)
 from volstore.http.limits.scheduler import next_slice
 from volstore.http.limits.table import SLICE
 from volstore.http.server.call import Call

@@ -24,10 +24,9 @@ from volstore.core.acl.rows import AuthMethod
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import hash_secret
 from volstore.http.auth.rights import must_be_on, nothing
-from volstore.http.json.names import REQUESTS
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Object, Text, printable
+from volstore.http.json.schema import REQUESTS, Object, Text, printable
 from volstore.http.server.call import Call
 from volstore.http.server.commit import (
     as_cluster,

@@ -13,9 +13,9 @@ from volstore.api.claims.allocation_body import Checked, GoTimeKind
 from volstore.api.common.schemas import IDENTIFIER, LONGEST_NAME, NAME, TOPOLOGY, TimeKind
 from volstore.core.model import NODE_STATUSES
 from volstore.core.nodes.rows import DEFAULT_POOL, ControllerFlags, FullFingerprint, NodeFlags, ReportedNode, SeenVolume
-from volstore.http.json.names import REQUESTS
 from volstore.http.json.reader import read_json
 from volstore.http.json.schema import (
+    REQUESTS,
     Boolean,
     FlatOrWrapped,
     Integer,

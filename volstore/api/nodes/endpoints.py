@@ -39,11 +39,10 @@ from volstore.core.store.errors import ApiError, NoLeader
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.denials import NODE_WRITE_OR_SECRET
 from volstore.http.auth.rights import Need, nothing, speaks_for_nodes
-from volstore.http.json.names import REQUESTS
 from volstore.http.json.parameters import BLOCKING, BOOLEAN, LISTING, PREFIX, READS, Parameter
 from volstore.http.json.reader import PIECE_BYTES, read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Boolean, Integer, Nullable, Object, Text, printable
+from volstore.http.json.schema import REQUESTS, Boolean, Integer, Nullable, Object, Text, printable
 from volstore.http.server.call import Call, path_disagrees
 from volstore.http.server.commit import (
     Refused,

@@ -25,11 +25,10 @@ from volstore.core.nodes.rows import ALL_NODES, NodePool
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.rights import Need
-from volstore.http.json.names import REQUESTS
 from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Boolean, Nullable, Object, Text
+from volstore.http.json.schema import REQUESTS, Boolean, Nullable, Object, Text
 from volstore.http.server.call import Call
 from volstore.http.server.commit import (
     commit,

@@ -24,11 +24,10 @@ from volstore.core.history.table import HistoryBounds, refusal_of
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.rights import Need, management, nothing
-from volstore.http.json.names import REQUESTS
 from volstore.http.json.parameters import BOOLEAN, Parameter
 from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Boolean, Integer, Object, Schema, Text
+from volstore.http.json.schema import REQUESTS, Boolean, Integer, Object, Schema, Text
 from volstore.http.server.call import Call
 from volstore.http.server.commit import (
     commit,

@@ -24,9 +24,20 @@ from volstore.core.model import KEPT_EMPTY, READER_AS_INIT_WRITES, READER_ONLY, 
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.register import reads_as_init_writes
-from volstore.http.json.names import REQUESTS, Names
 from volstore.http.json.reader import InvalidBody, in_one_turn, read_json
-from volstore.http.json.schema import Integer, ListOf, Nullable, Object, Schema, SchemaError, Text, expected, printable
+from volstore.http.json.schema import (
+    REQUESTS,
+    Integer,
+    ListOf,
+    Names,
+    Nullable,
+    Object,
+    Schema,
+    SchemaError,
+    Text,
+    expected,
+    printable,
+)
 from volstore.http.json.typed import Typed
 
 

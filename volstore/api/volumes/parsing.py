@@ -10,10 +10,9 @@ from volstore.api.common.views import View, encode
 from volstore.api.volumes.endpoints import may_register
 from volstore.core.store.errors import ApiError
 from volstore.formats.hcl import volume_file
-from volstore.http.json.names import REQUESTS
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Object, Text
+from volstore.http.json.schema import REQUESTS, Object, Text
 from volstore.http.limits.scheduler import apart
 from volstore.http.limits.table import LIGHT_BODY
 from volstore.http.server.call import Call

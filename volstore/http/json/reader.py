@@ -12,8 +12,7 @@ import msgspec
 
 from volstore.common.text import shortened
 from volstore.core.store.errors import ApiError
-from volstore.http.json.errors import TooLarge
-from volstore.http.json.schema import INT64_MAX, INT64_MIN, Batch, Schema, SchemaError, printable, too_many
+from volstore.http.json.schema import INT64_MAX, INT64_MIN, Batch, Schema, SchemaError, TooLarge, printable, too_many
 from volstore.http.json.typed import has_repeated_keys
 
 # Scans a JSON document before it is decoded: its depth, its number of values, and the places of a list's members.

@@ -6,14 +6,119 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Generic, Protocol, TypeVar
 
-from volstore.http.json.errors import SchemaError as SchemaError
-from volstore.http.json.errors import path_text as path_text
-from volstore.http.json.errors import printable as printable
-from volstore.http.json.names import REQUESTS, Names
+from volstore.common.text import printable as escaped
+from volstore.common.text import shortened
+from volstore.http.json.unknown import LENIENCE, NearMisses
+
+# The error for a JSON value of a wrong kind, with its place.
+
+
+class SchemaError(Exception):
+    """A value that is not of its kind; `path` grows from the inside out while the reader unwinds."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(text)
+        self.text = text
+        self.path: tuple[str | int, ...] = ()
+
+    def inside(self, step: str | int) -> SchemaError:
+        self.path = (step, *self.path)
+        return self
+
+    def __str__(self) -> str:
+        place = path_text(self.path)
+        return f"{place}: {self.text}" if place else self.text
+
+
+class TooLarge(SchemaError):
+    """A document with too many bytes or values. It wasn't decoded."""
+
+
+def path_text(path: tuple[str | int, ...]) -> str:
+    """`("Volumes", 0, "ID")` as `Volumes[0].ID`. Keys are cut and made printable, as clients choose them."""
+    text = ""
+    for step in path:
+        if isinstance(step, int):
+            text += f"[{step}]"
+        else:
+            text += ("." if text else "") + printable(step, 64)
+    return text
+
+
+def printable(text: str, longest: int = 128) -> str:
+    """`text` fit for one line of an error: control characters and lone surrogates escaped, cut at `longest`."""
+    return escaped(shortened(text, longest))
+
+
+# Matches keys of JSON objects with known members, in any case, as Go's decoder does.
+#
+# A key that is exactly a member's name is that member. Otherwise one that differs in case alone is, as Go's decoder has
+# it, unless both are there. `unknown.py` has the rule for any other key. Those with null, zero or empty values are
+# ignored without a warning, as Go's clients send every field that they know.
+
+
+class Names:
+    """`members` are read. `passed` are ignored: the registry computes them, and clients send them back.
+    `with_namespace`: the object may name the namespace of its whole request, as Go's WriteRequest does.
+    """
+
+    __slots__ = ("_by_fold", "_expected", "_members", "_near", "_passed", "_with_namespace")
+
+    def __init__(self, members: Iterable[str], passed: Iterable[str] = (), *, with_namespace: bool = False) -> None:
+        self._members, self._passed = frozenset(members), frozenset(passed)
+        self._by_fold = {name.lower(): name for name in (*self._passed, *self._members)}
+        self._expected = ", ".join(sorted(self._members))
+        self._with_namespace = with_namespace
+        self._near: NearMisses | None = None
+
+    def exact(self, value: Mapping[str, Any]) -> Mapping[str, Any]:
+        """`value` with only the members, each under its exact name. Raises SchemaError."""
+        if value.keys() <= self._members:
+            return value
+        found: dict[str, Any] = {}
+        for name, member in value.items():
+            meant = name if name in self._members else self._by_fold.get(name.lower(), "")
+            if not meant:
+                if not _says_nothing(member):
+                    try:
+                        self._unknown(name, member)
+                    except SchemaError as error:
+                        raise error.inside(name) from None
+            elif meant in self._members:
+                if meant in found or (meant != name and meant in value):
+                    raise SchemaError(f"the field {meant} is there twice, in two spellings").inside(name)
+                found[meant] = member
+        return found
+
+    def _unknown(self, name: str, value: object) -> None:
+        lenience = LENIENCE.get()
+        if self._near is None:
+            self._near = NearMisses(self._members)
+        if lenience is not None and self._with_namespace and name.lower() == "namespace":
+            lenience.namespace(value)
+        elif lenience is None or not lenience.field(name, value, self._near):
+            raise SchemaError(f"unknown field, expected one of: {self._expected}")
+
+    def any_of(self, value: Mapping[str, Any]) -> bool:
+        """Whether the object has any of the members, in any case."""
+        return any(self._by_fold.get(name.lower(), "") in self._members for name in value)
+
+
+def _says_nothing(value: object) -> bool:
+    return not value
+
+
+REQUESTS = ("Region", "SecretID")
+"""Fields that Go's clients add to requests (WriteRequest). The region is checked in the query, and a token in a body is
+ignored."""
+
+
+# Kinds of JSON values in requests. Each reads a value, and has a JSON schema for it.
+
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -184,7 +289,7 @@ class ListOf(Generic[T]):
 @dataclass(frozen=True, slots=True)
 class Object(Generic[T]):
     """An object with known members: JSON name → (argument of `build`, kind). Absent ones get `build`'s default.
-    `passed`: ignored names (names.py); None: ignore all others.
+    `passed`: ignored names (schema.py); None: ignore all others.
     """
 
     build: Callable[..., T]

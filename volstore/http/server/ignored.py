@@ -10,11 +10,10 @@ from typing import Any
 import msgspec
 
 from volstore.core.store.errors import ApiError
-from volstore.http.json.errors import SchemaError, printable
 from volstore.http.json.parameters import BLOCKING, LISTING, NAMESPACE, NARROWING, PREFIX, WRITING, Parameters
 from volstore.http.json.reader import AS_IT_IS, InvalidBody, read_json
 from volstore.http.json.replies import WARNING, Json, Reply
-from volstore.http.json.schema import Text
+from volstore.http.json.schema import SchemaError, Text, printable
 from volstore.http.json.unknown import MOST_UNKNOWN, NearMisses, is_condition, plain
 from volstore.http.server.call import path_disagrees
 from volstore.http.server.declaration import Endpoint, Read, Streaming
