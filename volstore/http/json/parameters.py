@@ -81,7 +81,7 @@ class Parameters:
 
     @property
     def max_stale(self) -> float | None:
-        """The longest time since this node heard from the leader for which its own state will do, in seconds; None if
+        """The longest time since this server heard from the leader for which its own state will do, in seconds; None if
         not given."""
         if "max_stale" not in self._members or "consistent" in self._members:
             return None
@@ -193,13 +193,13 @@ PRETTY = Parameter("pretty", "Indent the answer; 0 doesn't.")
 NAMESPACE = Parameter("namespace", "The namespace; default when absent.")
 STALE = Parameter(
     "stale",
-    "Answer from this node's state, whatever its age; false: linearizable.",
+    "Answer from this server's state, whatever its age; false: linearizable.",
     {"type": "string", "enum": ["", "true", "false", "True", "False", "1", "0"]},
 )
 CONSISTENT = Parameter("consistent", "Linearizable, as without it.")
 MAX_STALE = Parameter(
     "max_stale",
-    "Answer from this node's state if it heard from the leader within this time, otherwise linearizable.",
+    "Answer from this server's state if it heard from the leader within this time, otherwise linearizable.",
     _DURATION,
 )
 INDEX = Parameter("index", "Wait until the answer changed after this index.", {"type": "integer", "minimum": 0})

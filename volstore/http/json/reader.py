@@ -15,7 +15,7 @@ from volstore.core.store.errors import ApiError
 from volstore.http.json.schema import INT64_MAX, INT64_MIN, Batch, Schema, SchemaError, TooLarge, printable, too_many
 from volstore.http.json.typed import has_repeated_keys
 
-# Scans a JSON document before it is decoded: its depth, its number of values, and the places of a list's members.
+# The scan before decoding finds a document's depth, its number of values, and the places of a list's members.
 #
 # A decoder makes objects of up to thirty times the size of their text, and can't be interrupted. So the text is scanned
 # first, by the fast searches of `bytes`, in pieces of CHUNK bytes with turns for other tasks in between. This doesn't
@@ -155,7 +155,7 @@ def without_texts(chunk: bytes, inside: bool) -> tuple[bytes, bool, int]:
     return b'"'.join(pieces), inside ^ (len(pieces) % 2 == 0), len(pieces) - 1
 
 
-# Reads JSON strictly: input that Go would repair silently is refused, and the error names its place.
+# Decoding.
 
 
 T = TypeVar("T")
@@ -220,12 +220,12 @@ class _RepeatedKey(dict[str, object]):
     key = ""
 
 
-def read_json(body: bytes, kind: Schema[T]) -> T:
-    """Read `body` as `kind`. Raises InvalidBody with the place and the expected kind. Text after the document is
+def read_json(body: bytes, schema: Schema[T]) -> T:
+    """Read `body` as `schema`. Raises InvalidBody with the place and what was expected. Text after the document is
     reported last, as Go's clients expect errors in the document first.
     """
     try:
-        return _read(body, kind)
+        return _read(body, schema)
     except SchemaError as error:
         raise _invalid_body(error) from None
 
@@ -235,12 +235,12 @@ def in_one_turn(body: bytes) -> bool:
     return len(body) <= _SURELY_LIGHT or (len(body) <= PIECE_BYTES and weight_at_most(body) <= PIECE_WEIGHT)
 
 
-def is_small_batch(body: bytes, kind: Batch[Any]) -> bool:
+def is_small_batch(body: bytes, schema: Batch[Any]) -> bool:
     """Whether the body is certainly small enough for `read_json`, and has no more members than one command takes."""
-    return in_one_turn(body) and (len(body) <= _SURELY_LIGHT or body.count(b"{") <= kind.most)
+    return in_one_turn(body) and (len(body) <= _SURELY_LIGHT or body.count(b"{") <= schema.most)
 
 
-def read_batch(body: bytes, kind: Batch[T], cuts: list[int] | None = None) -> Generator[None, None, tuple[T, ...]]:
+def read_batch(body: bytes, schema: Batch[T], cuts: list[int] | None = None) -> Generator[None, None, tuple[T, ...]]:
     """Read the members of a large body one by one. It yields after each, so that other tasks can run. The body without
     its list must be a valid document, too, and each member a small one. So the result is the same as from `read_json`.
     Raises InvalidBody, and ApiError 413 as soon as the members exceed BATCH_BYTES or BATCH_VALUES.
@@ -248,8 +248,8 @@ def read_batch(body: bytes, kind: Batch[T], cuts: list[int] | None = None) -> Ge
     With `cuts`, a batch beyond the bounds of one command is read, too. `cuts` then gets the places where its further
     pieces begin.
     """
-    found, name = Outline(), kind.list_name
-    most, weight = (kind.most, BODY_WEIGHT) if cuts is None else (BULK_MEMBERS, BULK_WEIGHT)
+    found, name = Outline(), schema.list_name
+    most, weight = (schema.most, BODY_WEIGHT) if cuts is None else (BULK_MEMBERS, BULK_WEIGHT)
     size = values = 0
     begins = [(0, 0, 0)]  # of each piece: the members, bytes and values before it
     try:
@@ -257,33 +257,33 @@ def read_batch(body: bytes, kind: Batch[T], cuts: list[int] | None = None) -> Ge
         around = _around(body, found, name)
         read: list[T] = []
         if around is body:
-            return _read(body, kind)
+            return _read(body, schema)
         envelope = _read(around, AS_IT_IS)
         if not isinstance(envelope, dict) or envelope.get(name) != []:
             raise SchemaError(f"expected an object with the array {name}")
-        kind.names.exact(envelope)
+        schema.names.exact(envelope)
         for start, end in places(body, found, name, PIECE_BYTES):
             if len(read) == most:
                 raise too_many(f"more than {most} elements", most).inside(name)
             so_far = len(read), size, values
-            bounds = zip(so_far, begins[-1], (kind.most, BATCH_BYTES, BATCH_VALUES), strict=True)
+            bounds = zip(so_far, begins[-1], (schema.most, BATCH_BYTES, BATCH_VALUES), strict=True)
             if any((now - then) * _PIECES_OF_A_BATCH >= bound for now, then, bound in bounds):
                 begins.append(so_far)
             try:
-                read.append(_member(body, start, end, kind))
+                read.append(_member(body, start, end, schema))
             except SchemaError as error:
                 raise error.inside(len(read)).inside(name) from None
             text = body[start : min(end, start + PIECE_BYTES)]
             times = 1 if text.isascii() and b"\\u" not in text else 2
             size += times * len(msgspec.msgpack.encode(read[-1]))
-            values += times * kind.stored_values(read[-1], text)
+            values += times * schema.stored_values(read[-1], text)
             if cuts is None and (size > BATCH_BYTES or values > BATCH_VALUES):
                 bound = f"{BATCH_BYTES} bytes" if size > BATCH_BYTES else f"{BATCH_VALUES} values"
                 if times > 1:
                     bound += ", and a row with text beyond ASCII counts twice"
                 raise ApiError(413, f"validation: {name}: a batch may store {bound}: send {len(read) - 1} at once")
             yield
-        if cuts is not None and (len(read) > kind.most or size > BATCH_BYTES or values > BATCH_VALUES):
+        if cuts is not None and (len(read) > schema.most or size > BATCH_BYTES or values > BATCH_VALUES):
             cuts += [members for members, _, _ in begins[1:]]
         return tuple(read)
     except SchemaError as error:
@@ -300,13 +300,13 @@ def at_once(steps: Generator[None, None, T]) -> T:
         return result
 
 
-def _member(body: bytes, start: int, end: int, kind: Batch[T]) -> T:
+def _member(body: bytes, start: int, end: int, schema: Batch[T]) -> T:
     if end - start > PIECE_BYTES:
-        return kind.too_large(TooLarge(f"{end - start} bytes are too long, at most {PIECE_BYTES} are taken"))
+        return schema.too_large(TooLarge(f"{end - start} bytes are too long, at most {PIECE_BYTES} are taken"))
     try:
-        return _read(body[start:end], kind.member)
+        return _read(body[start:end], schema.member)
     except TooLarge as error:
-        return kind.too_large(error)
+        return schema.too_large(error)
 
 
 def _around(body: bytes, found: Outline, name: str) -> bytes:
@@ -334,13 +334,13 @@ class _AsItIs:
 AS_IT_IS = _AsItIs()
 
 
-def _read(body: bytes, kind: Schema[T]) -> T:
+def _read(body: bytes, schema: Schema[T]) -> T:
     """Raises SchemaError; _NotJson where it is none."""
     try:
         value = _read_quickly(body)
     except _NotQuickly:
-        return _read_strictly(body, kind)
-    return kind.read(value)
+        return _read_strictly(body, schema)
+    return schema.read(value)
 
 
 class _NotQuickly(Exception):
@@ -380,7 +380,7 @@ def _check(value: object, levels: int) -> None:
             _check(member, levels - 1)
 
 
-def _read_strictly(body: bytes, kind: Schema[T]) -> T:
+def _read_strictly(body: bytes, schema: Schema[T]) -> T:
     try:
         text = body.decode()
     except UnicodeDecodeError as error:
@@ -391,7 +391,7 @@ def _read_strictly(body: bytes, kind: Schema[T]) -> T:
     for _ in outline(body, Outline(), PIECE_WEIGHT):
         pass
     value, end = _parse(text, start)
-    result = kind.read(value)
+    result = schema.read(value)
     if text[end:].strip(_SPACE):
         raise _NotJson(f"unexpected text after the JSON document, at character {end}")
     return result

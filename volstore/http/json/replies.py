@@ -72,7 +72,7 @@ def refusal(error: ApiError) -> Reply:
     return Reply(status=error.status, text=printable(error.text, also="\n\t"), headers=headers)
 
 
-# Indents JSON for `?pretty`, piece by piece: a long list at once would stop the loop, also from a thread.
+# JSON is indented for `?pretty` piece by piece: a long list at once would stop the loop, also from a thread.
 #
 # The text is cut at commas. Each piece is wrapped in the brackets that are open around it, which makes it a document.
 # That is indented, and the lines of the wrapping are dropped.

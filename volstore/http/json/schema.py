@@ -1,6 +1,7 @@
-"""Kinds of JSON values in requests. Each reads a value, and has a JSON schema for it.
+"""Schemas of JSON values in requests. Each reads a value, or raises a SchemaError with its place, and describes itself
+as a JSON Schema.
 
-`null` is read as the kind's empty value, as Go's clients send it for absent fields.
+`null` is read as the schema's empty value, as Go's clients send it for absent fields.
 """
 
 from __future__ import annotations
@@ -14,11 +15,22 @@ from volstore.common.text import printable as escaped
 from volstore.common.text import shortened
 from volstore.http.json.unknown import LENIENCE, NearMisses
 
-# The error for a JSON value of a wrong kind, with its place.
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+
+INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
+
+MOST_MEMBERS = 1000
+"""The most members of an object with free keys, or of an array. Nomad's own have a few dozen."""
+REQUESTS = ("Region", "SecretID")
+"""Fields that Go's clients add to requests (WriteRequest). The region is checked in the query, and a token in a body is
+ignored."""
+
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
 class SchemaError(Exception):
-    """A value that is not of its kind; `path` grows from the inside out while the reader unwinds."""
+    """A value that doesn't fit its schema; `path` grows from the inside out while the reader unwinds."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
@@ -54,15 +66,12 @@ def printable(text: str, longest: int = 128) -> str:
     return escaped(shortened(text, longest))
 
 
-# Matches keys of JSON objects with known members, in any case, as Go's decoder does.
-#
-# A key that is exactly a member's name is that member. Otherwise one that differs in case alone is, as Go's decoder has
-# it, unless both are there. `unknown.py` has the rule for any other key. Those with null, zero or empty values are
-# ignored without a warning, as Go's clients send every field that they know.
-
-
 class Names:
-    """`members` are read. `passed` are ignored: the registry computes them, and clients send them back.
+    """Matches the keys of an object with its known members, as Go's decoder does: exactly, or else in any case, unless
+    both spellings are there. `unknown.py` has the rule for other keys. Those with null, zero or empty values are
+    ignored without a warning, as Go's clients send every field that they know.
+
+    `members` are read. `passed` are ignored: the registry computes them, and clients send them back.
     `with_namespace`: the object may name the namespace of its whole request, as Go's WriteRequest does.
     """
 
@@ -83,7 +92,7 @@ class Names:
         for name, member in value.items():
             meant = name if name in self._members else self._by_fold.get(name.lower(), "")
             if not meant:
-                if not _says_nothing(member):
+                if member:
                     try:
                         self._unknown(name, member)
                     except SchemaError as error:
@@ -106,29 +115,6 @@ class Names:
     def any_of(self, value: Mapping[str, Any]) -> bool:
         """Whether the object has any of the members, in any case."""
         return any(self._by_fold.get(name.lower(), "") in self._members for name in value)
-
-
-def _says_nothing(value: object) -> bool:
-    return not value
-
-
-REQUESTS = ("Region", "SecretID")
-"""Fields that Go's clients add to requests (WriteRequest). The region is checked in the query, and a token in a body is
-ignored."""
-
-
-# Kinds of JSON values in requests. Each reads a value, and has a JSON schema for it.
-
-
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
-
-INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
-
-MOST_MEMBERS = 1000
-"""The most members of an object with free keys, or of an array. Nomad's own have a few dozen."""
-
-_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
 class Schema(Protocol[T_co]):
@@ -288,7 +274,7 @@ class ListOf(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class Object(Generic[T]):
-    """An object with known members: JSON name → (argument of `build`, kind). Absent ones get `build`'s default.
+    """An object with known members: JSON name → (argument of `build`, schema). Absent ones get `build`'s default.
     `passed`: ignored names (schema.py); None: ignore all others.
     """
 
@@ -315,16 +301,16 @@ class Object(Generic[T]):
         try:
             for name, given in value.items():
                 if name in members:
-                    argument, kind = members[name]
-                    found[argument] = kind.read(given)
+                    argument, schema = members[name]
+                    found[argument] = schema.read(given)
             return found
         except SchemaError:
             # Read again, in our own order, so that the reported error doesn't depend on the client's order of fields.
             pass
-        for name, (argument, kind) in members.items():
+        for name, (argument, schema) in members.items():
             if name in value:
                 try:
-                    found[argument] = kind.read(value[name])
+                    found[argument] = schema.read(value[name])
                 except SchemaError as error:
                     raise error.inside(name) from None
         return found
@@ -332,29 +318,29 @@ class Object(Generic[T]):
     def schema(self) -> dict[str, Any]:
         return {
             "type": ["object", "null"],
-            "properties": {name: kind.schema() for name, (_, kind) in self.members.items()},
+            "properties": {name: schema.schema() for name, (_, schema) in self.members.items()},
         }
 
 
 @dataclass(frozen=True, slots=True)
 class Nullable(Generic[T]):
-    """`kind`, but null is read as None."""
+    """`inner`, but null is read as None."""
 
-    kind: Schema[T]
+    inner: Schema[T]
 
     def read(self, value: object) -> T | None:
-        return None if value is None else self.kind.read(value)
+        return None if value is None else self.inner.read(value)
 
     def schema(self) -> dict[str, Any]:
-        return self.kind.schema()
+        return self.inner.schema()
 
 
 @dataclass(frozen=True, slots=True)
 class FlatOrWrapped(Generic[T]):
-    """A value of this kind, or an object with it as the member `name`."""
+    """A value of `inner`, or an object with it as the member `name`."""
 
     name: str
-    kind: Schema[T]
+    inner: Schema[T]
     names: Names = field(init=False)
 
     def __post_init__(self) -> None:
@@ -364,15 +350,15 @@ class FlatOrWrapped(Generic[T]):
         if not isinstance(value, dict):
             raise expected("an object", value)
         if not self.names.any_of(value):
-            return self.kind.read(value)
+            return self.inner.read(value)
         value = self.names.exact(value)
         try:
-            return self.kind.read(value[self.name])
+            return self.inner.read(value[self.name])
         except SchemaError as error:
             raise error.inside(self.name) from None
 
     def schema(self) -> dict[str, Any]:
-        thing = {**self.kind.schema(), "type": "object"}
+        thing = {**self.inner.schema(), "type": "object"}
         return {
             "anyOf": [
                 {"type": "object", "properties": {self.name: thing}, "required": [self.name]},

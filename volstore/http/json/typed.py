@@ -1,6 +1,6 @@
 """Decodes bodies directly into structs: msgspec checks the types of the members while it parses.
 
-Reading by a table of kinds takes seven times as long. So the table reads only the bodies that a struct can't: with text
+Reading by a schema takes seven times as long. So the schema reads only the bodies that a struct can't: with text
 beyond ASCII, escapes or unknown members, and invalid ones, for which it makes the error text.
 """
 
@@ -20,12 +20,12 @@ from volstore.http.json.schema import Boolean, Integer, ListOf, MapOf, Nullable,
 T = TypeVar("T")
 
 _Take = Callable[[Any], Any] | None
-"""Converts a decoded value to that of its kind; None if they are the same."""
+"""Converts a decoded value to that of its schema; None if they are the same."""
 _BACKSLASH, _DELETE = b"\\\x7f"
 
 
 class Untypable(Exception):
-    """A kind that has no struct."""
+    """A schema that has no struct."""
 
 
 def has_repeated_keys(body: bytes, encoded: bytes) -> bool:
@@ -39,23 +39,23 @@ def has_repeated_keys(body: bytes, encoded: bytes) -> bool:
 
 
 class Typed(Generic[T]):
-    """Reads `{name: [member, ...]}` with the result of `kind` for the members. `sent` and `around`: the fields that
-    clients send in a member and beside the list, in their order. Those unknown to `kind` are ignored and may have any
-    scalar value; those in `empty` must be empty. Bodies with other names are left to the table. `alike`: the
+    """Reads `{name: [member, ...]}` with the result of `schema` for the members. `sent` and `around`: the fields that
+    clients send in a member and beside the list, in their order. Those unknown to `schema` are ignored and may have any
+    scalar value; those in `empty` must be empty. Bodies with other names are left to the schema. `interned`: the
     fields whose values repeat from body to body; each value is converted once.
     """
 
     def __init__(
         self,
         name: str,
-        kind: Object[T],
+        schema: Object[T],
         most: int,
         sent: tuple[str, ...] = (),
         around: tuple[str, ...] = (),
         empty: tuple[str, ...] = (),
-        alike: tuple[str, ...] = (),
+        interned: tuple[str, ...] = (),
     ) -> None:
-        member, take = _object(kind, sent, alike)
+        member, take = _object(schema, sent, interned)
         list_of = Annotated[list[member], Meta(min_length=1, max_length=most)]  # type: ignore[valid-type]
         fields: list[tuple[str, Any] | tuple[str, Any, Any]] = [(name, list_of)]
         fields.extend((other, (_EMPTY if other in empty else _SCALAR) | UnsetType, UNSET) for other in around)
@@ -89,53 +89,55 @@ _SCALAR = bool | int | str | None
 _EMPTY = Literal["", None]
 
 
-def _typed(kind: Schema[Any]) -> tuple[Any, _Take]:
-    """The struct's type for a member of this kind. Absent members and null both give the kind's empty value."""
-    match kind:
+def _typed(schema: Schema[Any]) -> tuple[Any, _Take]:
+    """The struct's type for a member of this schema. Absent members and null both give the schema's empty value."""
+    match schema:
         case Text():
-            return Annotated[str, Meta(max_length=kind.longest)], None
+            return Annotated[str, Meta(max_length=schema.longest)], None
         case Integer():
-            return Annotated[int, Meta(ge=kind.minimum, le=kind.maximum)], None
+            return Annotated[int, Meta(ge=schema.minimum, le=schema.maximum)], None
         case Boolean():
             return bool, None
         case Nullable():
-            return _typed(kind.kind)
+            return _typed(schema.inner)
         case Object():
-            return _object(kind)
+            return _object(schema)
         case ListOf():
-            member, take = _typed(kind.member)
-            list_of = Annotated[list[member], Meta(max_length=kind.most)]  # type: ignore[valid-type]
+            member, take = _typed(schema.member)
+            list_of = Annotated[list[member], Meta(max_length=schema.most)]  # type: ignore[valid-type]
             return list_of, tuple if take is None else lambda found: tuple(map(take, found))
         case MapOf():
-            key, _ = _typed(kind.key)
-            member, take = _typed(kind.member)
+            key, _ = _typed(schema.key)
+            member, take = _typed(schema.member)
             if take is not None:
-                raise Untypable(kind)
-            return Annotated[dict[key, member], Meta(max_length=kind.most)], None  # type: ignore[valid-type]
-        case _ if (typed := getattr(kind, "typed", None)) is not None:
-            return typed, kind.read
+                raise Untypable(schema)
+            return Annotated[dict[key, member], Meta(max_length=schema.most)], None  # type: ignore[valid-type]
+        case _ if (typed := getattr(schema, "typed", None)) is not None:
+            return typed, schema.read
         case _:
-            raise Untypable(kind)
+            raise Untypable(schema)
 
 
-def _object(kind: Object[T], sent: tuple[str, ...] = (), alike: tuple[str, ...] = ()) -> tuple[Any, Callable[[Any], T]]:
-    """A struct with the members' names, those in `sent` first, and the function that converts it to the kind's
+def _object(
+    schema: Object[T], sent: tuple[str, ...] = (), interned: tuple[str, ...] = ()
+) -> tuple[Any, Callable[[Any], T]]:
+    """A struct with the members' names, those in `sent` first, and the function that converts it to the schema's
     value."""
     fields: list[tuple[str, Any, Any]] = []
     names: list[str] = []
     takes: dict[str, Callable[[Any], Any]] = {}
-    for name in dict.fromkeys((*sent, *kind.members)):
-        if name not in kind.members:
+    for name in dict.fromkeys((*sent, *schema.members)):
+        if name not in schema.members:
             fields.append((name, _SCALAR | UnsetType, UNSET))
             names.append(_IGNORED)
             continue
-        argument, member = kind.members[name]
+        argument, member = schema.members[name]
         typed, take = _typed(member)
         fields.append((name, typed | UnsetType | None, UNSET))
         names.append(argument)
         if take is not None:
-            takes[argument] = remembering(take) if name in alike else take
-    build = kind.build
+            takes[argument] = remembering(take) if name in interned else take
+    build = schema.build
 
     def made(found: Any) -> T:
         # Absent, null and empty members get the defaults of `build`.

@@ -86,5 +86,5 @@ class Lenience(Protocol):
 
 
 LENIENCE: ContextVar[Lenience | None] = ContextVar("lenience", default=None)
-"""That of the request whose body is being read; None: every unknown field is refused. Kinds are shared by all requests,
-and nest deeply, so it is no argument of theirs."""
+"""That of the request whose body is being read; None: every unknown field is refused. Schemas are shared by all
+requests, and nest deeply, so it is no argument of theirs."""
