@@ -6,7 +6,7 @@ from start to end in one step.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import replace
 from http.client import HTTPResponse
@@ -17,7 +17,7 @@ from volstore.client.connection import Connection, from_environment, ports_of, s
 from volstore.client.errors import Unreachable
 from volstore.client.exchange import WARNING, Answer, Headers, Request, accepted, request_of
 from volstore.client.members import MEMBERS, addresses
-from volstore.client.over_http_client import OverHttpClient
+from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
     from volstore.client.rows import Volume
@@ -46,7 +46,7 @@ class SyncClient:
         return self
 
     def __exit__(self, *error: object) -> None:
-        _run(self._client.close())
+        result_of(self._client.close())
 
     @property
     def of_volstore(self) -> bool:
@@ -54,10 +54,10 @@ class SyncClient:
         return self._client.of_volstore
 
     def read(self, kind: type[Kind], id: str, *, namespace: str = "") -> Kind:
-        return _run(self._client.read(kind, id, namespace=namespace))
+        return result_of(self._client.read(kind, id, namespace=namespace))
 
     def find(self, kind: type[Kind], **filters: str) -> list[Kind]:
-        return _run(self._client.find(kind, **filters))
+        return result_of(self._client.find(kind, **filters))
 
     def watch(self, kind: type[Kind], id: str, *, namespace: str = "") -> Iterator[Kind | None]:
         return _each(self._client.watch(kind, id, namespace=namespace))
@@ -66,25 +66,25 @@ class SyncClient:
         return _each(self._client.watch_all(kind, **filters))
 
     def register(self, *volumes: Mapping[str, Any], namespace: str = "", create_only: bool = False) -> None:
-        _run(self._client.register(*volumes, namespace=namespace, create_only=create_only))
+        result_of(self._client.register(*volumes, namespace=namespace, create_only=create_only))
 
     def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "") -> None:
-        _run(self._client.deregister(volume_id, force=force, namespace=namespace))
+        result_of(self._client.deregister(volume_id, force=force, namespace=namespace))
 
     @contextmanager
     def claim(self, volume_id: str, allocation_id: str, mode: Mode = "write", **more: str) -> Iterator[Volume]:
         """`more`: `node_id`, `access_mode`, `attachment_mode`, `namespace`."""
         held = self._client.claim(volume_id, allocation_id, mode, **more)
-        volume = _run(held.__aenter__())
+        volume = result_of(held.__aenter__())
         try:
             yield volume
         except BaseException as error:
-            _run(held.__aexit__(type(error), error, error.__traceback__))
+            result_of(held.__aexit__(type(error), error, error.__traceback__))
             raise
-        _run(held.__aexit__(None, None, None))
+        result_of(held.__aexit__(None, None, None))
 
     def release(self, volume_id: str, allocation_id: str, *, namespace: str = "") -> None:
-        _run(self._client.release(volume_id, allocation_id, namespace=namespace))
+        result_of(self._client.release(volume_id, allocation_id, namespace=namespace))
 
     def request(self, method: str, path: str, parameters: Mapping[str, str] | None = None, body: Any = None) -> Any:
         return self.ask(method, path, parameters or {}, body)[0]
@@ -99,7 +99,7 @@ class SyncClient:
         headers: Mapping[str, str] | None = None,
     ) -> tuple[Any, Headers]:
         """As `request`, with the answer's headers."""
-        answer = _run(self._client.ask(method, path, parameters, body, headers=headers))
+        answer = result_of(self._client.ask(method, path, parameters, body, headers=headers))
         return answer.json, answer.headers
 
     def get(self, path: str, **parameters: str) -> Any:
@@ -120,7 +120,7 @@ class SyncClient:
         self, method: str, path: str, content: bytes | None = None, *, headers: Mapping[str, str] | None = None
     ) -> tuple[bytes, Headers]:
         """Send or fetch bytes: the answer's body and headers. `path` may have a query; no namespace is added."""
-        answer = _run(self._client.ask(method, path, {"namespace": ""}, content, headers=headers))
+        answer = result_of(self._client.ask(method, path, {"namespace": ""}, content, headers=headers))
         return answer.body, answer.headers
 
     def endless(self, path: str, parameters: Sequence[tuple[str, str]]) -> AbstractContextManager[HTTPResponse]:
@@ -152,20 +152,9 @@ def members_of(client: SyncClient) -> dict[str, SyncClient]:
     return {name: SyncClient(replace(client.connection, address=address)) for name, address in found.items()}
 
 
-def _run(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine that never suspends. Returns its result."""
-    try:
-        coroutine.send(None)
-    except StopIteration as end:
-        value: T = end.value
-        return value
-    coroutine.close()
-    raise RuntimeError("the transport suspended instead of blocking")
-
-
 def _each(changes: AsyncGenerator[T]) -> Iterator[T]:
     try:
         while True:
-            yield _run(anext(changes))
+            yield result_of(anext(changes))
     finally:
-        _run(changes.aclose())
+        result_of(changes.aclose())

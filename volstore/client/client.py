@@ -12,9 +12,9 @@ from volstore.client.connection import Connection, from_environment, servers_of,
 from volstore.client.errors import BadAnswer, ClientError, HttpError, Unreachable
 from volstore.client.exchange import CREATE_ONLY, WARNING, Answer, Headers, Transport, accepted, request_of
 from volstore.client.members import Members, new_key
+from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.blocking import SyncClient
     from volstore.client.rows import Row, Volume
 
 Kind = TypeVar("Kind", bound="Row")
@@ -231,22 +231,21 @@ class Client:
 
     def get(self, path: str, **parameters: str) -> Any:
         """`SyncClient.get`. Like `put`, `delete` and `transfer` it blocks: within an event loop, use `request`."""
-        return self._blocking.get(path, **parameters)
+        return result_of(self._blocking.request("GET", path, parameters))
 
     def put(self, path: str, body: Any, **parameters: str) -> Any:
-        return self._blocking.put(path, body, **parameters)
+        return result_of(self._blocking.request("PUT", path, parameters, body))
 
     def delete(self, path: str, **parameters: str) -> Any:
-        return self._blocking.delete(path, **parameters)
+        return result_of(self._blocking.request("DELETE", path, parameters))
 
     def transfer(self, method: str, path: str, content: bytes | None = None) -> tuple[bytes, Headers]:
-        return self._blocking.transfer(method, path, content)
+        answer = result_of(self._blocking.ask(method, path, {"namespace": ""}, content))
+        return answer.body, answer.headers
 
     @cached_property
-    def _blocking(self) -> SyncClient:
-        from volstore.client.blocking import SyncClient  # imported here, as it is made of this class
-
-        return SyncClient(self.connection, self._timeout, warn=self._warn)
+    def _blocking(self) -> Client:
+        return Client(self.connection, self._timeout, 0, transport=OverHttpClient(self.connection), warn=self._warn)
 
     async def _claim(self, volume_id: str, body: Mapping[str, str], namespace: str, key: str = "") -> Any:
         path = f"/v1/volume/csi/{segment(volume_id)}/claim"

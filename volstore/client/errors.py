@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from volstore.common.reasons import reason_of
-
-if TYPE_CHECKING:
-    from volstore.client.exchange import Request
 
 _REVOKED = 23
 """OpenSSL's X509_V_ERR_CERT_REVOKED."""
@@ -49,6 +46,16 @@ class BadAnswer(ClientError):
 # The errors that transports raise when a request isn't answered.
 
 
+class _Request(Protocol):
+    """What their texts need of an `exchange.Request`."""
+
+    @property
+    def method(self) -> str: ...
+
+    @property
+    def seconds(self) -> float: ...
+
+
 def refused(server: str, error: OSError, *, sent: bool) -> ClientError:
     """There is no connection, or no longer one."""
     if getattr(error, "verify_code", 0) == _REVOKED:
@@ -63,20 +70,20 @@ def refused(server: str, error: OSError, *, sent: bool) -> ClientError:
     return Unreachable(f"can't reach {server}: {reason_of(error)}; is the agent running there?", sent=sent)
 
 
-def silent(server: str, request: Request, *, sent: bool) -> Unreachable:
+def silent(server: str, request: _Request, *, sent: bool) -> Unreachable:
     if not sent:
         return Unreachable(f"{server} took no connection in time; is there a firewall before it?", sent=False)
     return Unreachable(f"{server} did not answer within {request.seconds:g}s{_effect(request)}")
 
 
-def closed(server: str, request: Request) -> Unreachable:
+def closed(server: str, request: _Request) -> Unreachable:
     hint = (
         "; does it speak HTTPS? Then write https:// in the address" if server.startswith("http:") else _effect(request)
     )
     return Unreachable(f"{server} closed the connection without an answer{hint}")
 
 
-def broken(server: str, request: Request, what: str = "broke off the answer") -> Unreachable:
+def broken(server: str, request: _Request, what: str = "broke off the answer") -> Unreachable:
     return Unreachable(f"{server} {what}{_effect(request)}")
 
 
@@ -85,5 +92,5 @@ def unsendable() -> BadAddress:
     return BadAddress("the token or the address holds characters that HTTP can't carry")
 
 
-def _effect(request: Request) -> str:
+def _effect(request: _Request) -> str:
     return "" if request.method == "GET" else "; the request may still take effect"

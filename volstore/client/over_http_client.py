@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
 from functools import cached_property
 from http.client import (
@@ -14,7 +14,7 @@ from http.client import (
     HTTPSConnection,
     RemoteDisconnected,
 )
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
 from volstore.client.connection import Connection, tls_context
@@ -23,6 +23,8 @@ from volstore.client.exchange import CONNECTING, Answer, Request
 
 if TYPE_CHECKING:
     import ssl
+
+T = TypeVar("T")
 
 
 class OverHttpClient:
@@ -68,6 +70,17 @@ class OverHttpClient:
         if self._settings.tls_server_name:
             return _Named(self._settings.tls_server_name, host, port, timeout=seconds, context=self._tls)
         return HTTPSConnection(host, port, timeout=seconds, context=self._tls)
+
+
+def result_of(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine that suspends only where this transport does, which is never. Returns its result."""
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        value: T = end.value
+        return value
+    coroutine.close()
+    raise RuntimeError("the transport suspended instead of blocking")
 
 
 class _Named(HTTPSConnection):
