@@ -16,8 +16,8 @@ import pytest
 from moto import settings
 
 from tests.backup.storage import bucket
-from volstore.backup import bucket as bucket_module
-from volstore.backup.destinations import DestinationError, located, ours, place
+from volstore.backup import destinations
+from volstore.backup.destinations import DestinationError, destination_at, located, ours
 
 OLD, NEW = "volstore-20260101-1767225600.snap", "volstore-20260102-1767312000.snap"
 
@@ -36,7 +36,7 @@ def address(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 
 def test_a_file_that_is_written_is_listed_read_and_removed(address: str) -> None:
-    there = place(address)
+    there = destination_at(address)
     assert there.kept() == []
     there.write(OLD, b"one")
     there.write(OLD, b"other")  # in its place
@@ -51,14 +51,14 @@ def test_a_file_that_is_written_is_listed_read_and_removed(address: str) -> None
 
 
 def test_only_what_lies_directly_in_a_folder_is_in_it(s3: str) -> None:
-    place(s3).write("a.snap", b"1")
-    place(f"{s3}/x").write("b.snap", b"1")
-    assert [one.address for one in place(s3).kept()] == [f"{s3}/a.snap"]
-    assert [one.address for one in place(f"{s3}/x/").kept()] == [f"{s3}/x/b.snap"]
+    destination_at(s3).write("a.snap", b"1")
+    destination_at(f"{s3}/x").write("b.snap", b"1")
+    assert [one.address for one in destination_at(s3).kept()] == [f"{s3}/a.snap"]
+    assert [one.address for one in destination_at(f"{s3}/x/").kept()] == [f"{s3}/x/b.snap"]
 
 
 def test_a_file_that_another_program_keeps_there_does_not_count(tmp_path: Path) -> None:
-    there = place(str(tmp_path))
+    there = destination_at(str(tmp_path))
     for name, written in ((OLD, 1000), (NEW, 2000), ("etcd.snap", 9000)):
         there.write(name, b"1")
         os.utime(tmp_path / name, (written, written))
@@ -73,18 +73,18 @@ def test_an_address_without_a_bucket_is_refused(wrong: str) -> None:
 
 def test_a_bucket_that_is_not_there_is_named(s3: str) -> None:
     with pytest.raises(DestinationError, match=r"^s3://nowhere/: there is no such bucket$"):
-        place("s3://nowhere").kept()
+        destination_at("s3://nowhere").kept()
 
 
 def test_wrong_and_missing_keys_are_told_apart(s3: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(settings, "INITIAL_NO_AUTH_ACTION_COUNT", 0.0)  # until then moto believes everybody
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "stranger")
     with pytest.raises(DestinationError, match=r"the storage doesn't know the access key \(AWS_ACCESS_KEY_ID\)$"):
-        place(s3).write(OLD, b"1")
+        destination_at(s3).write(OLD, b"1")
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.setenv("HOME", str(tmp_path))
     with pytest.raises(DestinationError, match="no access key is given: set AWS_ACCESS_KEY_ID"):
-        place(s3).write(OLD, b"1")
+        destination_at(s3).write(OLD, b"1")
 
 
 def _is_whole(request: bytes) -> bool:
@@ -97,7 +97,7 @@ def _is_whole(request: bytes) -> bool:
 def breaking_off(monkeypatch: pytest.MonkeyPatch, answer: bytes, *, whole: bool = False) -> Iterator[None]:
     """Storage that takes a part of each request, says this, and closes the connection. A client whose request isn't
     taken `whole` may see a reset instead of the answer."""
-    monkeypatch.setattr(bucket_module, "TRIES", 1)
+    monkeypatch.setattr(destinations, "TRIES", 1)
     with socket.create_server(("127.0.0.1", 0)) as listening:
 
         def serve() -> None:
@@ -124,10 +124,10 @@ def breaking_off(monkeypatch: pytest.MonkeyPatch, answer: bytes, *, whole: bool 
 
 def test_storage_that_vanishes_in_the_middle_is_a_failure_in_words(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with breaking_off(monkeypatch, b""), pytest.raises(DestinationError, match=f"^{s3}/{OLD}: "):
-        place(s3).write(OLD, bytes(8 << 20))
+        destination_at(s3).write(OLD, bytes(8 << 20))
     half = b"HTTP/1.1 200 OK\r\nETag: x\r\nContent-Length: 100\r\n\r\nhalf of it"
     with breaking_off(monkeypatch, half), pytest.raises(DestinationError, match=f"^{s3}/{OLD}: "):
-        place(s3).read(OLD)
+        destination_at(s3).read(OLD)
 
 
 WELCOME = b"<html>Welcome to our network</html>"
@@ -153,7 +153,7 @@ def last_answer(status: str, body: bytes = b"") -> bytes:
 def test_a_server_that_is_no_storage_is_not_believed(
     s3: str, monkeypatch: pytest.MonkeyPatch, answer: bytes, why: str
 ) -> None:
-    there = place(s3)
+    there = destination_at(s3)
     with breaking_off(monkeypatch, answer, whole=True):
         for use in (lambda: there.write(OLD, b"1"), there.kept, lambda: there.read(OLD)):
             with pytest.raises(DestinationError, match=why):
@@ -166,12 +166,12 @@ def test_no_error_contains_a_secret(s3: str, monkeypatch: pytest.MonkeyPatch) ->
         with pytest.raises(
             DestinationError, match="the request can't be sent: is there a line break in a key"
         ) as raised:
-            place(s3).kept()
+            destination_at(s3).kept()
         assert "cret" not in str(raised.value)
-    monkeypatch.setattr(bucket_module, "TRIES", 1)
+    monkeypatch.setattr(destinations, "TRIES", 1)
     monkeypatch.setenv("AWS_ENDPOINT_URL", "http://user:secret@127.0.0.1:1")
     with pytest.raises(DestinationError, match=r'"http://127\.0\.0\.1:1/'):
-        place(s3).kept()
+        destination_at(s3).kept()
 
 
 def test_half_a_backup_is_not_written(tmp_path: Path) -> None:
@@ -182,6 +182,6 @@ def test_half_a_backup_is_not_written(tmp_path: Path) -> None:
 
 
 def test_without_the_library_it_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bucket_module, "find_spec", lambda name: None)
+    monkeypatch.setattr(destinations, "find_spec", lambda name: None)
     with pytest.raises(DestinationError, match=r"pip install 'volstore\[s3\]'$"):
-        place("s3://backups")
+        destination_at("s3://backups")

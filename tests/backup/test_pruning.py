@@ -10,7 +10,7 @@ import pytest
 
 from tests.backup.test_destinations import address, s3
 from volstore.backup.archive import BackupMeta, pack
-from volstore.backup.destinations import Destination, new_name, place
+from volstore.backup.destinations import Destination, destination_at, new_name
 from volstore.backup.pruning import Owner, prune, survey
 
 __all__ = ["address", "s3"]
@@ -43,7 +43,7 @@ def pruned(there: Destination, days: float = 1, owner: Owner | None = OWNER, wri
 
 @pytest.mark.parametrize("owner", [OWNER, None])
 def test_old_ones_go_but_not_the_newest_three_nor_other_files(address: str, owner) -> None:
-    there = place(address)
+    there = destination_at(address)
     there.write("mine.snap", backup(0))
     names = [save(there, day) for day in (1, 2, 10, 20, 30)]
     assert pruned(there, 29, owner) == []
@@ -55,7 +55,7 @@ def test_old_ones_go_but_not_the_newest_three_nor_other_files(address: str, owne
 @pytest.mark.parametrize("owner", [OWNER, None])
 @pytest.mark.parametrize("other", [{"origin": 7}, {"origin": 0}, {"cluster": "c2"}, {"cluster": "c2", "origin": 0}])
 def test_a_cluster_that_was_made_again_leaves_the_backups_of_the_lost_one(address: str, other, owner) -> None:
-    there = place(address)
+    there = destination_at(address)
     lost = [save(there, day, **other) for day in range(-20, -15)]
     own = [save(there, day) for day in (0, 2, 4, 6)]
     assert pruned(there, owner=owner) == own[:1]
@@ -65,7 +65,7 @@ def test_a_cluster_that_was_made_again_leaves_the_backups_of_the_lost_one(addres
 
 
 def test_backups_without_an_origin_go_if_they_are_from_the_cluster_s_lifetime(address: str) -> None:
-    there = place(address)
+    there = destination_at(address)
     earlier = [save(there, day, origin=0, index=day) for day in (1, 2)]
     for day in (10, 11, 12):
         save(there, day, index=day)
@@ -73,13 +73,13 @@ def test_backups_without_an_origin_go_if_they_are_from_the_cluster_s_lifetime(ad
 
 
 def test_without_any_origin_a_fall_of_the_index_tells_two_clusters_apart(address: str) -> None:
-    there = place(address)
+    there = destination_at(address)
     names = [save(there, day, origin=0, index=index) for day, index in enumerate((2, 40, 50, 3, 4, 5, 6, 60))]
     assert pruned(there, owner=None) == names[3:5]
 
 
 def test_a_copy_is_as_old_as_its_name_says(address: str) -> None:
-    there = place(address)
+    there = destination_at(address)
     newest = [save(there, day) for day in (400, 401, 402)]
     there.write("volstore-20231115T000000Z.snap", backup(0))
     assert [one.name for one in there.kept()][:3] == newest[::-1]
@@ -87,7 +87,7 @@ def test_a_copy_is_as_old_as_its_name_says(address: str) -> None:
 
 
 def test_the_one_just_written_stays_whatever_its_date(tmp_path: Path) -> None:
-    there = place(str(tmp_path))
+    there = destination_at(str(tmp_path))
     for day in (10, 11, 12):
         os.utime(tmp_path / save(there, day), (BEGAN + day * DAY,) * 2)
     late = save(there, 1)
@@ -95,7 +95,7 @@ def test_the_one_just_written_stays_whatever_its_date(tmp_path: Path) -> None:
 
 
 def test_a_date_ahead_removes_nothing_and_is_a_problem(tmp_path: Path) -> None:
-    there = place(str(tmp_path))
+    there = destination_at(str(tmp_path))
     names = [save(there, day / 24) for day in range(6)]
     os.utime(tmp_path / names[0], (NOW + 365 * DAY,) * 2)
     save(there, 40_000)
@@ -107,7 +107,7 @@ def test_a_date_ahead_removes_nothing_and_is_a_problem(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("content", [b"", b"no backup", backup(0)[:30]])
 def test_a_file_that_can_not_be_read_stays_and_is_a_problem(address: str, content: bytes) -> None:
-    there = place(address)
+    there = destination_at(address)
     there.write("volstore-20200101-1577836800.snap", content)
     for day in (10, 11, 12):
         save(there, day)

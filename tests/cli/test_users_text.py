@@ -10,7 +10,7 @@ import yaml
 
 from tests.cli.conftest import write
 from volstore.common.text import command_line
-from volstore.formats.hcl.volume_text import as_hcl
+from volstore.formats.hcl.volume_file import as_hcl
 
 HOSTILE = "a\x9b31m\x9d0;\x7f\u202e\b\f\x1b[2J\U000e0041 ü 日本 😀"
 

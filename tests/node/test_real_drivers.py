@@ -16,7 +16,7 @@ from tests.replay import REFERENCE
 from volstore.csi import messages
 from volstore.csi.calls import CODEC, CallFailed, Driver, _secrets, shown
 from volstore.csi.dir_plugin.serving import Answer, Refusal, Served, listen
-from volstore.node.plugins.fingerprint import take_fingerprint
+from volstore.node.plugins.plugins import take_fingerprint
 from volstore.node.reconcile.operations import _request
 from volstore.node.work import Operation
 

@@ -15,7 +15,7 @@ from aiohttp.test_utils import RawTestServer
 from volstore.client import Answer, Unreachable
 from volstore.client.exchange import Request
 from volstore.client.over_aiohttp import OverAiohttp
-from volstore.node.identity import Identity
+from volstore.node.host.state_dir import Identity
 from volstore.node.registry import Registry
 from volstore.node.work import Outcome, RegistryUnavailable
 

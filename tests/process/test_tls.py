@@ -25,8 +25,7 @@ from tests import chance
 from tests.process.agents import Agent, add_plugin, agents, formed, free_ports, get, leader, until, volume
 from volstore.server.config.tls import TlsFiles, load_tls
 from volstore.tls.certificates import Role, create_authority, create_certificate
-from volstore.tls.revocation import revoke
-from volstore.tls.revoked_peers import Revocations
+from volstore.tls.revocation import Revocations, revoke
 
 NOW = datetime.datetime.now(datetime.UTC)
 

@@ -264,8 +264,7 @@ def replayed(machine, history):
 def node_files(directory):
     """Write a node agent's state directory, and print what is in it."""
     from volstore.linux.mountinfo import MountTable
-    from volstore.node.host.state_dir import StateDirOwner, check
-    from volstore.node.identity import load_identity
+    from volstore.node.host.state_dir import StateDirOwner, check, load_identity
     from volstore.node.reconcile.record import Progress, Record, Target
     from volstore.node.reconcile.record_store import RecordStore
 

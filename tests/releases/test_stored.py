@@ -12,7 +12,7 @@ from volstore.core import log_format
 from volstore.core.fsm import Fsm
 from volstore.linux.mountinfo import MountTable
 from volstore.node.host import state_dir as place
-from volstore.node.identity import load_identity
+from volstore.node.host.state_dir import load_identity
 from volstore.node.reconcile.record_store import RecordStore
 
 ARCHIVES = sorted(

@@ -16,7 +16,7 @@ import json
 import sys
 import time
 
-from volstore.backup.destinations import Destination, DestinationError, place
+from volstore.backup.destinations import Destination, DestinationError, destination_at
 from volstore.backup.pruning import Owner, prune, survey
 
 
@@ -34,7 +34,7 @@ def main() -> int:
     asked = parser.parse_args()
     owner = Owner(asked.cluster, asked.origin, asked.index)
     try:
-        where = place(asked.place)
+        where = destination_at(asked.place)
         if not asked.name:
             _look_after(where, owner)
             return 0

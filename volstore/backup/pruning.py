@@ -13,7 +13,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from volstore.backup.archive import HEAD_BYTES, BackupMeta, BadBackup, peek
-from volstore.backup.destinations import Destination, DestinationError, Kept, ours
+from volstore.backup.destinations import Destination, DestinationError, StoredBackup, ours
 
 NEWEST_KEPT = 3
 """So many of a cluster's backups stay, however old they are."""
@@ -31,9 +31,9 @@ class Owner(NamedTuple):
 class Survey:
     """The backups with a name that volstore gave, each list the newest first. `unreadable` has the reasons."""
 
-    own: list[Kept] = field(default_factory=list)
-    foreign: list[Kept] = field(default_factory=list)
-    ahead: list[Kept] = field(default_factory=list)
+    own: list[StoredBackup] = field(default_factory=list)
+    foreign: list[StoredBackup] = field(default_factory=list)
+    ahead: list[StoredBackup] = field(default_factory=list)
     unreadable: list[str] = field(default_factory=list)
 
     def problems(self) -> list[str]:
@@ -57,7 +57,7 @@ class Survey:
 def survey(where: Destination, now: float, owner: Owner | None = None) -> Survey:
     """Sort the backups there. Without an `owner`, the cluster of the newest one is. Raises PlaceError."""
     found = Survey()
-    read: list[tuple[Kept, BackupMeta]] = []
+    read: list[tuple[StoredBackup, BackupMeta]] = []
     for one in ours(where):
         if one.is_ahead(now):
             found.ahead.append(one)
@@ -80,7 +80,7 @@ def survey(where: Destination, now: float, owner: Owner | None = None) -> Survey
     return found
 
 
-def _without_origin(read: list[tuple[Kept, BackupMeta]], owner: Owner) -> set[str]:
+def _without_origin(read: list[tuple[StoredBackup, BackupMeta]], owner: Owner) -> set[str]:
     """The names of the owner's backups among those that name no origin. They are from after its beginning, and a
     cluster's index never falls: going back in time, the first higher one is of the cluster before it."""
     unnamed = [(_made(meta), meta.index, one.name) for one, meta in read if not meta.origin]
@@ -100,7 +100,7 @@ def _made(meta: BackupMeta) -> float:
     return -1.0
 
 
-def prune(where: Destination, found: Survey, seconds: float, written: str = "") -> Iterator[Kept]:
+def prune(where: Destination, found: Survey, seconds: float, written: str = "") -> Iterator[StoredBackup]:
     """Remove the own backups that are more than `seconds` older than the newest one, and yield each when it is gone.
 
     The newest few stay, and the one named `written`; without a name, the one that came last. Raises PlaceError.

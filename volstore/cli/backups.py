@@ -16,7 +16,7 @@ from urllib.parse import urlencode
 import click
 
 from volstore.backup.archive import LAYOUT, LAYOUT_HEADER, BackupMeta, BadBackup, digest_header, unpack
-from volstore.backup.destinations import DestinationError, Kept, located, new_name, place
+from volstore.backup.destinations import DestinationError, StoredBackup, destination_at, located, new_name
 from volstore.backup.pruning import prune, survey
 from volstore.cli.common.arguments import Duration, Group, SingleDash, connected, output_options, polled, reading
 from volstore.cli.common.moment import MOMENT, read_moment
@@ -334,7 +334,7 @@ def backup() -> None:
 def list_backups(place_address: str, paging: Paging, form: Form) -> None:
     """List the backups in PLACE, the newest first."""
     with placing():
-        found = paging.choose([_shown(one) for one in place(place_address).kept()])
+        found = paging.choose([_shown(one) for one in destination_at(place_address).kept()])
     if form.prints(found):
         return
     table(["Saved", "Size", "Backup"], [[one["Saved"], bytes_text(one["Size"]), one["Address"]] for one in found])
@@ -350,7 +350,7 @@ def prune_backups(place_address: str, keep: float) -> None:
     future, and those that you named yourself: only names as `operator snapshot save` gives them count.
     """
     with placing():
-        where = place(place_address)
+        where = destination_at(place_address)
         found = survey(where, time.time())
         for problem in found.problems():
             complain(f"Warning: {problem}")
@@ -385,7 +385,7 @@ def _row(one: dict[str, Any]) -> list[object]:
     return [one["node"], one["role"], one["to"], format_duration(one["every"]), keep, last, problems]
 
 
-def _shown(one: Kept) -> dict[str, object]:
+def _shown(one: StoredBackup) -> dict[str, object]:
     return {"Address": one.address, "Name": one.name, "Saved": _date(one.date), "Size": one.size}
 
 

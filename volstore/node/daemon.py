@@ -24,14 +24,13 @@ from volstore.node.frontends.mounting import Mounting
 from volstore.node.host import state_dir
 from volstore.node.host.device_links import DeviceLinks
 from volstore.node.host.host import Host, Refused, read_boot_id
-from volstore.node.host.state_dir import StateDirOwner, WrongStateDir, machine
-from volstore.node.identity import IdentityError, load_identity
+from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir, load_identity, machine
 from volstore.node.plugins.host_volumes import HostVolumePlugins, HostVolumes
 from volstore.node.plugins.plugins import Discovery, Plugins
+from volstore.node.reconcile.observe import PUBLISHED
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record_store import RecordStore, RecordStoreError
-from volstore.node.reconcile.reporting import PUBLISHED
 from volstore.node.reconcile.steps import STAGING
 from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry

@@ -15,8 +15,7 @@ import structlog
 
 from volstore.common.text import shortened
 from volstore.csi.codes import Backoff
-from volstore.node.plugins.fingerprint import Fingerprint
-from volstore.node.plugins.plugins import Plugin
+from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
 

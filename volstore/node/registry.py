@@ -23,7 +23,7 @@ from volstore.client.exchange import CONNECTING, request_of
 from volstore.client.members import Members
 from volstore.client.over_aiohttp import OverAiohttp
 from volstore.linux.children import TookTooLong, ask_child
-from volstore.node.identity import Identity
+from volstore.node.host.state_dir import Identity
 from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
 
 POLL_SECONDS = 60.0

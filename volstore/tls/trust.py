@@ -21,8 +21,7 @@ def trusting(*files: Path) -> ssl.SSLContext:
     if lists := [file for file in files if b"-----BEGIN X509 CRL-----" in file.read_bytes()]:
         # Here: most files have no list, and these take longer to import than a request takes.
         from volstore.tls.certificates import CertificateError, read_certificates
-        from volstore.tls.revocation import read_revoked
-        from volstore.tls.revoked_peers import Revocations
+        from volstore.tls.revocation import Revocations, read_revoked
 
         try:
             signing = [file for file in files if b"-----BEGIN CERTIFICATE-----" in file.read_bytes()]

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from volstore.formats.filter import EvaluationError, FilterError, SyntaxFault, compile_filter, compiler, parse
 from volstore.formats.filter.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW
 from volstore.formats.filter.literals import Unconvertible, parse_float, parse_int, parse_uint, quote, unquote
-from volstore.formats.filter.parser import DEEPEST, LONGEST
+from volstore.formats.filter.parser import DEEPEST, LONGEST, And, Match, Or
 from volstore.formats.filter.schema import (
     BOOL,
     DYNAMIC,
@@ -32,7 +32,6 @@ from volstore.formats.filter.schema import (
     Shape,
     Table,
 )
-from volstore.formats.filter.tree import And, Match, Or
 
 VECTORS = [json.loads(line) for line in (Path(__file__).parent / "bexpr_vectors.jsonl").read_text().splitlines()]
 

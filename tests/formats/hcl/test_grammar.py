@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from volstore.formats.hcl import json_form, parser
-from volstore.formats.hcl.tree import DEEPEST, HclError, Item, Number, Value
+from volstore.formats.hcl.parser import DEEPEST, HclError, Item, Number, Value
 from volstore.formats.hcl.volume_file import VolumeFileError, parse
 
 

@@ -8,9 +8,8 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.formats.hcl import volume_text
-from volstore.formats.hcl.api_json import definition
-from volstore.formats.hcl.volume_file import parse
+from volstore.formats.hcl import volume_file
+from volstore.formats.hcl.volume_file import definition, parse
 
 FULL = {
     "ID": "db1",
@@ -52,14 +51,14 @@ _volumes = st.fixed_dictionaries(
 
 @given(st.lists(_volumes, min_size=1, max_size=3, unique_by=lambda one: (one["Namespace"], one["ID"])))
 def test_any_volume_is_read_back_as_it_was_written(volumes: list[dict[str, Any]]) -> None:
-    assert parse("\n".join(map(volume_text.as_block, volumes)), "many.hcl").volumes == volumes
-    assert parse(volume_text.as_hcl(volumes[0]), "one.hcl").volumes == volumes[:1]
-    assert parse(volume_text.as_json(volumes), "many.json").volumes == volumes
+    assert parse("\n".join(map(volume_file.as_block, volumes)), "many.hcl").volumes == volumes
+    assert parse(volume_file.as_hcl(volumes[0]), "one.hcl").volumes == volumes[:1]
+    assert parse(volume_file.as_json(volumes), "many.json").volumes == volumes
 
 
 def test_one_volume_is_written_as_nomads_own_files_are() -> None:
     assert (
-        volume_text.as_hcl(FULL)
+        volume_file.as_hcl(FULL)
         == """\
 id           = "db1"
 type         = "csi"
@@ -135,6 +134,6 @@ def test_a_field_that_an_answer_computes_or_leaves_empty_is_no_part_of_the_defin
 
 def test_flat_topologies_are_written_as_segments() -> None:
     topologies = [{"zone": "a"}, {"Segments": None}]
-    read = parse(volume_text.as_hcl({"ID": "v", "Topologies": topologies}), "v.hcl").volumes
+    read = parse(volume_file.as_hcl({"ID": "v", "Topologies": topologies}), "v.hcl").volumes
     assert read == [{"ID": "v", "Topologies": [{"Segments": {"zone": "a"}}, {"Segments": {}}]}]
-    assert json.loads(volume_text.as_json([{"Topologies": topologies}]))["Volumes"] == [{"Topologies": topologies}]
+    assert json.loads(volume_file.as_json([{"Topologies": topologies}]))["Volumes"] == [{"Topologies": topologies}]

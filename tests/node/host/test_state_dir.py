@@ -10,8 +10,7 @@ import pytest
 
 from volstore.linux.mountinfo import MountTable
 from volstore.node.daemon import _lock
-from volstore.node.host.state_dir import StateDirOwner, WrongStateDir, check
-from volstore.node.identity import load_identity
+from volstore.node.host.state_dir import StateDirOwner, WrongStateDir, check, load_identity
 
 NOTHING = MountTable([])
 HERE = StateDirOwner(machine="one", base_dir="/srv/csi")

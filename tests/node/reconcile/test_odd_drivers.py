@@ -17,9 +17,8 @@ from volstore.csi.calls import CallFailed
 from volstore.http.server.settings import HttpSettings
 from volstore.linux.mountinfo import MountTable
 from volstore.node import registration
-from volstore.node.plugins.fingerprint import BadDriver, take_fingerprint
-from volstore.node.plugins.plugins import Plugin
-from volstore.node.reconcile import reporting
+from volstore.node.plugins.plugins import BadDriver, Plugin, take_fingerprint
+from volstore.node.reconcile import observe
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.settings import PluginSettings
 
@@ -57,7 +56,7 @@ async def test_a_huge_topology_spoils_only_its_plugin() -> None:
 def test_long_errors_of_many_volumes_fit_into_one_report() -> None:
     desired = {VolumeKey(PLUGIN, f"v{n}"): attachment(claim(), external_id=f"v{n}") for n in range(1000)}
     waits = dict.fromkeys(desired, dict.fromkeys(("", "a1"), "failed: " + "\U0001f4be" * 4096))
-    report = reporting.report(
+    report = observe.report(
         MountTable([]), Paths(), {}, desired, waits, boot_id="b", work_index=1, is_device=lambda path: False
     )
     assert len(json.dumps(msgspec.to_builtins(report))) < HttpSettings().max_body_bytes
@@ -83,7 +82,7 @@ def test_a_failed_mount_says_that_its_call_may_still_come(fleet: Fleet) -> None:
     # The second try's error is final, and ends the wait.
     fleet.faults(*(Fault(call="NodeStageVolume", kind="fails", code=code) for code in ("CANCELLED", "NOT_FOUND")))
     last = host.run("mount", "db1", str(host.user / "db1"))[2].splitlines()[-1]
-    assert last.endswith((reporting.COMING, "volstore mounts shows how far that is")), last
+    assert last.endswith((observe.COMING, "volstore mounts shows how far that is")), last
 
 
 async def test_a_controller_needs_no_working_node_service() -> None:

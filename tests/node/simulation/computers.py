@@ -21,7 +21,7 @@ from tests.simulation.loop import NodeLoop
 from volstore.csi.calls import CallFailed, _secrets, shown
 from volstore.csi.codes import NOT_SENT
 from volstore.linux.mountinfo import Mount, MountTable
-from volstore.node.plugins.fingerprint import Fingerprint
+from volstore.node.plugins.plugins import Fingerprint
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import Disk, PluginView, Record
 from volstore.node.settings import PluginSettings

@@ -12,7 +12,7 @@ from volstore.api.attachments import endpoints as node_agents
 from volstore.core.attachments import claiming, fences, reports
 from volstore.core.attachments import operations as calls
 from volstore.csi import calls as driver_calls
-from volstore.node.reconcile import operations, reporting, transitions
+from volstore.node.reconcile import observe, operations, transitions
 
 
 class Mistake(NamedTuple):
@@ -66,7 +66,7 @@ MISTAKES = {
         transitions.loaded, "began = progress.phase == STARTED", "began = False", "", 13
     ),
     "what a driver may be mounting is here": Mistake(
-        reporting._attachment, "coming or (", "(", "one disk, one host", 9, 1200.0
+        observe._attachment, "coming or (", "(", "one disk, one host", 9, 1200.0
     ),
     "secrets go with every call": Mistake(
         node_agents._secrets, "return volume.secrets if", "return {} if", "secrets go", 0

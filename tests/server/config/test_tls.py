@@ -16,8 +16,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from volstore.server.config.tls import Tls, TlsError, TlsFiles, load_tls
 from volstore.tls.certificates import CertificateError, Role, create_authority, create_certificate
-from volstore.tls.revocation import revoke
-from volstore.tls.revoked_peers import Revocations
+from volstore.tls.revocation import Revocations, revoke
 
 NOW = datetime.datetime.now(datetime.UTC)
 YEAR = datetime.timedelta(days=365)

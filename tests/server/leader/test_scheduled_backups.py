@@ -16,7 +16,7 @@ from structlog.testing import capture_logs
 from tests.backup.storage import bucket
 from tests.backup.test_pruning import OWNER, backup, save
 from tests.process.agents import until
-from volstore.backup.destinations import place
+from volstore.backup.destinations import destination_at
 from volstore.server.leader import scheduled_backups
 from volstore.server.leader.scheduled_backups import ScheduledBackups
 
@@ -58,7 +58,7 @@ async def running(
 async def test_a_leader_saves_what_is_due_and_the_next_one_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
     with bucket(monkeypatch) as name:
         to = f"s3://{name}/volstore"
-        there = place(to)
+        there = destination_at(to)
         async with running(to, 3600.0) as backups:
             await until(lambda: backups.view().last)
         (saved,) = there.kept()
@@ -71,7 +71,7 @@ async def test_a_leader_saves_what_is_due_and_the_next_one_goes_on(monkeypatch: 
 
 async def test_backups_come_again_and_again(tmp_path: Path) -> None:
     async with running(str(tmp_path), 0.1):
-        await until(lambda: len(place(str(tmp_path)).kept()) > 1)
+        await until(lambda: len(destination_at(str(tmp_path)).kept()) > 1)
 
 
 async def test_a_node_that_does_not_lead_saves_nothing(tmp_path: Path) -> None:
@@ -83,7 +83,7 @@ async def test_a_node_that_does_not_lead_saves_nothing(tmp_path: Path) -> None:
 
     async with running(str(tmp_path), 0.1, leads):
         await until(lambda: len(asked) > 5)
-    assert place(str(tmp_path)).kept() == []
+    assert destination_at(str(tmp_path)).kept() == []
 
 
 async def test_a_failure_is_told_until_it_is_over(tmp_path: Path) -> None:
@@ -102,7 +102,7 @@ async def test_old_backups_that_stay_are_no_reason_to_save_more(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(scheduled_backups, "TRY_AGAIN", 0.01)
-    immovable, *_ = [tmp_path / save(place(str(tmp_path)), day) for day in range(3)]
+    immovable, *_ = [tmp_path / save(destination_at(str(tmp_path)), day) for day in range(3)]
     python = tmp_path / "python"  # root may remove anything, so the process is made to fail at that
     python.write_text(f"#!{sys.executable}\n{CAN_NOT_REMOVE}")
     python.chmod(0o700)
@@ -138,7 +138,7 @@ async def test_each_removal_is_logged_and_foreign_backups_are_a_problem_until_th
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(scheduled_backups, "TRY_AGAIN", 0.01)
-    there = place(str(tmp_path))
+    there = destination_at(str(tmp_path))
     foreign, own = save(there, -9, origin=7), [save(there, day) for day in range(4)]
     with capture_logs() as logged:
         monkeypatch.setattr(scheduled_backups, "_log", structlog.get_logger())

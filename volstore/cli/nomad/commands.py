@@ -135,7 +135,7 @@ def _named(prefix: str) -> dict[str, str]:
 
 def _definitions(path: str) -> dict[Key, dict[str, Any]]:
     from volstore.cli.volumes.apply import read_volumes
-    from volstore.formats.hcl.api_json import definition
+    from volstore.formats.hcl.volume_file import definition
 
     return {key: definition(volume) for key, volume in read_volumes([path], "default").items()}
 

@@ -19,7 +19,7 @@ from volstore.cli.volumes.bulk import Outcome, batches, deregister, register
 from volstore.cli.volumes.definitions import SAME, Change, Key, change, each, listed, read_volume
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.core.volumes.register import REDACTED
-from volstore.formats.hcl.api_json import definition
+from volstore.formats.hcl.volume_file import definition
 
 _AT_ONCE = 200
 """The most volumes between two looks at the heartbeats."""

@@ -11,7 +11,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from volstore.client import BadAnswer, HttpError, SyncClient, Unreachable, segment
-from volstore.formats.hcl.api_json import definition
+from volstore.formats.hcl.volume_file import definition
 
 _NODE = (
     "ID", "Name", "Datacenter", "NodeClass", "NodePool", "HTTPAddr", "TLSEnabled", "Attributes", "Meta", "Links",

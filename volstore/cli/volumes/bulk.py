@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeVar
 from volstore.cli.common.output import show_warnings
 from volstore.cli.volumes.definitions import CHANGED, CREATED, Change, Key, change
 from volstore.client import HttpError, SyncClient, segment
-from volstore.formats.hcl.api_json import definition
+from volstore.formats.hcl.volume_file import definition
 from volstore.http.json.reader import weight_at_most
 
 T = TypeVar("T")

@@ -1,4 +1,4 @@
-"""Volumes as definitions, the fields that a user has set (hcl/api_json.py): reads a server's, and compares them."""
+"""Volumes as definitions, the fields that a user has set (hcl/volume_file.py): reads a server's, and compares them."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import shortened
 from volstore.core.model import READER_AS_INIT_WRITES, READER_ONLY, Topology, Volume, registered_modes
 from volstore.core.volumes.register import REDACTED
-from volstore.formats.hcl.api_json import definition
-from volstore.formats.hcl.volume_file import FILE_NAMES
+from volstore.formats.hcl.volume_file import FILE_NAMES, definition
 
 _PAGE = "1000"
 _AT_ONCE = 8

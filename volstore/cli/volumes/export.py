@@ -87,13 +87,13 @@ def _namespace(client: SyncClient) -> str:
 
 
 def _text(volumes: list[dict[str, Any]], as_json: bool) -> str:
-    from volstore.formats.hcl import volume_text
+    from volstore.formats.hcl import volume_file
 
     if as_json:
-        return volume_text.as_json(volumes)
+        return volume_file.as_json(volumes)
     if len(volumes) == 1:
-        return volume_text.as_hcl(volumes[0])
-    return "\n".join(map(volume_text.as_block, volumes))
+        return volume_file.as_hcl(volumes[0])
+    return "\n".join(map(volume_file.as_block, volumes))
 
 
 def _write(directory: Path, volume: dict[str, Any], as_json: bool, *, private: bool) -> Path:

@@ -29,7 +29,7 @@ from volstore.core.acl.rights import (
     Rules,
 )
 from volstore.formats.hcl import json_form, parser
-from volstore.formats.hcl.tree import HclError, Item, Items, Value
+from volstore.formats.hcl.parser import HclError, Item, Items, Value
 
 LONGEST_RULES = 64 * 1024
 """Maximum bytes of a policy's text. Every member stores it."""

@@ -12,7 +12,18 @@ from typing import Any, NamedTuple
 import re2
 
 from volstore.formats.filter.literals import COERCIONS, Unconvertible, quote
-from volstore.formats.filter.parser import parse
+from volstore.formats.filter.parser import (
+    And,
+    Collection,
+    EvaluationError,
+    Expression,
+    Match,
+    Not,
+    Operator,
+    Or,
+    SyntaxFault,
+    parse,
+)
 from volstore.formats.filter.schema import (
     DYNAMIC,
     INT,
@@ -32,17 +43,6 @@ from volstore.formats.filter.schema import (
     pointer,
     settled,
     walk,
-)
-from volstore.formats.filter.tree import (
-    And,
-    Collection,
-    EvaluationError,
-    Expression,
-    Match,
-    Not,
-    Operator,
-    Or,
-    SyntaxFault,
 )
 
 # Regular expressions as in Go's regexp: RE2's. Their time is at most that of the pattern's size times the text's.

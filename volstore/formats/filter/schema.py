@@ -11,7 +11,7 @@ from typing import Any
 from msgspec import Struct
 
 from volstore.formats.filter.literals import Unconvertible, parse_int, quote
-from volstore.formats.filter.tree import EvaluationError
+from volstore.formats.filter.parser import EvaluationError
 
 Getter = Callable[[Any], Any]
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from volstore.common.text import did_you_mean, shortened
 from volstore.common.units import MAX_INT64, parse_size
-from volstore.formats.hcl.tree import Item, Items, Number, Place, Value
+from volstore.formats.hcl.parser import Item, Items, Number, Place, Value
 
 # Converts scalars to texts, as Nomad's two decoders do: through mapstructure, or directly from the source.
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from volstore.formats.hcl import json_form, parser
 from volstore.formats.hcl.fields import FieldError, Schema, blocks, one, read_fields, size, text, text_map
-from volstore.formats.hcl.tree import HclError, Item, Items
+from volstore.formats.hcl.parser import HclError, Item, Items
 from volstore.formats.hcl.volume_file import VolumeFileError
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 
-from volstore.formats.hcl.tree import DEEPEST, HclError, Item, Items, Lines, Number, Value
+from volstore.formats.hcl.parser import DEEPEST, HclError, Item, Items, Lines, Number, Value
 
 _BLANKS = re.compile(r"[ \t\r\n]*")
 _STRING = re.compile(r'"(?:[^"\\\x00-\x1f]++|\\.)*+"')

@@ -6,7 +6,7 @@ from typing import Any
 
 from volstore.formats.hcl import json_form, parser
 from volstore.formats.hcl.fields import FieldError, Schema, merged, one, read_fields, show, text, text_map, unknown
-from volstore.formats.hcl.tree import HclError, Item, Items
+from volstore.formats.hcl.parser import HclError, Item, Items
 
 
 class PoolFileError(ValueError):

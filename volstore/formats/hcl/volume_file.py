@@ -6,10 +6,15 @@ nothing is dropped: repeated blocks are merged, and unknown parts are refused (d
 
 from __future__ import annotations
 
+import json
+import math
+import re
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from volstore.formats.hcl import api_json, json_form, parser
+from volstore.common.text import in_quotes, json_text
+from volstore.formats.hcl import json_form, parser
 from volstore.formats.hcl.fields import (
     FieldError,
     Schema,
@@ -25,10 +30,192 @@ from volstore.formats.hcl.fields import (
     text,
     text_map,
     texts,
+    unknown,
     written,
     written_text,
 )
-from volstore.formats.hcl.tree import HclError, Item, Items, Value
+from volstore.formats.hcl.parser import HclError, Item, Items, Number, Place, Value
+
+# Reads volumes from the API's JSON: a register's body, an answer, the output of `volume status -json`, or a list of
+# these.
+#
+# Computed fields are left out. Placeholders of hidden values are never registered as values.
+
+
+_SETTABLE = (
+    "ID", "Name", "Namespace", "ExternalID", "PluginID", "AccessMode", "AttachmentMode", "Topologies", "MountOptions",
+    "Secrets", "Parameters", "Context", "RequestedCapabilities", "RequestedCapacityMin", "RequestedCapacityMax",
+    "Capacity", "CloneID", "SnapshotID", "RequestedTopologies",
+)  # fmt: skip
+_COMPUTED = (
+    "Allocations", "ReadAllocs", "WriteAllocs", "ReadClaims", "WriteClaims", "PastClaims", "Schedulable", "Provider",
+    "ProviderVersion", "ControllerRequired", "ControllersHealthy", "ControllersExpected", "NodesHealthy",
+    "NodesExpected", "ResourceExhausted", "CreateIndex", "ModifyIndex", "CreateTime", "ModifyTime", "CurrentReaders",
+    "CurrentWriters", "Version", "Attachments", "PublishContext",
+)  # fmt: skip
+_NAMES = {name.lower(): name for name in (*_SETTABLE, *_COMPUTED)}
+_IN_FILES_TOO = frozenset(("id", "name", "namespace", "secrets", "parameters", "context", "topologies"))
+_OF_THE_ANSWER = frozenset(("warnings", "index", "nexttoken", "lastcontact", "knownleader"))
+_MODES = ("AccessMode", "AttachmentMode")
+_CLAIMS = frozenset(("readallocs", "writeallocs", "readclaims", "writeclaims", "pastclaims", "allocations"))
+_HIDDEN = "[REDACTED]"
+_LONGEST_NUMBER = 400
+"""Characters of a number; a float's longest plain spelling has 340."""
+
+
+def objects_of(value: Value) -> list[Items]:
+    """The volumes of a JSON text: one object, a list of them, or the list in a body's `Volumes`. Raises FieldError."""
+    if isinstance(value, tuple):
+        wrapped = [item for item in value if item.name.lower() == "volumes"]
+        if not wrapped:
+            return [value]
+        for item in value:
+            # Go's clients send every field that they know, most of them empty.
+            if item is not wrapped[0] and item.value and item.name.lower() not in _OF_THE_ANSWER:
+                raise FieldError(f"unexpected key {cut(item.name)} beside {wrapped[0].name}", item.place)
+        value, place = wrapped[0].value, wrapped[0].place
+    else:
+        place = 1, 1
+    if not isinstance(value, list) or not value:
+        raise FieldError(f"a list of volumes with at least one is needed, not {_describe(value)}", place)
+    objects: list[Items] = []
+    for number, element in enumerate(value):
+        if not isinstance(element, tuple):
+            raise FieldError(f"volume {number + 1} of the list must be an object, not {show(element)}", place)
+        objects.append(element)
+    return objects
+
+
+def _describe(value: Value) -> str:
+    return "an empty one" if value == [] else show(value)
+
+
+def is_api_volume(items: Items) -> bool:
+    """Whether an object has the API's names rather than a volume file's (`type`, `plugin_id`, …)."""
+    names = {item.name for item in items}
+    if any(name.lower() in _NAMES and name.lower() not in _IN_FILES_TOO for name in names):
+        return True
+    return "ID" in names and not any(name.lower() == "type" for name in names)
+
+
+def read_volume(items: Items) -> tuple[dict[str, Any], list[str]]:
+    """The volume's settable fields, and warnings. Raises FieldError."""
+    volume: dict[str, Any] = {}
+    computed: set[str] = set()
+    seen: set[str] = set()
+    for item in items:
+        name = _NAMES.get(item.name.lower())
+        if item.name.lower() in seen:
+            raise FieldError(f"{cut(item.name)} is there twice", item.place)
+        seen.add(item.name.lower())
+        if name is None:
+            _check_type(item)
+        elif name in _COMPUTED:
+            computed.add(name)
+        elif item.value is not None:
+            volume[name] = plain(item.value, item.place)
+            _check_shown(name, volume[name], item.place)
+    if not isinstance(volume.get("ID"), str) or not volume["ID"]:
+        raise FieldError('missing volume id: write "ID": "…"')
+    if not computed:
+        return volume, []
+    return _of_an_answer(volume, computed, used=any(item.value and item.name.lower() in _CLAIMS for item in items))
+
+
+def hides_secrets(items: Items) -> bool:
+    """Whether the volume has null for its secrets, as answers and exports do."""
+    return any(item.name.lower() == "secrets" and item.value is None for item in items)
+
+
+def _check_type(item: Item) -> None:
+    if item.name.lower() != "type":
+        raise unknown(item, _SETTABLE, "a volume")
+    if not isinstance(item.value, str) or item.value.lower() != "csi":
+        raise FieldError(f'unknown volume type {show(item.value)}: it must be "csi"', item.place)
+
+
+def _check_shown(name: str, value: Any, place: Place) -> None:
+    """Refuse the placeholders of hidden secrets. Hidden mount flags stay: the server replaces them by the known ones,
+    or refuses them."""
+    if name == "Secrets" and isinstance(value, dict) and _HIDDEN in value.values():
+        raise FieldError(
+            f"{name} holds {_HIDDEN}, which an answer shows for a hidden value: write the value, or remove {name}",
+            place,
+        )
+
+
+def _of_an_answer(volume: dict[str, Any], computed: set[str], *, used: bool) -> tuple[dict[str, Any], list[str]]:
+    """A volume from an answer, without its modes of use, which the user didn't choose. `Namespace` stays."""
+    identifier = show(volume["ID"])
+    if {"CurrentReaders", "CurrentWriters"} & computed:
+        raise FieldError(
+            f"volume {identifier} is a row of a list, which lacks capabilities, parameters and context: "
+            f"take what `volume status -json ID` prints"
+        )
+    if volume.get("RequestedCapabilities"):
+        volume["RequestedCapabilities"] = _offered(volume, used=used)
+        # An unused volume shows only modes of its own: it stays in that form.
+        has_own_modes = not used and volume["RequestedCapabilities"] == [{name: volume.get(name) for name in _MODES}]
+        for name in ("RequestedCapabilities",) if has_own_modes else _MODES:
+            volume.pop(name, None)
+    if volume.get("MountOptions"):
+        return volume, []
+    return volume, [
+        f"volume {identifier} comes from an answer that hides mount options: it is registered with none, unless you "
+        "add them"
+    ]
+
+
+def _offered(answer: Mapping[str, Any], *, used: bool) -> Any:
+    """The capabilities of a volume from an answer. Modes that no claim chose and that aren't its first capability are
+    the only ones in which it is used: they replace the capabilities, or a copy would let more writers in."""
+    modes, capabilities = {name: answer.get(name) for name in _MODES}, answer["RequestedCapabilities"]
+    if not all(modes.values()) or not isinstance(capabilities, list):
+        return capabilities
+    return capabilities if modes in (capabilities if used else capabilities[:1]) else [modes]
+
+
+def definition(answer: Mapping[str, Any]) -> dict[str, Any]:
+    """The user's definition of a volume from an answer. Registering it again makes the same volume. It has no empty,
+    computed or hidden fields, except mount flags: "[REDACTED]" there keeps the present ones.
+    """
+    volume = {name: answer[name] for name in _SETTABLE if answer.get(name)}
+    modes = {name: volume[name] for name in _MODES if name in volume}
+    if "RequestedCapabilities" in volume and "CreateIndex" in answer:
+        used = any(value and name.lower() in _CLAIMS for name, value in answer.items())
+        volume["RequestedCapabilities"] = _offered(volume, used=used)
+    if "RequestedCapabilities" in volume or len(modes) == 2:  # Nomad before 1.1 has only the modes
+        volume.setdefault("RequestedCapabilities", [modes])
+        volume = {name: value for name, value in volume.items() if name not in modes}
+    for name in ("MountOptions", "RequestedTopologies"):
+        if said := {key: value for key, value in volume.pop(name, {}).items() if value}:
+            volume[name] = said
+    if volume.get("Topologies") == volume.get("RequestedTopologies", {}).get("Required"):
+        volume.pop("Topologies", None)
+    return volume
+
+
+def plain(value: Value, place: Place) -> Any:
+    """The value as plain Python objects, like those of the json module. Raises FieldError for a key that is there
+    twice."""
+    if isinstance(value, list):
+        return [plain(element, place) for element in value]
+    if isinstance(value, Number):
+        number = None if len(value.text) > _LONGEST_NUMBER else float(value.text)
+        if number is None or not math.isfinite(number):
+            raise FieldError("a number is too large", place)
+        return number if value.is_float else int(value.text)
+    if not isinstance(value, tuple):
+        return value
+    mapping: dict[str, Any] = {}
+    for item in value:
+        if item.name in mapping:
+            raise FieldError(f"{cut(item.name)} is there twice", item.place)
+        mapping[item.name] = plain(item.value, item.place)
+    return mapping
+
+
+# Turns Nomad's volume specification (HCL or JSON, as `nomad volume register` takes it) into the API's volumes.
 
 
 class VolumeFileError(ValueError):
@@ -74,13 +261,13 @@ def register_body(volumes: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def _from_json(value: Value) -> VolumeFile:
-    objects = api_json.objects_of(value)
+    objects = objects_of(value)
     volumes: list[dict[str, Any]] = []
     warnings: list[str] = []
     for items in objects:
-        if api_json.is_api_volume(items):
-            volume, found = api_json.read_volume(items)
-            volume[_KEEP] = api_json.hides_secrets(items)
+        if is_api_volume(items):
+            volume, found = read_volume(items)
+            volume[_KEEP] = hides_secrets(items)
             warnings += found
         else:
             volume = _volume(items)
@@ -220,3 +407,106 @@ _OLD_TOPOLOGY: Schema = {"segments": ("Segments", text_map)}
 _TOPOLOGY: Schema = {"segments": ("", _segments)}
 _REQUIRED: Schema = {"topology": ("", _topologies)}
 _TOPOLOGY_REQUEST: Schema = {"required": ("Required", _requested), "preferred": ("Preferred", _requested)}
+
+
+# Writes volumes as text that `volume_file` can read: HCL as in Nomad's volume files, or the API's JSON.
+
+
+Body = list[tuple[str, Any]]
+"""The items of a block, in order: a text, a number, a list of texts, or the body of a block."""
+
+_FIELDS = (
+    ("id", "ID"), ("name", "Name"), ("namespace", "Namespace"), ("external_id", "ExternalID"),
+    ("plugin_id", "PluginID"), ("snapshot_id", "SnapshotID"), ("clone_id", "CloneID"),
+)  # fmt: skip
+_SIZES = (("capacity", "Capacity"), ("capacity_min", "RequestedCapacityMin"), ("capacity_max", "RequestedCapacityMax"))
+_MAPS = (("parameters", "Parameters"), ("context", "Context"), ("secrets", "Secrets"))
+_UNITS = ("EiB", "PiB", "TiB", "GiB", "MiB", "KiB")
+_INTERPOLATION = re.compile(r"\$(?=\{)")
+
+
+def as_json(volumes: Sequence[dict[str, Any]]) -> str:
+    """A body for `PUT /v1/volumes`."""
+    return json_text({"Volumes": volumes}, indent=4, sort_keys=True) + "\n"
+
+
+def as_hcl(volume: dict[str, Any]) -> str:
+    """A file of one volume, which Nomad reads too. `volume` is a `definition`; its Secrets are None if unknown."""
+    return _text(_body(volume))
+
+
+def as_block(volume: dict[str, Any]) -> str:
+    """The same as a block, of which a file may have many."""
+    id, *rest = _body(volume)
+    return f"volume {_quoted(id[1])} {{\n{_text(rest, 1)}}}\n"
+
+
+def _body(volume: dict[str, Any]) -> Body:
+    body: Body = [(name, volume[field]) for name, field in _FIELDS if volume.get(field)]
+    body.insert(1, ("type", "csi"))
+    body += [(name, _size(volume[field])) for name, field in _SIZES if volume.get(field)]
+    if volume.get("Secrets", {}) is None:
+        body.append(("keep_secrets", True))
+    for each in volume.get("RequestedCapabilities") or []:
+        body.append(("capability", _modes(each)))
+    options = volume.get("MountOptions") or {}
+    if options:
+        named = (("fs_type", options.get("FSType")), ("mount_flags", options.get("MountFlags")))
+        body.append(("mount_options", [(name, value) for name, value in named if value]))
+    if request := volume.get("RequestedTopologies"):
+        kinds = (("required", request.get("Required")), ("preferred", request.get("Preferred")))
+        asked = [(kind, [_topology("topology", one) for one in found]) for kind, found in kinds if found]
+        body.append(("topology_request", asked))
+    body += [_topology("topologies", one) for one in volume.get("Topologies") or []]
+    return body + [(name, _map(volume[field])) for name, field in _MAPS if volume.get(field)]
+
+
+def _modes(capability: dict[str, str]) -> Body:
+    return [("access_mode", capability["AccessMode"]), ("attachment_mode", capability["AttachmentMode"])]
+
+
+def _topology(name: str, topology: dict[str, Any]) -> tuple[str, Body]:
+    """Flat topologies are written like the others: HCL has no other notation."""
+    segments = topology.get("Segments", {})
+    return name, [("segments", _map(segments or {} if "Segments" in topology else topology))]
+
+
+def _map(mapping: dict[str, str]) -> Body:
+    """Its names may be any text."""
+    return [(_quoted(name), value) for name, value in sorted(mapping.items())]
+
+
+def _size(number: int) -> str | int:
+    """The size in the largest unit without a remainder."""
+    for power, unit in zip(range(len(_UNITS), 0, -1), _UNITS, strict=True):
+        if number % 1024**power == 0:
+            return f"{number // 1024**power}{unit}"
+    return number
+
+
+def _text(body: Body, depth: int = 0) -> str:
+    """Values first, their equals signs aligned, then the blocks."""
+    margin = "  " * depth
+    values = [(name, value) for name, value in body if not _is_block(value)]
+    width = max((len(name) for name, _ in values), default=0)
+    lines = [f"{margin}{name:<{width}} = {_value(value)}\n" for name, value in values]
+    for name, value in body:
+        if _is_block(value):
+            lines.append("\n" if values else "")
+            lines.append(f"{margin}{name} {{\n{_text(value, depth + 1)}{margin}}}\n")
+    return "".join(lines)
+
+
+def _is_block(value: Any) -> bool:
+    return isinstance(value, list) and (not value or isinstance(value[0], tuple))
+
+
+def _value(value: Any) -> str:
+    if isinstance(value, list):
+        return f"[{', '.join(map(_quoted, value))}]"
+    return _quoted(value) if isinstance(value, str) else json.dumps(value)
+
+
+def _quoted(text: str) -> str:
+    """`${` would begin an expression, in which quotes don't end the string."""
+    return _INTERPOLATION.sub(r"\\u0024", in_quotes(text))

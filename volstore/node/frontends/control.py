@@ -14,8 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from volstore.csi.sockets import make_room
-from volstore.node.frontends.allocations import Wanted
-from volstore.node.frontends.claiming import Failed, Step
+from volstore.node.frontends.claiming import Failed, Step, Wanted
 from volstore.node.frontends.mounting import Claimed, Mounting
 from volstore.node.work import READ
 

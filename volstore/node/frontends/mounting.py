@@ -15,14 +15,13 @@ import structlog
 
 from volstore.common.text import command_line
 from volstore.linux import mountinfo
-from volstore.node.frontends.allocations import Allocations, Wanted, wanted_by
-from volstore.node.frontends.claiming import Claiming, Failed, NothingMade, Step
+from volstore.node.frontends.claiming import Allocations, Claiming, Failed, NothingMade, Step, Wanted, wanted_by
 from volstore.node.host import host, user_path
 from volstore.node.reconcile import orphans
+from volstore.node.reconcile.observe import COMING, PUBLISHED, UNPUBLISHING
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE, STARTED, Target
-from volstore.node.reconcile.reporting import COMING, PUBLISHED, UNPUBLISHING
 from volstore.node.reconcile.steps import STAGING
 from volstore.node.registry import Registry
 from volstore.node.work import ATTACHED, READ, Attachment, Claim, TargetReport
@@ -187,7 +186,7 @@ class Mounting:
 
     def unclaimed(self) -> list[tuple[orphans.Orphan, str]]:
         """The volumes that are here without a claim, with the reasons."""
-        return [(one, self._with_call(one.key, orphans.why(self._agent, one))) for one in orphans.remains(self._agent)]
+        return [(one, self._with_call(one.key, orphans.why(self._agent, one))) for one in orphans.every(self._agent)]
 
     def trouble(self, found: Claimed) -> str:
         """Why a claim isn't as it should be, with a call that takes long; "" if nothing is wrong."""
@@ -374,7 +373,7 @@ class Mounting:
         """
         await self._heard(UNDO_SECONDS)
         # Writers come first, as a reader would choose a mode without them.
-        for key, item, last in sorted(orphans.remains(self._agent), key=lambda one: one.target.read_only):
+        for key, item, last in sorted(orphans.every(self._agent), key=lambda one: one.target.read_only):
             if item != STAGING:
                 yield await self._claim_again(last)
             elif key in self._agent.wanted:

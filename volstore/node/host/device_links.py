@@ -12,9 +12,9 @@ from urllib.parse import quote
 
 import structlog
 
+from volstore.node.reconcile.observe import PUBLISHED
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import Record
-from volstore.node.reconcile.reporting import PUBLISHED
 from volstore.node.work import HostReport
 
 _LONGEST_NAME = 255

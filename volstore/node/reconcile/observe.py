@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
+from volstore.common.text import shortened
 from volstore.linux.mountinfo import MountTable
 from volstore.node.reconcile.paths import Paths, VolumeKey
-from volstore.node.reconcile.record import ABSENT, Record, Seen
-from volstore.node.work import BLOCK_DEVICE, Attachment, Unexpected
+from volstore.node.reconcile.record import ABSENT, DONE, UNDOING, Record, Seen, Target
+from volstore.node.reconcile.steps import STAGING, shows_at_path
+from volstore.node.work import BLOCK_DEVICE, Attachment, AttachmentReport, HostReport, TargetReport, Unexpected
 
 
 def look(
@@ -75,3 +77,89 @@ def unlisted(seen: Seen, paths: Paths, key: VolumeKey, record: Record, desired: 
     if desired is None and (seen.staging or record.stage.phase != ABSENT or record.lingers):
         found.append(Unexpected(path=paths.staging(key), plugin_id=key.plugin_id, external_id=key.external_id))
     return found
+
+
+# The node's report, from its records and its mounts. Pure.
+
+
+COMING = (
+    "its plugin, or a program that it started, may still mount it after a call without an answer: other hosts can have "
+    "it ten minutes after that call"
+)
+WAITING, PUBLISHING, PUBLISHED, UNPUBLISHING = "waiting", "publishing", "published", "unpublishing"
+_ALL_ERRORS = 200_000
+"""Characters of all errors in one report. If the registry refused it for its size, no volume could leave this host."""
+
+
+def report(
+    table: MountTable,
+    paths: Paths,
+    records: Mapping[VolumeKey, Record],
+    desired: Mapping[VolumeKey, Attachment],
+    waits: Mapping[VolumeKey, Mapping[str, str]],
+    *,
+    boot_id: str,
+    work_index: int,
+    is_device: Callable[[str], bool],
+) -> HostReport:
+    """The report of everything that is or may be here. `waits`: the reasons why items aren't in their desired state."""
+    attachments: list[AttachmentReport] = []
+    unexpected: list[Unexpected] = []
+    most = _ALL_ERRORS // max(1, sum(map(len, waits.values())))
+    for key in sorted(records.keys() | desired.keys()):
+        record, wanted = records.get(key), desired.get(key)
+        seen = look(table, paths, key, record, wanted, is_device)
+        why = {item: shortened(text, most) for item, text in waits.get(key, {}).items()}
+        if found := _attachment(key, record, seen, wanted, why):
+            attachments.append(found)
+        if record is not None:
+            unexpected += unlisted(seen, paths, key, record, wanted)
+    unexpected += unexplained(table, paths, records.keys() | desired.keys())
+    return HostReport(boot_id=boot_id, work_index=work_index, attachments=attachments, unexpected=unexpected)
+
+
+def _attachment(
+    key: VolumeKey, record: Record | None, seen: Seen, wanted: Attachment | None, why: Mapping[str, str]
+) -> AttachmentReport | None:
+    """A volume's part of the report; None if there is nothing to report."""
+    released = {claim.allocation_id for claim in wanted.claims if claim.released} if wanted else set()
+    targets = [
+        TargetReport(
+            allocation_id=item,
+            state=UNPUBLISHING if item in released else _state(target, seen),
+            read_only=target.read_only,
+            path=target.path,
+            error=why.get(item, ""),
+        )
+        for item, target in (record.targets.items() if record else ())
+        if target.progress.phase != ABSENT or target.bound is not None or seen.shows(item)
+    ]
+    mounted = {target.allocation_id for target in targets}
+    targets += [
+        TargetReport(allocation_id=claim.allocation_id, state=WAITING, path=claim.path, error=why[claim.allocation_id])
+        for claim in (wanted.claims if wanted else ())
+        if claim.allocation_id in why and claim.allocation_id not in mounted
+    ]
+    coming = record is not None and record.unanswered
+    staged = coming or (record is not None and (record.stage.phase != ABSENT or record.lingers))
+    if not targets and not staged and STAGING not in why:
+        return None
+    return AttachmentReport(
+        plugin_id=key.plugin_id,
+        external_id=key.external_id,
+        staged=staged,
+        targets=targets,
+        error=why.get(STAGING, "") or (COMING if coming and not targets else ""),
+    )
+
+
+def _state(target: Target, seen: Seen) -> str:
+    phase = target.progress.phase
+    if phase in (UNDOING, ABSENT):
+        return UNPUBLISHING
+    mounts = seen.targets.get(target.allocation_id)
+    writable = target.read_only and mounts and not mounts[-1].read_only
+    hidden = bool(target.path) and not shows_at_path(target, seen)
+    if phase == DONE and not writable and not hidden and (mounts is None or len(mounts) == 1):
+        return PUBLISHED
+    return PUBLISHING

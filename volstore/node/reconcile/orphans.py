@@ -18,7 +18,7 @@ class Orphan(NamedTuple):
     target: Target
 
 
-def remains(agent: Reconciler) -> list[Orphan]:
+def every(agent: Reconciler) -> list[Orphan]:
     return [one for record in agent.records.values() for one in _of(agent, record)]
 
 
@@ -41,7 +41,7 @@ def named(agent: Reconciler, what: str, namespace: str) -> list[Orphan]:
     """Those at a path, or of a volume."""
     return [
         one
-        for one in remains(agent)
+        for one in every(agent)
         if what in (one.target.path, agent.paths.target(one.key, one.target.allocation_id))
         or (what == one.target.volume_id and one.target.namespace in ("", namespace))
         or (what == one.key.external_id and not one.target.allocation_id)

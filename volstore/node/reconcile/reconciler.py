@@ -24,8 +24,7 @@ from volstore.linux.mountinfo import MountTable, MountWatch
 from volstore.node.host.dead_mounts import DeadMounts
 from volstore.node.host.host import Host
 from volstore.node.plugins.plugins import Plugins
-from volstore.node.reconcile import reporting
-from volstore.node.reconcile.nesting import Nesting
+from volstore.node.reconcile import observe
 from volstore.node.reconcile.observe import look
 from volstore.node.reconcile.operations import Operations
 from volstore.node.reconcile.paths import Paths, VolumeKey
@@ -41,6 +40,7 @@ from volstore.node.reconcile.steps import (
     TELL,
     UNBIND,
     UNSTAGE,
+    Nesting,
     Step,
     is_hurried,
     next_step,
@@ -532,7 +532,7 @@ class Reconciler:
             # After this report, a restored registry may let other nodes make calls for the same disks.
             await self._operations.over(self.work.restored_index)
             waits: dict[VolumeKey, dict[str, str]] = {key: self._reasons(key) for key in self._volumes}
-            report = reporting.report(
+            report = observe.report(
                 self._host.table(),
                 self._host.paths,
                 self.records,

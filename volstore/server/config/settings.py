@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from volstore.backup.destinations import S3, DestinationError, place
+from volstore.backup.destinations import S3, DestinationError, destination_at
 from volstore.common.settings import Given, Setting, Table
 from volstore.common.text import did_you_mean, host_and_port
 from volstore.common.units import parse_duration, parse_size
@@ -75,7 +75,7 @@ def backup_place(text: str) -> str:
     if not text.startswith(S3):
         return str(path(text))
     try:
-        place(text)
+        destination_at(text)
     except DestinationError as error:
         raise ValueError(str(error)) from None
     return text

@@ -27,12 +27,10 @@ from volstore.tls.certificates import (
     read_certificates,
     role_name,
 )
-from volstore.tls.revocation import CertificateId, id_of, read_revoked
-from volstore.tls.revoked_peers import Revocations
+from volstore.tls.revocation import CertificateId, Revocations, id_of, read_revoked
 
 if TYPE_CHECKING:
-    from volstore.tls.revocation import CertificateId
-    from volstore.tls.revoked_peers import Revocations
+    from volstore.tls.revocation import CertificateId, Revocations
 
 
 _EXPIRES_SOON = datetime.timedelta(days=30)
@@ -84,7 +82,7 @@ def tls_of(config: AgentConfig, before: Tls | None = None) -> Tls | None:
     if authorities is None or certificate is None or key is None:
         return None
     # Here: X.509 takes a twentieth of a start, and a node without TLS never needs it.
-    from volstore.tls.revoked_peers import Revocations
+    from volstore.tls.revocation import Revocations
 
     now = datetime.datetime.now(datetime.UTC)
     verify, files = config.tls_verify_https_client, TlsFiles(authorities, certificate, key, config.tls_crl_file)
