@@ -14,8 +14,10 @@ from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from tests.process.agents import until
 from volstore.api import history
-from volstore.core.commands import BeginRestore, BoundHistory, ReplaceState, RestorePiece
+from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
+from volstore.core.legacy.commands import ReplaceState
 from volstore.http.limits.scheduler import next_slice
 
 HISTORY = "/v1/volume/csi/db/history"

@@ -15,7 +15,7 @@ from tests.http.routes import API
 from volstore.api.operator.endpoints import operator_routes
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
-from volstore.core.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
 from volstore.core.model import READ, Allocation, MountOptions, Node
 from volstore.core.model import Volume as Row
 from volstore.core.store.idempotency import TOO_MANY_OF_ONE

@@ -9,10 +9,11 @@ import pytest
 from tests.core.machine import Machine, claim, machine_with_plugin, volume
 from volstore.backup.differences import Difference, differences
 from volstore.core.acl.rows import BindingRule
-from volstore.core.commands import BoundHistory, MergeVolumes
+from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
 from volstore.core.nodes.commands import PutNodePool
 from volstore.core.nodes.rows import NodePool
+from volstore.core.volumes.commands import MergeVolumes
 
 
 def found(change: Callable[[Machine], object]) -> list[Difference]:

@@ -14,23 +14,15 @@ import time
 from collections.abc import Callable, Iterable
 
 from tests.core.machine import Machine, allocation, fingerprint, node, volume
-from volstore.core.commands import (
-    Command,
-    DeleteAllocation,
-    DeleteNode,
-    DeregisterVolume,
-    DetachVolume,
-    PutAllocations,
-    PutNode,
-    RegisterVolumes,
-    ReleaseClaim,
-    ReportAllocations,
-    TakeClaim,
-)
-from volstore.core.log_format import Stamped, encode
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.commands import DetachVolume, ReleaseClaim, TakeClaim
+from volstore.core.codec import Stamped, encode
+from volstore.core.commands import Command
+from volstore.core.legacy.commands import PutAllocations, PutNode, RegisterVolumes, ReportAllocations, ReportNode
 from volstore.core.model import READ, WRITE, Allocation
-from volstore.core.nodes.commands import ReportNode
+from volstore.core.nodes.commands import DeleteNode
 from volstore.core.nodes.rows import reported
+from volstore.core.volumes.commands import DeregisterVolume
 from volstore.http.watch.waiters import Watch
 from volstore.server.leader import duties
 

@@ -42,8 +42,7 @@ from tests.http.json.stuffed_bodies import stuffed
 from tests.http.registry import InProcessRegistry
 from tests.http.routes import API
 from volstore.api.operator.endpoints import operator_routes
-from volstore.core.acl.commands import PutAclToken
-from volstore.core.attachments.commands import PutManagedNode
+from volstore.core.legacy.commands import PutAclToken, PutManagedNode
 from volstore.core.log_format import Outcome
 from volstore.core.model import Fingerprint, Node
 from volstore.http.auth.caller import hash_secret

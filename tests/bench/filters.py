@@ -18,7 +18,7 @@ from urllib.parse import quote, urlsplit
 from tests.bench.costs import TimedLoop, as_agents_do, serving, settled
 from tests.core.machine import node
 from tests.http.registry import InProcessRegistry
-from volstore.core.commands import PutNode, RegisterVolumes
+from volstore.core.legacy.commands import PutNode, RegisterVolumes
 from volstore.core.model import Capability, Volume
 
 FILTERS = (

@@ -24,8 +24,8 @@ from msgspec.structs import replace
 from tests.bench.costs import MOST_MS, TimedLoop, as_agents_do, serving, settled, with_plugin
 from tests.http.conftest import stub, volume
 from tests.http.registry import InProcessRegistry
-from volstore.core.attachments.commands import PutManagedNode
 from volstore.core.host_volumes.rows import GroupClaim, HostVolume
+from volstore.core.legacy.commands import PutManagedNode
 from volstore.core.model import READ, Allocation, Claim, Fingerprint, Node, Topology, Volume
 
 NODES = 10_000

@@ -17,8 +17,8 @@ from urllib.request import urlopen
 from tests.bench.costs import TimedLoop, as_agents_do, serving, settled
 from tests.bench.filters import fill, volume
 from tests.http.registry import InProcessRegistry
-from volstore.core.commands import MergeVolumes
 from volstore.core.model import Allocation
+from volstore.core.volumes.commands import MergeVolumes
 
 VOLUMES, ALLOCATIONS, CHANGED = 100_000, 60_000, 100
 FOUND = ("search=3", "search=3fa9", "search=", "search=disk+7&sort=name", "sort=changed&reverse=true&offset=9990")

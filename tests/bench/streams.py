@@ -24,7 +24,7 @@ import uvloop
 from tests.core.machine import volume
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
-from volstore.core.commands import MergeVolumes
+from volstore.core.volumes.commands import MergeVolumes
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes

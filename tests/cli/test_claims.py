@@ -14,16 +14,10 @@ from tests.cli.conftest import Cli
 from tests.cli.recorded import RecordedServer
 from tests.core.machine import allocation, controller, fingerprint, node, volume
 from tests.http.registry import InProcessRegistry
-from volstore.core.commands import (
-    ClaimVolume,
-    Command,
-    DeleteAllocation,
-    DeleteNode,
-    PutAllocations,
-    PutNode,
-    RegisterVolumes,
-    SetNodeStatus,
-)
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.commands import Command
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 

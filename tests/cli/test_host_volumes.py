@@ -12,8 +12,8 @@ from tests.cli.conftest import Cli, write
 from tests.cli.test_own_server import registry
 from tests.core.machine import allocation, node, volume
 from tests.http.registry import InProcessRegistry
-from volstore.core.commands import PutNode, RegisterVolumes, StoreAllocations
-from volstore.core.nodes.commands import ReportNode
+from volstore.core.claims.allocation_commands import StoreAllocations
+from volstore.core.legacy.commands import PutNode, RegisterVolumes, ReportNode
 from volstore.core.nodes.rows import SeenVolume, reported
 from volstore.formats.hcl import host_volume_file
 from volstore.formats.hcl.volume_file import VolumeFileError

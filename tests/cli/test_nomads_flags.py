@@ -12,7 +12,8 @@ from tests.cli.conftest import Cli, Registries, write
 from tests.core.machine import controller, node, volume
 from tests.http.conftest import stub
 from tests.http.registry import InProcessRegistry
-from volstore.core.commands import MergeVolumes, PutNode
+from volstore.core.legacy.commands import PutNode
+from volstore.core.volumes.commands import MergeVolumes
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from tests.core.machine import volume
 from tests.http.registry import InProcessRegistry
 from volstore.api import history as endpoint
 from volstore.cli import history
-from volstore.core.commands import DeregisterVolume, MergeVolumes
+from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes, try_next

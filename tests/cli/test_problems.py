@@ -9,9 +9,12 @@ from msgspec.structs import replace
 
 from tests.core.attachments.test_attachments import managed
 from tests.core.machine import allocation, fingerprint, node, volume
-from volstore.core.attachments.commands import ReportAttachments, TargetState, VolumeState
-from volstore.core.commands import MergeVolumes, PutAllocations, PutNode, SetNodeStatus, UseVolume
+from volstore.core.attachments.rows import TargetState, VolumeState
+from volstore.core.claims.commands import UseVolume
+from volstore.core.legacy.commands import PutAllocations, PutNode, ReportAttachments
 from volstore.core.model import WRITE
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.volumes.commands import MergeVolumes
 
 
 def named(id, name):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
-from volstore.core.commands import ClaimVolume, PutAllocations
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations
 from volstore.core.model import READ, RELEASE, Allocation
 
 RELEASED = 3

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.core.commands import AdvanceTime, Command, PutNode, RegisterVolumes
+from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.codec import Stamped, encode
+from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
-from volstore.core.log_format import Idempotency, Outcome, Stamped, decode_outcome, encode
+from volstore.core.legacy.commands import PutNode, RegisterVolumes
+from volstore.core.log_format import Idempotency, Outcome, decode_outcome
 from volstore.core.model import Allocation, Claim, ControllerInfo, Fingerprint, Node, Plugin, Volume
 from volstore.core.state import State
 from volstore.core.store.logtime import MAX_STEP

@@ -8,19 +8,14 @@ import sys
 
 from tests.core.machine import SECOND, allocation, controller, fingerprint, node, volume
 from tests.core.steps import NODE_IDS, PLUGIN_IDS, Step, new_fsm, perform
-from volstore.core.commands import (
-    ClaimVolume,
-    Command,
-    DeleteAllocation,
-    DeleteNode,
-    DeregisterVolume,
-    DetachVolume,
-    PutAllocations,
-    PutNode,
-    RegisterVolumes,
-    SetNodeStatus,
-)
-from volstore.core.log_format import Idempotency, Stamped
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.commands import DetachVolume
+from volstore.core.codec import Stamped
+from volstore.core.commands import Command
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
+from volstore.core.log_format import Idempotency
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.volumes.commands import DeregisterVolume
 
 STEPS = 2000
 

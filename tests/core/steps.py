@@ -6,45 +6,45 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from tests.core.machine import SECOND, allocation, controller, fingerprint, node, volume
-from volstore.core.commands import (
-    AdvanceTime,
+from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocations
+from volstore.core.claims.commands import (
     ClaimKey,
-    ClaimVolume,
-    Command,
-    DeleteAllocation,
-    DeleteNode,
-    DeregisterVolume,
     DetachVolume,
     FreeClaims,
-    MergeVolumes,
-    PutAllocations,
-    PutNode,
-    RegisterVolumes,
     ReleaseClaim,
-    ReportAllocations,
-    SetNodeStatus,
-    StoreAllocations,
     SweepClaims,
-    SweepNode,
     TakeClaim,
-    UpdateVolumes,
     UseVolume,
 )
+from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.codec import Stamped, encode
+from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
 from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.log_format import Idempotency, Stamped, encode
+from volstore.core.legacy.commands import (
+    ClaimVolume,
+    PutAllocations,
+    PutNode,
+    RegisterVolumes,
+    ReportAllocations,
+    ReportNode,
+)
+from volstore.core.log_format import Idempotency
 from volstore.core.model import Capability, MountOptions, Namespace, Topology, TopologyRequest
 from volstore.core.nodes.commands import (
+    DeleteNode,
     DeleteNodePool,
     DescribeNode,
     EndDrain,
     PutNodePool,
-    ReportNode,
     SetEligibility,
+    SetNodeStatus,
+    SweepNode,
     UpdateDrain,
 )
 from volstore.core.nodes.rows import Drain, NodePool, SeenVolume, reported
+from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes, UpdateVolumes
 
 VOLUME_IDS = ("a", "ab", "b\u00e9")
 PLUGIN_IDS = ("p", "pq", "q")

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from tests.core.machine import Machine, machine_with_plugin, node, volume
-from volstore.core.commands import PutNode, RegisterVolumes
+from volstore.core.codec import Stamped, UnknownCommand, encode
 from volstore.core.events import VolumeChanged
-from volstore.core.log_format import Stamped, UnknownCommand, encode
+from volstore.core.legacy.commands import PutNode, RegisterVolumes
 from volstore.core.model import MountOptions
 from volstore.core.store.levels import LEVEL
 

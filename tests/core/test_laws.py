@@ -16,10 +16,11 @@ from msgspec.structs import replace
 
 from tests.core.answers import QUERIES, VOLUME_QUERIES, expected_list, rows
 from tests.core.steps import PLUGIN_IDS, Step, new_fsm, perform, sequences
-from volstore.core.commands import AdvanceTime
+from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.codec import Stamped
 from volstore.core.fsm import Fsm
 from volstore.core.history.table import Histories
-from volstore.core.log_format import Stamped, decode_outcome
+from volstore.core.log_format import decode_outcome
 from volstore.core.model import Fingerprint
 from volstore.core.state import State
 from volstore.core.store import idempotency, tombstones

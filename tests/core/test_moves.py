@@ -7,9 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from tests.core.machine import Machine, claim, fingerprint, machine_with_plugin, volume
-from volstore.core.commands import DeleteNode, DeregisterVolume, SetNodeStatus
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.state import State
 from volstore.core.store import tombstones
+from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.volumes.queries import VolumeQuery
 
 ALL = VolumeQuery()

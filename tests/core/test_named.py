@@ -2,42 +2,33 @@
 
 from __future__ import annotations
 
-from typing import get_args
-
-import pytest
-
+from tests.core.acl.test_access import COMMANDS
 from tests.core.machine import volume
-from volstore.core import named
 from volstore.core.acl.commands import PutClusterKeys
-from volstore.core.attachments.commands import ConfirmHosts, NoteRecovery, NoteRecoveryV2, ReportHost, VolumeState
-from volstore.core.commands import (
-    AdoptLevel,
-    AdvanceTime,
-    BoundHistory,
-    ClaimVolume,
-    Command,
-    DetachVolume,
-    MergeVolumes,
-    NoteLeader,
-    RegisterVolumes,
-)
-from volstore.core.named import named_in
-from volstore.core.store.frozen import Frozen
+from volstore.core.attachments.commands import ReportHost
+from volstore.core.attachments.rows import VolumeState
+from volstore.core.backups.commands import ConfirmHosts, NoteRecoveryV2
+from volstore.core.claims.commands import ClaimKey, DetachVolume, FreeClaims, SweepClaims, UseVolume
+from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
+from volstore.core.commands import named_in
+from volstore.core.history.commands import BoundHistory
+from volstore.core.volumes.commands import MergeVolumes
 
-OF_THE_CLUSTER = {AdoptLevel, AdvanceTime, BoundHistory, ConfirmHosts, NoteRecovery, NoteRecoveryV2, PutClusterKeys}
+OF_THE_CLUSTER = {AdoptLevel, AdvanceTime, BoundHistory, ConfirmHosts, NoteRecoveryV2, PutClusterKeys}
 
 
-@pytest.mark.parametrize("command", [kind for kind in get_args(Command) if kind not in OF_THE_CLUSTER])
-def test_each_command_has_a_field_that_names_what_it_changes(command: type[Frozen]) -> None:
-    known = {*named._ROWS, *named._ROW, *named._NAMES}
-    assert known & set(command.__struct_fields__)
+def test_each_current_command_names_what_it_changes() -> None:
+    current = [command for command, _ in COMMANDS if ".legacy." not in type(command).__module__]
+    current += [kind((ClaimKey("default", "v", "a1", "n1"),)) for kind in (SweepClaims, FreeClaims)]
+    assert {type(command) for command in current} - {
+        type(one) for one in current if any(named_in(one))
+    } == OF_THE_CLUSTER
 
 
 def test_rows_are_named_with_their_namespaces_and_claims_with_their_allocation() -> None:
     rows = (volume("a"), volume("b", namespace="prod"))
     assert list(named_in(MergeVolumes(rows))) == ["default/a", "prod/b"]
-    assert list(named_in(RegisterVolumes("test", rows))) == ["test/a", "test/b"]
-    assert list(named_in(ClaimVolume("prod", "a", "alloc", 1))) == ["prod/a", "prod/alloc"]
+    assert list(named_in(UseVolume("prod", "a", "alloc", 1))) == ["prod/a", "prod/alloc"]
     assert list(named_in(NoteLeader("s1", 3, ("s1", "s2")))) == ["s1"]
     assert list(named_in(AdvanceTime(0, 1))) == []
 

@@ -9,9 +9,11 @@ from msgspec.structs import replace
 
 from tests.core.attachments.test_attachments import call, end, fleet, given_up, managed, release, report, take, the
 from tests.core.machine import allocation, volume
-from volstore.core.attachments.commands import DrainNode, FenceNode
-from volstore.core.commands import DeleteNode, DeregisterVolume, PutAllocations, SetNodeStatus, UseVolume
+from volstore.core.claims.commands import UseVolume
+from volstore.core.legacy.commands import DrainNode, FenceNode, PutAllocations
 from volstore.core.model import WRITE, Topology
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.wording import for_people
 
 ODD_IDS = ["n9", "-off", "--", "$(reboot)", "a'b", "x);"]

@@ -9,9 +9,9 @@ from hashlib import sha256
 from typing import Any
 
 from tests.http.conftest import SETTINGS, Api, serve
-from volstore.core.acl.commands import PutAclPolicy, PutAclToken, PutNamespace
+from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
-from volstore.core.commands import PutAllocations, RegisterVolumes
+from volstore.core.legacy.commands import PutAclToken, PutAllocations, PutNamespace, RegisterVolumes
 from volstore.core.model import Allocation, Volume
 
 MANAGEMENT = "11111111-1111-1111-1111-111111111111"

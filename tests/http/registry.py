@@ -8,10 +8,11 @@ import time
 from dataclasses import replace
 
 from volstore.api.events.buffer import EventBuffer
-from volstore.core.acl.commands import Caller
+from volstore.core.acl.rows import Caller
+from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
-from volstore.core.log_format import Idempotency, Outcome, Stamped, decode_outcome, encode
+from volstore.core.log_format import Idempotency, Outcome, decode_outcome
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader
 from volstore.http.server.registry import ClusterView, Contact, Heard, ServerView

@@ -21,30 +21,30 @@ FIRST_RELEASE, LAST_RELEASE = "a31797f", "1db1853f"
 _OFTEN = {"cluster/member/applier.py": [("MARK_EVERY = 1024", "MARK_EVERY = 16")]}
 """Members compare their states every few entries: a difference between builds can't hide in a short test."""
 
+_DESCRIBE = f"""
+class DescribeNamespace(Command, frozen=True, tag="describe-namespace"):
+    name: str
+    description: str
+
+
+Declaration(
+    DescribeNamespace,
+    apply=lambda state, command: put_namespace(state, command.name, command.description),
+    level={LEVEL + 1},
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+"""
 _NEXT = {
     "volstore/core/store/levels.py": [(f"LEVEL = {LEVEL}\n", f"LEVEL = {LEVEL + 1}\n")],
-    "volstore/core/acl/commands.py": [
-        (
-            'class DeleteNamespace(Frozen, frozen=True, tag="delete-',
-            'class DescribeNamespace(Frozen, frozen=True, tag="describe-namespace"):\n'
-            "    name: str\n"
-            "    description: str\n\n\n"
-            'class DeleteNamespace(Frozen, frozen=True, tag="delete-',
-        ),
-        ("    | DeleteNamespace\n", "    | DeleteNamespace\n    | DescribeNamespace\n"),
-    ],
-    "volstore/core/command_levels.py": [
-        ("    DeleteNamespace,\n", "    DeleteNamespace,\n    DescribeNamespace,\n"),
-        ("    DeleteNamespace: 1,\n", f"    DeleteNamespace: 1,\n    DescribeNamespace: {LEVEL + 1},\n"),
-    ],
-    "volstore/core/acl/apply.py": [
-        ("    DeleteNamespace,\n", "    DeleteNamespace,\n    DescribeNamespace,\n"),
-        (
-            "    DeleteNamespace: _delete_namespace,\n",
-            "    DeleteNamespace: _delete_namespace,\n"
-            "    DescribeNamespace: lambda state, it: _put_namespace(state, PutNamespace(it.name, it.description)),\n",
-        ),
-    ],
+    "volstore/core/acl/namespaces.py": [("class DeleteNamespace(", _DESCRIBE + "class DeleteNamespace(")],
     "volstore/api/acl/namespaces.py": [
         ("import DeleteNamespace, ", "import DeleteNamespace, DescribeNamespace, "),
         (

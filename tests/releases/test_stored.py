@@ -8,7 +8,7 @@ import pytest
 
 from tests.releases import trees
 from volstore.cli.common import contexts
-from volstore.core import log_format
+from volstore.core.codec import decode, encode
 from volstore.core.fsm import Fsm
 from volstore.linux.mountinfo import MountTable
 from volstore.node.host import state_dir as place
@@ -122,9 +122,9 @@ def test_commands_keep_their_bytes_and_their_effects(release):
     for number, history in enumerate(histories):
         machine = Fsm()
         for step, (command, outcome, digest) in enumerate(history["steps"]):
-            stamped = log_format.decode(command)
+            stamped = decode(command)
             where = f"history {number}, step {step}: {stamped.command}"
-            assert log_format.encode(stamped) == command, where
+            assert encode(stamped) == command, where
             assert msgspec.msgpack.decode(machine.apply(command)) == msgspec.msgpack.decode(outcome), where
             assert machine.digest() == digest, where
         assert b"".join(machine.capture().chunks()) == history["state"], f"history {number}"

@@ -8,8 +8,11 @@ from hashlib import sha256
 import pytest
 
 from tests.core.machine import SECOND, Machine, machine_with_plugin, volume
-from volstore.core.commands import BeginRestore, Command, MergeVolumes, ReplaceState, RestorePiece
-from volstore.core.log_format import Stamped, encode
+from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.codec import Stamped, encode
+from volstore.core.commands import Command
+from volstore.core.legacy.commands import ReplaceState
+from volstore.core.volumes.commands import MergeVolumes
 from volstore.server.point_in_time import _Reached, _Until
 
 

@@ -6,8 +6,9 @@ import json
 import shlex
 import uuid
 
+from volstore.core.codec import Stamped, encode
 from volstore.core.fsm import Fsm
-from volstore.core.log_format import Stamped, decode_outcome, encode
+from volstore.core.log_format import decode_outcome
 from volstore.server.sample import NODE_PREFIX, PLUGIN_ID, sample_nodes, try_next
 
 

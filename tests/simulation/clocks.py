@@ -16,11 +16,12 @@ from cluster.api import LogError, NoLeader
 from cluster.log import ReplicatedLog
 from tests.simulation.duties import NODE_GC_THRESHOLD
 from tests.simulation.server import Lost
-from volstore.core import commands, log_format
-from volstore.core.acl.commands import PutAclToken
+from volstore.core import log_format
 from volstore.core.claims.holders import running_on
-from volstore.core.commands import Command, SetNodeStatus, SweepNode
-from volstore.core.log_format import Stamped
+from volstore.core.codec import Stamped, decode
+from volstore.core.commands import Command
+from volstore.core.legacy.commands import PutAclToken, PutNode
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus, SweepNode
 from volstore.core.store import idempotency, logtime
 from volstore.core.store.errors import ApiError
 from volstore.server.leader import timekeeping
@@ -86,7 +87,7 @@ class Clocks:
         if command in self._seen:
             return None
         self._seen.add(command)
-        stamped, state = log_format.decode(command), server.machine.fsm.state
+        stamped, state = decode(command), server.machine.fsm.state
         if isinstance(stamped.command, PutAclToken) and not state.timers.measured:
             self._unmeasured.add(stamped.command.secret_hash)
         before = {id: node.status for id in self._ids(stamped.command) if (node := state.node(id)) is not None}
@@ -111,9 +112,9 @@ class Clocks:
 
     @staticmethod
     def _ids(command: Command) -> tuple[str, ...]:
-        if isinstance(command, commands.PutNode):
+        if isinstance(command, PutNode):
             return (command.node.id,)
-        return (command.id,) if isinstance(command, SetNodeStatus | commands.DeleteNode | SweepNode) else ()
+        return (command.id,) if isinstance(command, SetNodeStatus | DeleteNode | SweepNode) else ()
 
     def _judge_key(self, stamped: Stamped, outcome: log_format.Outcome, now: float) -> None:
         key = stamped.idempotency

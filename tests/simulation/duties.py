@@ -9,8 +9,8 @@ from cluster.api import Applied, ReadMode
 from cluster.api import NoLeader as LogHasNoLeader
 from cluster.log import ReplicatedLog
 from volstore.core import log_format
+from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
-from volstore.core.log_format import Stamped
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader
 from volstore.http.server.registry import ClusterView, Registry
@@ -73,7 +73,7 @@ class Duties:
         self._number += 1
         # Nanoseconds that make it unlike all others: the observer looks for commands that are applied twice.
         serial = self._number * 1000 + int(self._server.name[1:])
-        encoded = log_format.encode(Stamped(self._server.wall() + serial, command))
+        encoded = encode(Stamped(self._server.wall() + serial, command))
         outcome = await self._log.propose(encoded, deadline)
         self._server.world.observer.answered(encoded, outcome)
         return log_format.decode_outcome(outcome.result) if isinstance(outcome, Applied) else None

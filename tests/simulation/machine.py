@@ -15,40 +15,27 @@ from cluster.api import Captured, StateMachine
 from tests.core.machine import allocation, controller, fingerprint, node, volume
 from volstore.api.events.buffer import EventBuffer
 from volstore.core import commands, log_format
-from volstore.core.attachments.commands import (
-    CloseAttempt,
-    DrainNode,
-    FenceHost,
-    FenceHostV2,
-    FenceNode,
-    FinishAttempt,
-    PutManagedNode,
-    ReportAttachments,
-    ReportHost,
-    ReportOutcome,
-    TargetState,
-    VolumeState,
-)
-from volstore.core.attachments.rows import DETACH
-from volstore.core.commands import (
+from volstore.core.attachments.commands import CloseAttempt, FenceHost, FenceHostV2, FinishAttempt, ReportHost
+from volstore.core.attachments.rows import DETACH, TargetState, VolumeState
+from volstore.core.claims.allocation_commands import StoreAllocationsV2
+from volstore.core.claims.commands import DetachVolume, ReleaseClaim, UseVolume, UseVolumeV2
+from volstore.core.codec import Stamped, encode
+from volstore.core.legacy.commands import (
     ClaimVolume,
-    DeleteNode,
-    DeregisterVolume,
-    DetachVolume,
+    DrainNode,
+    FenceNode,
     PutAllocations,
+    PutManagedNode,
     PutNode,
-    PutVolumes,
     RegisterVolumes,
-    ReleaseClaim,
-    SetNodeStatus,
-    StoreAllocationsV2,
-    UseVolume,
-    UseVolumeV2,
+    ReportAttachments,
+    ReportOutcome,
 )
-from volstore.core.log_format import Idempotency, Stamped
+from volstore.core.log_format import Idempotency
 from volstore.core.model import Volume
-from volstore.core.nodes.commands import DescribeNode, UpdateDrainV2
+from volstore.core.nodes.commands import DeleteNode, DescribeNode, SetNodeStatus, UpdateDrainV2
 from volstore.core.nodes.rows import Drain, reported
+from volstore.core.volumes.commands import DeregisterVolume, PutVolumes
 from volstore.http.watch.waiters import Watch
 from volstore.server.leader.timekeeping import LogClock
 from volstore.server.state_machine import WatchedFsm
@@ -237,7 +224,7 @@ class RegistryFlavour:
         return machine.fsm.state.timers.measured
 
     def first(self, time: float) -> bytes | None:
-        return log_format.encode(Stamped(EPOCH + int(time * 1e9), PutNode(node("steady"))))
+        return encode(Stamped(EPOCH + int(time * 1e9), PutNode(node("steady"))))
 
     def command(self, key: str, input: tuple[object, ...], tag: str, time: float) -> bytes:
         command: commands.Command
@@ -247,7 +234,7 @@ class RegistryFlavour:
             command = DeregisterVolume("default", key)
         else:
             raise ValueError(f"the registry has no {input[0]!r}")
-        return log_format.encode(Stamped(EPOCH + int(time * 1e9), command, Idempotency("client", tag, tag.encode())))
+        return encode(Stamped(EPOCH + int(time * 1e9), command, Idempotency("client", tag, tag.encode())))
 
     def background(self, number: int, time: float) -> bytes:
         """Nodes and allocations that come and go, and claim volumes that few may have at a time."""
@@ -273,7 +260,7 @@ class RegistryFlavour:
             DeleteNode(name),
             *_of_a_fleet(draw, number),
         )
-        return log_format.encode(Stamped(EPOCH + int(time * 1e9), draw.choice(kinds)))
+        return encode(Stamped(EPOCH + int(time * 1e9), draw.choice(kinds)))
 
     def flaw(self, machine: StateMachine) -> str | None:
         assert isinstance(machine, WatchedFsm)

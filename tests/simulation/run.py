@@ -19,7 +19,7 @@ from tests.simulation.faults import CLOCKS, CONNECTIONS, KINDS, MOVES, STAGED, F
 from tests.simulation.slow import Laggards
 from tests.simulation.workload import Workload
 from tests.simulation.world import Settings, World
-from volstore.core import fsm, state
+from volstore.core import cluster_commands, state
 from volstore.core.store import idempotency, logtime
 from volstore.server.leader import timekeeping
 
@@ -98,7 +98,7 @@ def _small_sizes(settings: Settings) -> Iterator[None]:
         (idempotency, "KEPT_FOR", 20 * 10**9),
         (timekeeping, "TICK_EVERY", 10**9),
         (timekeeping, "LOOK_EVERY", 0.2),
-        *((module, "MAX_STEP", 2 * 10**9) for module in (logtime, fsm, state)),
+        *((module, "MAX_STEP", 2 * 10**9) for module in (logtime, cluster_commands, state)),
     )
     before = [(module, name, getattr(module, name)) for module, name, _ in small]
     for module, name, value in small:

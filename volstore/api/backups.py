@@ -26,14 +26,8 @@ from volstore.backup.sealed import BackupKeys
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import SNAPSHOT_SAVE
 from volstore.core.acl.rows import MANAGEMENT_TYPE
+from volstore.core.backups.commands import RESTORE_PIECE_BYTES, AbandonRestore, BeginRestore, RestorePiece, RestoreState
 from volstore.core.backups.restored import Lineage, is_own, lineage_of, unknown_hosts
-from volstore.core.commands import (
-    RESTORE_PIECE_BYTES,
-    AbandonRestore,
-    BeginRestore,
-    RestorePiece,
-    RestoreState,
-)
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.authorize import authorize

@@ -9,9 +9,10 @@ from typing import Any, NamedTuple
 from msgspec.structs import asdict
 
 from volstore.common.text import shortened
-from volstore.core.commands import RESTORE_PIECE_BYTES, BeginRestore, Command, RestorePiece, RestoreState
+from volstore.core.backups.commands import RESTORE_PIECE_BYTES, BeginRestore, RestorePiece, RestoreState
+from volstore.core.codec import Stamped
+from volstore.core.commands import Command
 from volstore.core.fsm import apply
-from volstore.core.log_format import Stamped
 from volstore.core.model import Volume
 from volstore.core.state import State
 

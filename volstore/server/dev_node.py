@@ -10,7 +10,7 @@ from pathlib import Path
 
 import structlog
 
-from volstore.core.commands import RegisterVolumes
+from volstore.core.legacy.commands import RegisterVolumes
 from volstore.core.model import Volume
 from volstore.http.server.registry import Registry
 from volstore.http.watch.topics import PluginTopic

@@ -25,8 +25,8 @@ from cluster.storage.sealing import Keyring
 from cluster.tools import inspect
 from cluster.tools import recover as disaster
 from volstore.common.private_files import replace_private
-from volstore.core import log_format
-from volstore.core.attachments.commands import NoteRecoveryV2
+from volstore.core.backups.commands import NoteRecoveryV2
+from volstore.core.codec import Stamped, encode
 from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, KeysError, node_keyring, reset_text
 
 DEV_MARKER = "volstore-dev"
@@ -172,7 +172,7 @@ def _plan(directory: Path, key_file: Path | None, *, for_real: bool, address: st
     try:
         if not for_real:
             return asyncio.run(disaster.plan(disk, keys))
-        first = lone_batch(os.urandom(16), log_format.encode(log_format.Stamped(time.time_ns(), NoteRecoveryV2())))
+        first = lone_batch(os.urandom(16), encode(Stamped(time.time_ns(), NoteRecoveryV2())))
         return asyncio.run(disaster.recover(disk, keys, random.SystemRandom(), address, first))
     except LogError as error:
         raise OfflineError(f"{directory}: {error}") from None

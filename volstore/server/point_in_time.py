@@ -19,13 +19,12 @@ from cluster.storage.disk import RealDisk
 from cluster.storage.kept import FOLDER as KEPT
 from cluster.storage.sealing import Keyring
 from cluster.tools import past
-from volstore.core.attachments.commands import NoteRecovery
-from volstore.core.commands import AdoptRestore, CommitRestore, ReplaceRegistry, ReplaceState, RestoreBackup
+from volstore.core.backups.commands import Recovering, Restoring
+from volstore.core.codec import decode
 from volstore.core.fsm import Fsm
-from volstore.core.log_format import decode
 from volstore.core.store.snapshot import Reader
 
-_RESTORING = AdoptRestore | CommitRestore | ReplaceRegistry | ReplaceState | RestoreBackup | NoteRecovery
+_RESTORING = Restoring | Recovering
 """Commands that may move the index by more than one."""
 _CLOCKS = 60 * 10**9
 """Nanoseconds by which the members' clocks may differ without a warning."""
@@ -198,7 +197,7 @@ def main() -> int:
     from cluster.storage.disk import RealDisk
     from cluster.storage.records import JournalError
     from cluster.storage.snapshot_format import SnapshotDamaged
-    from volstore.core.log_format import UnknownCommand
+    from volstore.core.codec import UnknownCommand
     from volstore.server.config.keys import KeysError, node_keyring
 
     gc.freeze()

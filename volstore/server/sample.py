@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 
-from volstore.core.commands import PutNode
+from volstore.core.legacy.commands import PutNode
 from volstore.core.model import ControllerInfo, Fingerprint, Node, NodeInfo
 
 PLUGIN_ID = "plugin-id1"

@@ -31,11 +31,13 @@ from volstore.backup.pruning import Owner
 from volstore.backup.sealed import BackupKeys
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.common.text import host_and_port
-from volstore.core import command_levels, log_format
-from volstore.core.acl.commands import Caller
-from volstore.core.commands import AdoptLevel, Command
+from volstore.core import codec, log_format
+from volstore.core.acl.rows import Caller
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.codec import Stamped
+from volstore.core.commands import DECLARATIONS, Command, level_of, older_form
 from volstore.core.events import Event
-from volstore.core.log_format import Idempotency, Outcome, Stamped
+from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader, NotKnownToAll, Overloaded
 from volstore.core.store.levels import FLOOR, LEVEL, Known, lacking
@@ -56,7 +58,7 @@ from volstore.server.leader.cluster_keys import KeySharing
 from volstore.server.leader.duties import Leading, hear
 from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings, since_boot
 from volstore.server.leader.scheduled_backups import ScheduledBackups
-from volstore.server.leader.timekeeping import MEASURED, LogClock, Timekeeper
+from volstore.server.leader.timekeeping import LogClock, Timekeeper
 from volstore.server.logs import CountedLog
 from volstore.server.retention import Retention
 from volstore.server.sample import PLUGIN_ID, sample_nodes
@@ -202,13 +204,13 @@ class RunningServer:
     ) -> Outcome:
         if self._lacking(command):
             command = await self._known_to_all(command, deadline)
-        if type(command) in MEASURED:
+        if DECLARATIONS[type(command)].fresh_time is not None:
             try:
                 await self._clock.prepare(command, self, deadline)
             except NoLeader:
                 raise self._no_leader(may_happen=False) from None  # the command itself was not proposed yet
         stamped = Stamped(time.time_ns(), command, idempotency, caller)
-        outcome = await self.log.propose(log_format.encode(stamped), deadline)
+        outcome = await self.log.propose(codec.encode(stamped), deadline)
         if isinstance(outcome, Applied):
             return log_format.decode_outcome(outcome.result)
         if isinstance(outcome, NotApplied):
@@ -219,7 +221,7 @@ class RunningServer:
 
     def _lacking(self, command: Command) -> str | None:
         """Why a member may not know `command`. Once the log holds a command of a level, every member knows it."""
-        level = command_levels.level_of(command)
+        level = level_of(command)
         return lacking(level, self._known_members()) if level > self.state.level else None
 
     async def _known_to_all(self, command: Command, deadline: float) -> Command:
@@ -229,7 +231,7 @@ class RunningServer:
         except NoLeader:
             raise self._no_leader(may_happen=False) from None
         while why := self._lacking(command):
-            older = command_levels.older_form(command)
+            older = older_form(command)
             if older is None:
                 raise NotKnownToAll(why)
             command = older

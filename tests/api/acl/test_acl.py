@@ -27,16 +27,11 @@ from tests.http.routes import API
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.operator.metrics import metrics_route
 from volstore.api.unsupported import EMPTY_LISTS
-from volstore.core.acl.commands import (
-    OfferSession,
-    PutAclPolicy,
-    PutAclRole,
-    PutAclToken,
-    PutAuthMethod,
-    PutBindingRule,
-)
+from volstore.core.acl.commands import OfferSession, PutAclPolicy, PutAclRole
+from volstore.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import MethodConfig
+from volstore.core.legacy.commands import PutAclToken
 from volstore.http.auth.rights import management, nothing
 from volstore.http.server.declaration import Admin, Local, Read, Write
 from volstore.http.server.openapi import document_route, statuses

@@ -22,9 +22,9 @@ from tests.http.guarded import (
     waiting,
     with_token,
 )
-from volstore.core.acl.commands import DeleteAclPolicy, DeleteAclToken, PutAclPolicy, PutAclToken, PutNamespace
+from volstore.core.acl.commands import DeleteAclPolicy, DeleteAclToken, PutAclPolicy
 from volstore.core.acl.policy import parse_policy
-from volstore.core.commands import RegisterVolumes
+from volstore.core.legacy.commands import PutAclToken, PutNamespace, RegisterVolumes
 
 
 @pytest.fixture

@@ -10,9 +10,9 @@ from tests.core.attachments.test_attachments import call, end, fleet, release, r
 from tests.core.machine import Machine, allocation, controller, fingerprint, node, volume
 from volstore.api.attachments.health import LOSSES, MOST_SHOWN, WINDOW_SECONDS, Flapping, details, families, problems
 from volstore.core.attachments import problems as troubles
-from volstore.core.attachments.commands import FenceNode, PutManagedNode, ReportAttachments, TargetState, VolumeState
-from volstore.core.attachments.rows import UnexpectedMount
-from volstore.core.commands import DeleteNode, PutAllocations, PutNode, SetNodeStatus
+from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
+from volstore.core.legacy.commands import FenceNode, PutAllocations, PutManagedNode, PutNode, ReportAttachments
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 
 
 def figures(machine: Machine, flapping: Flapping) -> dict[str, float]:

@@ -12,7 +12,7 @@ from tests.api.acl.test_acl_moments import Behind
 from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, served, waiting, with_token
 from tests.process.agents import until
-from volstore.core.attachments.commands import PutManagedNode
+from volstore.core.legacy.commands import PutManagedNode
 from volstore.core.model import Node
 
 OTHER_SECRET = "33333333-2222-2222-2222-222222222222"

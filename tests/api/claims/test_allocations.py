@@ -11,7 +11,7 @@ import pytest
 from tests.http.conftest import Api, stub
 from tests.process.agents import until
 from tests.replay import REFERENCE
-from volstore.core.acl.commands import PutNamespace
+from volstore.core.legacy.commands import PutNamespace
 from volstore.core.volumes.queries import VolumeQuery
 
 EVENT = {

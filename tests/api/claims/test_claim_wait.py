@@ -14,7 +14,7 @@ from tests.http.conftest import Api
 from tests.http.guarded import MANAGEMENT, client, waiting, with_token
 from volstore.api.claims import endpoints as claims
 from volstore.core.attachments import tables
-from volstore.core.commands import BeginRestore, RestoreBackup, RestorePiece
+from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.state import State
 
 fleet = test_node_agents.fleet

@@ -9,10 +9,11 @@ import pytest
 from tests.api.events.listening import STREAM, listen
 from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, NOT_FOUND, client, make_token, served, with_token
-from volstore.core.acl.commands import DeleteAclToken, PutAclPolicy, PutAuthMethod, PutBindingRule
+from volstore.core.acl.commands import DeleteAclToken, PutAclPolicy
+from volstore.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import MethodConfig
-from volstore.core.commands import DeregisterVolume
+from volstore.core.volumes.commands import DeregisterVolume
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ from __future__ import annotations
 import tracemalloc
 
 from tests.http.conftest import Api
-from volstore.core.commands import SetNodeStatus
+from volstore.core.nodes.commands import SetNodeStatus
 
 
 async def test_the_plugins_that_a_nodes_status_changes_count(api: Api) -> None:

@@ -19,7 +19,9 @@ from volstore.api.events import buffer
 from volstore.api.events import stream as reading
 from volstore.api.events.stream import EventStream
 from volstore.api.events.topics import Topics
-from volstore.core.commands import BeginRestore, DeleteAllocation, ReplaceState, RestorePiece
+from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.legacy.commands import ReplaceState
 from volstore.http.auth.caller import ANYBODY
 from volstore.http.limits.scheduler import Scheduler
 

@@ -9,7 +9,8 @@ import pytest
 from tests.core.acl.test_access import put_policy
 from tests.core.machine import Machine
 from volstore.api.login.binding import Bound, bind, check_template, known_of, selector, token_name
-from volstore.core.acl.commands import PutAclRole, PutAuthMethod, PutBindingRule
+from volstore.core.acl.commands import PutAclRole
+from volstore.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.core.acl.rows import MethodConfig
 
 CONFIG = MethodConfig(

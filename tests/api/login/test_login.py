@@ -19,7 +19,7 @@ from tests.api.acl.test_acl_moments import Behind
 from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from tests.process.agents import free_ports
-from volstore.core.acl.commands import DeleteBindingRule, PutBindingRule
+from volstore.core.acl.methods import DeleteBindingRule, PutBindingRule
 from volstore.core.acl.rows import GrantedToken
 from volstore.core.acl.tables import ONE_FAMILY
 

@@ -19,9 +19,9 @@ from volstore.api.operator.endpoints import operator_routes
 from volstore.api.operator.metrics import metrics_route
 from volstore.backup.archive import digest_header, pack, unpack
 from volstore.backup.sealed import BackupKeys
-from volstore.core.acl.commands import PutAclToken
-from volstore.core.commands import DeleteNode, PutNode
+from volstore.core.legacy.commands import PutAclToken, PutNode
 from volstore.core.model import Node as NodeRow
+from volstore.core.nodes.commands import DeleteNode
 from volstore.http.server.metrics import Figures, families
 from volstore.http.server.registry import ClusterView
 from volstore.http.server.server import HttpServer

@@ -21,19 +21,13 @@ from volstore.api.volumes import views as volume_views
 from volstore.api.volumes.lists import Page, VolumeLists
 from volstore.api.volumes.views import VolumeRenderer, volume_item, volume_view
 from volstore.core.acl.callers import UNRESTRICTED
-from volstore.core.acl.commands import PutNamespace
-from volstore.core.commands import (
-    ClaimVolume,
-    Command,
-    DeleteNode,
-    DeregisterVolume,
-    PutNode,
-    RegisterVolumes,
-    SetNodeStatus,
-)
+from volstore.core.commands import Command
+from volstore.core.legacy.commands import ClaimVolume, PutNamespace, PutNode, RegisterVolumes
 from volstore.core.model import Fingerprint, Node, Volume
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
+from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.volumes.queries import VolumeQuery
 
 IDS = [f"v{number:02}" for number in range(20)]

@@ -10,8 +10,8 @@ import pytest
 
 from tests.http.conftest import SETTINGS, Api, serve, stub, volume
 from tests.http.guarded import MANAGEMENT, client, served, with_token
-from volstore.core.acl.commands import PutNamespace
-from volstore.core.commands import AdoptLevel
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.legacy.commands import PutNamespace
 
 V = "/v1/volume/csi/v"
 MODES = {"AccessMode": "multi-node-multi-writer", "AttachmentMode": "file-system"}

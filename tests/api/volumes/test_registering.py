@@ -9,7 +9,7 @@ import pytest
 
 from tests.http.conftest import Api, volume
 from tests.http.guarded import DENIED, client, served, with_token
-from volstore.core.acl.commands import PutNamespace
+from volstore.core.legacy.commands import PutNamespace
 
 TO_WRITE_PROD = 'namespace "prod" { capabilities = ["csi-write-volume", "csi-read-volume"] } plugin { policy = "read" }'
 

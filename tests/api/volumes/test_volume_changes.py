@@ -21,8 +21,9 @@ from volstore.api.volumes.lists import VolumeLists
 from volstore.api.volumes.views import VolumeRenderer
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
-from volstore.core.attachments.commands import NoteRecovery, PutManagedNode
-from volstore.core.commands import Command, SetNodeStatus
+from volstore.core.commands import Command
+from volstore.core.legacy.commands import NoteRecovery, PutManagedNode
+from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store import tombstones
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.json.parameters import Parameters

@@ -15,9 +15,10 @@ from tests.cli.test_own_server import registry
 from tests.core.machine import allocation, node, volume
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
-from volstore.core.commands import ClaimVolume, PutNode, RegisterVolumes, StoreAllocations
+from volstore.core.claims.allocation_commands import StoreAllocations
+from volstore.core.legacy.commands import ClaimVolume, PutNode, RegisterVolumes, ReportNode
 from volstore.core.model import WRITE
-from volstore.core.nodes.commands import ReportNode, UpdateDrain
+from volstore.core.nodes.commands import UpdateDrain
 from volstore.core.nodes.rows import reported
 
 __all__ = ["registry"]

@@ -9,7 +9,7 @@ from tests.cli.conftest import Cli, read, write
 from tests.cli.test_own_server import registry
 from tests.core.machine import node
 from tests.http.registry import InProcessRegistry
-from volstore.core.nodes.commands import ReportNode
+from volstore.core.legacy.commands import ReportNode
 from volstore.core.nodes.rows import reported
 from volstore.formats.hcl import node_pool_file
 

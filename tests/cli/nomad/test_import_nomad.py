@@ -18,9 +18,11 @@ from tests.process.agents import until
 from volstore.cli.nomad.copy import Copy
 from volstore.cli.nomad.source import Nomad
 from volstore.client import Connection, HttpError, SyncClient
-from volstore.core.commands import DeleteNode, DeregisterVolume, PutAllocations, SetNodeStatus, UseVolume
+from volstore.core.claims.commands import UseVolume
+from volstore.core.legacy.commands import PutAllocations
 from volstore.core.model import WRITE, Allocation
-from volstore.core.nodes.commands import SetEligibility
+from volstore.core.nodes.commands import DeleteNode, SetEligibility, SetNodeStatus
+from volstore.core.volumes.commands import DeregisterVolume
 from volstore.server.sample import node_id
 
 VOLUME = """

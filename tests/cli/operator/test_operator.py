@@ -33,7 +33,8 @@ from volstore.api.operator.endpoints import operator_routes
 from volstore.backup.archive import BackupMeta, pack
 from volstore.backup.sealed import BackupKeys
 from volstore.cli.operator.restart_plan import risk_of_restarting
-from volstore.core.commands import DeleteNode, MergeVolumes
+from volstore.core.nodes.commands import DeleteNode
+from volstore.core.volumes.commands import MergeVolumes
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes

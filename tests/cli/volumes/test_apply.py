@@ -9,7 +9,8 @@ import pytest
 from tests.cli.conftest import Cli, Registries, write
 from tests.core.machine import allocation, volume
 from tests.http.registry import InProcessRegistry
-from volstore.core.commands import PutAllocations, RegisterVolumes, UseVolume
+from volstore.core.claims.commands import UseVolume
+from volstore.core.legacy.commands import PutAllocations, RegisterVolumes
 from volstore.core.model import WRITE, Capability, Volume, shown_modes
 
 

@@ -1,53 +1,37 @@
-"""The commands that need management on purpose. A command that is neither here nor in `ALLOWED` was forgotten."""
+"""The commands that need management on purpose."""
 
 from volstore.core.acl.commands import (
     DeleteAclPolicy,
     DeleteAclRole,
     DeleteAclToken,
-    DeleteAuthMethod,
-    DeleteBindingRule,
-    DeleteNamespace,
     GrantAclToken,
-    LogIn,
     PutAclPolicy,
     PutAclRole,
-    PutAclToken,
-    PutAuthMethod,
-    PutBindingRule,
     PutClusterKeys,
     PutJobPolicy,
-    PutNamespace,
-    StoreNamespace,
 )
-from volstore.core.attachments.commands import (
-    CancelOperation,
-    ConfirmHosts,
+from volstore.core.acl.methods import DeleteAuthMethod, DeleteBindingRule, LogIn, PutAuthMethod, PutBindingRule
+from volstore.core.acl.namespaces import DeleteNamespace, StoreNamespace
+from volstore.core.attachments.commands import CancelOperation, FenceHost, FenceHostV2
+from volstore.core.backups.commands import ConfirmHosts, NoteRecoveryV2, RestoreBackup, RestoreElsewhere, RestoreState
+from volstore.core.claims.commands import FreeClaims, SweepClaims
+from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
+from volstore.core.history.commands import BoundHistory
+from volstore.core.legacy.commands import (
+    AdoptRestore,
     DrainNode,
-    FenceHost,
-    FenceHostV2,
     FenceNode,
     NoteRecovery,
-    NoteRecoveryV2,
-)
-from volstore.core.commands import (
-    AdoptLevel,
-    AdoptRestore,
-    AdvanceTime,
-    BoundHistory,
-    FreeClaims,
-    NoteLeader,
+    PutAclToken,
+    PutNamespace,
     ReplaceRegistry,
     ReplaceState,
-    RestoreBackup,
-    RestoreElsewhere,
-    RestoreState,
-    SweepClaims,
-    SweepNode,
 )
 from volstore.core.nodes.commands import (
     DeleteNodePool,
     EndDrain,
     PutNodePool,
+    SweepNode,
 )
 
 MANAGEMENT_ALONE: frozenset[type] = frozenset(

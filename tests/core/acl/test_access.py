@@ -4,113 +4,103 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from hashlib import sha256
-from typing import get_args
 
 import pytest
 
 from tests.core.acl.management import MANAGEMENT_ALONE
 from tests.core.machine import SECOND, Machine, allocation, node, volume
-from volstore.core.acl.apply import EXPIRED_REMOVED_AT_ONCE
-from volstore.core.acl.check import ALLOWED
 from volstore.core.acl.commands import (
+    EXPIRED_REMOVED_AT_ONCE,
     BootstrapAcl,
-    Caller,
     DeleteAclPolicy,
     DeleteAclRole,
     DeleteAclToken,
-    DeleteAuthMethod,
-    DeleteBindingRule,
-    DeleteNamespace,
     GrantAclToken,
-    LogIn,
     OfferSession,
     OpenSession,
     PutAclPolicy,
     PutAclRole,
-    PutAclToken,
-    PutAuthMethod,
-    PutBindingRule,
     PutClusterKeys,
     PutJobPolicy,
-    PutNamespace,
-    StoreNamespace,
 )
+from volstore.core.acl.methods import DeleteAuthMethod, DeleteBindingRule, LogIn, PutAuthMethod, PutBindingRule
+from volstore.core.acl.namespaces import DeleteNamespace, StoreNamespace
 from volstore.core.acl.policy import parse_policy
-from volstore.core.acl.rows import JobAcl, MethodConfig
+from volstore.core.acl.rows import Caller, JobAcl, MethodConfig
 from volstore.core.acl.tables import POLICY, TOKEN
 from volstore.core.attachments.commands import (
     CancelOperation,
     CloseAttempt,
-    ConfirmHosts,
-    DrainNode,
-    EndAttempt,
     FenceHost,
     FenceHostV2,
-    FenceNode,
     FinishAttempt,
-    NoteRecovery,
-    NoteRecoveryV2,
-    PutManagedNode,
-    ReportAttachments,
     ReportHost,
-    ReportOutcome,
-    SettleAttempt,
 )
-from volstore.core.commands import (
+from volstore.core.backups.commands import (
     AbandonRestore,
-    AdoptLevel,
-    AdoptRestore,
-    AdvanceTime,
     BeginRestore,
-    BoundHistory,
-    ClaimVolume,
-    Command,
-    CommitRestore,
-    DeleteAllocation,
-    DeleteNode,
-    DeregisterVolume,
-    DetachVolume,
-    FreeClaims,
-    MergeVolumes,
-    NoteLeader,
-    PutAllocations,
-    PutNode,
-    PutVolumes,
-    RegisterVolumes,
-    ReleaseClaim,
-    ReplaceRegistry,
-    ReplaceState,
-    ReportAllocations,
+    ConfirmHosts,
+    NoteRecoveryV2,
     RestoreBackup,
     RestoreElsewhere,
     RestorePiece,
     RestoreState,
-    SetNodeStatus,
-    StoreAllocations,
-    StoreAllocationsV2,
+)
+from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocations, StoreAllocationsV2
+from volstore.core.claims.commands import (
+    DetachVolume,
+    FreeClaims,
+    ReleaseClaim,
     SweepClaims,
-    SweepNode,
     TakeClaim,
-    UpdateVolumes,
     UseVolume,
     UseVolumeV2,
 )
+from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
+from volstore.core.codec import Stamped, encode
+from volstore.core.commands import DECLARATIONS, Command, management_only
+from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.log_format import Idempotency, Outcome, Stamped, decode_outcome, encode
+from volstore.core.legacy.commands import (
+    AdoptRestore,
+    ClaimVolume,
+    CommitRestore,
+    DrainNode,
+    EndAttempt,
+    FenceNode,
+    NoteRecovery,
+    PutAclToken,
+    PutAllocations,
+    PutManagedNode,
+    PutNamespace,
+    PutNode,
+    RegisterVolumes,
+    ReplaceRegistry,
+    ReplaceState,
+    ReportAllocations,
+    ReportAttachments,
+    ReportNode,
+    ReportOutcome,
+    SettleAttempt,
+)
+from volstore.core.log_format import Idempotency, Outcome, decode_outcome
 from volstore.core.model import MountOptions
 from volstore.core.nodes.commands import (
+    DeleteNode,
     DeleteNodePool,
     DescribeNode,
     EndDrain,
     PutNodePool,
-    ReportNode,
     SetEligibility,
+    SetNodeStatus,
+    SweepNode,
     UpdateDrain,
     UpdateDrainV2,
 )
 from volstore.core.nodes.rows import Drain, NodePool, reported
+from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes, PutVolumes, UpdateVolumes
 
 ANONYMOUS = Caller()
 HOST_VOLUME_ID = "11111111-0000-4000-8000-000000000000"
@@ -318,11 +308,8 @@ def test_a_command_is_done_for_those_who_may_and_else_changes_nothing(command: C
 
 
 def test_the_rights_for_every_command_are_decided_and_tested() -> None:
-    """One that is forgotten is management's alone, and fails here."""
-    every = set(get_args(Command))
-    assert every == ALLOWED.keys() | MANAGEMENT_ALONE
-    assert not ALLOWED.keys() & MANAGEMENT_ALONE
-    assert every == {type(command) for command, _ in COMMANDS}
+    assert {kind for kind, declared in DECLARATIONS.items() if declared.may is management_only} == MANAGEMENT_ALONE
+    assert DECLARATIONS.keys() == {type(command) for command, _ in COMMANDS}
 
 
 @pytest.mark.parametrize(

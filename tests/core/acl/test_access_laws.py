@@ -10,47 +10,38 @@ from hypothesis import strategies as st
 from tests.core.machine import SECOND, Machine, node, volume
 from volstore.core.acl.commands import (
     BootstrapAcl,
-    Caller,
     DeleteAclPolicy,
     DeleteAclRole,
     DeleteAclToken,
-    DeleteAuthMethod,
-    DeleteNamespace,
     GrantAclToken,
-    LogIn,
     OfferSession,
     OpenSession,
     PutAclPolicy,
     PutAclRole,
-    PutAclToken,
-    PutAuthMethod,
-    PutBindingRule,
     PutClusterKeys,
     PutJobPolicy,
-    PutNamespace,
     RoleName,
-    StoreNamespace,
 )
+from volstore.core.acl.methods import DeleteAuthMethod, LogIn, PutAuthMethod, PutBindingRule
+from volstore.core.acl.namespaces import DeleteNamespace, StoreNamespace
 from volstore.core.acl.policy import parse_policy
-from volstore.core.acl.rows import JobAcl, KeyHolder, MethodConfig
-from volstore.core.commands import (
-    AdvanceTime,
-    BeginRestore,
-    Command,
-    DeleteNode,
-    DeregisterVolume,
-    MergeVolumes,
+from volstore.core.acl.rows import Caller, JobAcl, KeyHolder, MethodConfig
+from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestoreElsewhere, RestorePiece, RestoreState
+from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.codec import Stamped, encode
+from volstore.core.commands import Command
+from volstore.core.fsm import Fsm
+from volstore.core.legacy.commands import (
+    PutAclToken,
+    PutNamespace,
     PutNode,
     RegisterVolumes,
     ReplaceRegistry,
     ReplaceState,
-    RestoreBackup,
-    RestoreElsewhere,
-    RestorePiece,
-    RestoreState,
 )
-from volstore.core.fsm import Fsm
-from volstore.core.log_format import Stamped, decode_outcome, encode
+from volstore.core.log_format import decode_outcome
+from volstore.core.nodes.commands import DeleteNode
+from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
 
 TEXTS = (
     'namespace "default" { policy = "write" } plugin { policy = "read" }',

@@ -5,26 +5,30 @@ from __future__ import annotations
 from tests.core.acl.test_access import hashed, prepared
 from tests.core.machine import Machine
 from volstore.core.acl.commands import (
+    ONE_TIME_LIFE,
     DeleteAclToken,
-    DeleteAuthMethod,
     GrantAclToken,
-    LogIn,
     OfferSession,
     OpenSession,
     PutAclPolicy,
     PutAclRole,
-    PutAclToken,
+    PutJobPolicy,
+    ttl_of,
+)
+from volstore.core.acl.methods import (
+    SECRET_MOVES,
+    SECRET_UNKNOWN,
+    DeleteAuthMethod,
+    LogIn,
     PutAuthMethod,
     PutBindingRule,
-    PutJobPolicy,
-    PutNamespace,
-    StoreNamespace,
+    with_kept_secret,
 )
-from volstore.core.acl.grants import ONE_TIME_LIFE, ttl_of
-from volstore.core.acl.methods import SECRET_MOVES, SECRET_UNKNOWN, with_kept_secret
+from volstore.core.acl.namespaces import StoreNamespace
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import AclPolicy, AclToken, JobAcl, JobPolicy, MethodConfig
 from volstore.core.acl.tables import ONE_FAMILY
+from volstore.core.legacy.commands import PutAclToken, PutNamespace
 from volstore.core.log_format import Outcome
 from volstore.core.model import FullNamespace
 

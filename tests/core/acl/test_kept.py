@@ -5,9 +5,10 @@ from __future__ import annotations
 from hashlib import sha256
 
 from tests.core.machine import Machine, volume
-from volstore.core.acl.commands import GrantAclToken, OfferSession, PutAclPolicy, PutAclRole, PutAclToken, RoleName
+from volstore.core.acl.commands import GrantAclToken, OfferSession, PutAclPolicy, PutAclRole, RoleName
 from volstore.core.acl.policy import parse_policy
-from volstore.core.commands import BeginRestore, ReplaceRegistry, RestorePiece
+from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.legacy.commands import PutAclToken, ReplaceRegistry
 from volstore.core.model import Node
 from volstore.core.store.logtime import MAX_STEP
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import LONGEST_RULES, PolicyError, parse_policy, read_policy
 from volstore.core.acl.rights import AREAS, NAMESPACE_POLICIES, Acl, NamedRule, Rules, level_of_rules
-from volstore.core.command_levels import level_of
+from volstore.core.commands import level_of
 
 READ = NamedRule("default", "read", NAMESPACE_POLICIES["read"])
 STORY = Path(__file__).parents[2] / "reference" / "acl.jsonl"

@@ -9,18 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, controller, fingerprint, node, volume
-from volstore.core.attachments.commands import (
-    CancelOperation,
-    DrainNode,
-    EndAttempt,
-    FenceNode,
-    PutManagedNode,
-    ReportAttachments,
-    ReportOutcome,
-    SettleAttempt,
-    TargetState,
-    VolumeState,
-)
+from volstore.core.attachments.commands import CancelOperation
 from volstore.core.attachments.operations import CALL_SECONDS, CONFIRM_AFTER, LEASE, SECOND
 from volstore.core.attachments.rows import (
     ASSIGNED,
@@ -32,21 +21,26 @@ from volstore.core.attachments.rows import (
     LEAVING,
     Attachment,
     Operation,
+    TargetState,
+    VolumeState,
 )
 from volstore.core.attachments.unanswered_attach import LATE
-from volstore.core.commands import (
-    AdvanceTime,
-    Command,
-    DeleteNode,
-    DeregisterVolume,
-    DetachVolume,
+from volstore.core.claims.commands import DetachVolume, ReleaseClaim, SweepClaims, UseVolume
+from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.commands import Command
+from volstore.core.legacy.commands import (
+    DrainNode,
+    EndAttempt,
+    FenceNode,
     PutAllocations,
-    ReleaseClaim,
-    SetNodeStatus,
-    SweepClaims,
-    UseVolume,
+    PutManagedNode,
+    ReportAttachments,
+    ReportOutcome,
+    SettleAttempt,
 )
 from volstore.core.model import READ, UNPUBLISHING, WRITE, NodeInfo, Topology
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.volumes.commands import DeregisterVolume
 
 NODES = ("n1", "n2", "n3")
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from tests.core.attachments.test_attachments import fleet, release, report, take, the
 from tests.core.machine import Machine, volume
-from volstore.core.attachments.commands import DrainNode
 from volstore.core.attachments.rows import ATTACHED
-from volstore.core.commands import MergeVolumes, UseVolumeV2
+from volstore.core.claims.commands import UseVolumeV2
+from volstore.core.legacy.commands import DrainNode
 from volstore.core.model import READ, WRITE, Capability
+from volstore.core.volumes.commands import MergeVolumes
 
 RESUME = UseVolumeV2("default", "v", "a1", WRITE, resume=True)
 

@@ -10,7 +10,7 @@ from volstore.api.attachments.endpoints import _attachment
 from volstore.core.attachments.commands import CancelOperation, CloseAttempt, FenceHost, FenceHostV2, FinishAttempt
 from volstore.core.attachments.problems import UNMOUNT_STUCK, of_registry
 from volstore.core.attachments.rows import ASSIGNED, ATTACHED, QUEUED
-from volstore.core.commands import UseVolume
+from volstore.core.claims.commands import UseVolume
 from volstore.core.model import WRITE
 
 

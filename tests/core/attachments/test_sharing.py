@@ -9,22 +9,22 @@ from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, fingerprint, node, volume
 from volstore.core.attachments.claiming import listed_refusal
-from volstore.core.attachments.commands import FenceNode, PutManagedNode, ReportAttachments, TargetState, VolumeState
-from volstore.core.attachments.rows import UnexpectedMount
+from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
+from volstore.core.backups.commands import BeginRestore, RestorePiece
 from volstore.core.backups.restored import set_up_waits
-from volstore.core.commands import (
-    BeginRestore,
-    MergeVolumes,
+from volstore.core.claims.commands import ReleaseClaim, UseVolume
+from volstore.core.legacy.commands import (
+    FenceNode,
     PutAllocations,
+    PutManagedNode,
     PutNode,
-    ReleaseClaim,
     ReplaceState,
-    RestorePiece,
-    SetNodeStatus,
-    UseVolume,
+    ReportAttachments,
 )
 from volstore.core.log_format import Idempotency
 from volstore.core.model import READ, WRITE, Capability, MountOptions, Namespace, NodeInfo, Volume
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.volumes.commands import MergeVolumes
 
 MANAGED, PLAIN = ("m1", "m2"), ("n1", "n2")
 READERS = Capability("multi-node-reader-only", "file-system")

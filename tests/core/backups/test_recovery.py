@@ -14,21 +14,22 @@ from tests.core.machine import SECOND, Machine, fingerprint, node, volume
 from tests.core.store.test_levels import begin_restore
 from tests.simulation.machine import RegistryFlavour
 from volstore.core.attachments import problems
-from volstore.core.attachments.commands import ConfirmHosts, NoteRecovery, NoteRecoveryV2, PutManagedNode, ReportHost
+from volstore.core.attachments.commands import ReportHost
 from volstore.core.backups import restored
-from volstore.core.command_levels import older_form
-from volstore.core.commands import (
-    AdvanceTime,
+from volstore.core.backups.commands import (
     BeginRestore,
-    Command,
-    DeregisterVolume,
-    MergeVolumes,
+    ConfirmHosts,
+    NoteRecoveryV2,
     RestoreBackup,
     RestoreElsewhere,
     RestorePiece,
     RestoreState,
 )
-from volstore.core.log_format import decode
+from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.codec import decode
+from volstore.core.commands import Command, older_form
+from volstore.core.legacy.commands import NoteRecovery, PutManagedNode
+from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
 
 Lose = Callable[[Machine], Machine]
 

@@ -10,9 +10,10 @@ import pytest
 
 from tests.core.machine import SECOND, Machine, volume
 from volstore.core.backups import upload
-from volstore.core.commands import AbandonRestore, BeginRestore, CommitRestore, RestorePiece
+from volstore.core.backups.commands import AbandonRestore, BeginRestore, RestorePiece
 from volstore.core.events import Restored
 from volstore.core.fsm import Fsm
+from volstore.core.legacy.commands import CommitRestore
 from volstore.core.log_format import Outcome
 from volstore.core.store.snapshot import Reader
 

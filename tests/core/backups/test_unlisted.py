@@ -8,11 +8,13 @@ from tests.core.attachments.test_attachments import fleet, managed, release, row
 from tests.core.attachments.test_sharing import restored
 from tests.core.machine import Machine, fingerprint, node
 from tests.core.store.test_levels import begin_restore
-from volstore.core.attachments.commands import CloseAttempt, FenceHost, PutManagedNode, ReportHost
+from volstore.core.attachments.commands import CloseAttempt, FenceHost, ReportHost
 from volstore.core.attachments.rows import UnexpectedMount
+from volstore.core.backups.commands import RestoreBackup
 from volstore.core.backups.restored import waits
-from volstore.core.commands import DeleteNode, RestoreBackup, SetNodeStatus, SweepNode
+from volstore.core.legacy.commands import PutManagedNode
 from volstore.core.model import NodeInfo
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus, SweepNode
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.server.leader import duties
 

@@ -5,18 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import Machine, allocation, machine_with_plugin, node, volume
-from volstore.core.commands import (
-    ClaimKey,
-    DeleteAllocation,
-    FreeClaims,
-    MergeVolumes,
-    PutAllocations,
-    PutNode,
-    ReleaseClaim,
-    SweepClaims,
-    UseVolume,
-)
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.commands import ClaimKey, FreeClaims, ReleaseClaim, SweepClaims, UseVolume
+from volstore.core.legacy.commands import PutAllocations, PutNode
 from volstore.core.model import READ, WRITE, Capability
+from volstore.core.volumes.commands import MergeVolumes
 
 READERS = Capability("single-node-reader-only", "file-system")
 WRITER = Capability("single-node-writer", "file-system")

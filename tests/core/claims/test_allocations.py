@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from tests.core.claimable import claimable, take
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
-from volstore.core.claims.rules import MOST_REFUSED
-from volstore.core.commands import ClaimVolume, DeleteAllocation, PutAllocations, StoreAllocations, TakeClaim
+from volstore.core.claims.allocation_commands import MOST_REFUSED, DeleteAllocation, StoreAllocations
+from volstore.core.claims.commands import TakeClaim
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations
 from volstore.core.model import WRITE, Allocation
 from volstore.core.rules import refused_parts
 from volstore.core.store import tombstones

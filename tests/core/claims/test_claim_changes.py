@@ -10,12 +10,15 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, fingerprint, volume
-from volstore.core.claims import apply as claims
-from volstore.core.claims import rules as claim_rules
+from volstore.core.claims.allocation_commands import _move_plugins, contradiction_refusal
+from volstore.core.claims.commands import ClaimKey, DetachVolume, SweepClaims, check_detach
 from volstore.core.claims.counts import ClaimCounts
 from volstore.core.claims.holders import is_alive
-from volstore.core.commands import ClaimKey, ClaimVolume, Command, DeleteNode, DetachVolume, PutAllocations, SweepClaims
+from volstore.core.commands import DECLARATIONS, Command
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations
 from volstore.core.model import Claim, Volume
+from volstore.core.nodes import commands as nodes
+from volstore.core.nodes.commands import DeleteNode
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery, claimants, claimed_nodes
@@ -41,14 +44,14 @@ def _release(state: State, found: Volume | None, held: Held) -> None:
 
 
 def _put_allocations(state: State, command: PutAllocations) -> Refusal | None:
-    refusal = claim_rules.check_put_allocations(state, command)
+    refusal = next(filter(None, (contradiction_refusal(state, one) for one in command.allocations)), None)
     if refusal is not None:
         return refusal
     for one in command.allocations:
         old = state.allocation(one.id)
         created = old.create_index if old is not None else state.index
         state.put_allocation(replace(one, create_index=created, modify_index=state.index))
-        claims._move_plugins(state, one.id)
+        _move_plugins(state, one.id)
         for found in state.volumes_claimed_by(one.id):
             if one.ended:
                 _release(state, found, lambda claim, id=one.id: claim.allocation_id == id)  # type: ignore[misc]
@@ -73,7 +76,7 @@ def _sweep(state: State, command: SweepClaims) -> Refusal | None:
 
 
 def _detach(state: State, command: DetachVolume) -> Refusal | None:
-    refusal = claim_rules.check_detach(state, command)
+    refusal = check_detach(state, command)
     if refusal is None:
         found = state.volume(command.namespace, command.id)
         _release(state, found, lambda claim: claim.node_id == command.node_id)
@@ -132,20 +135,14 @@ def test_every_byte_is_as_level_1_left_it(monkeypatch: pytest.MonkeyPatch, seed:
         outcome = new.do(command)
         with monkeypatch.context() as patch:
             for kind, applier in AS_RELEASED.items():
-                patch.setitem(fsm_appliers(), kind, applier)
-            patch.setattr(claims, "release_node", _release_node)
+                patch.setattr(DECLARATIONS[kind], "apply", applier)
+            patch.setattr(nodes, "release_node", _release_node)
             assert old.do(command) == outcome
         if looked:
             assert new.fsm.digest() == old.fsm.digest(), command
     assert new.fsm.digest() == old.fsm.digest()
     assert list(new.fsm.capture().chunks()) == list(old.fsm.capture().chunks())
     check_indexes(new.state)
-
-
-def fsm_appliers() -> dict[type, Any]:
-    from volstore.core import fsm
-
-    return fsm._APPLIERS
 
 
 def check_indexes(state: State) -> None:

@@ -6,8 +6,10 @@ import pytest
 
 from tests.core.claimable import RELEASED, claimable, held, release, set_status, take
 from tests.core.machine import Machine, volume
-from volstore.core.commands import DeleteAllocation, DeleteNode, DetachVolume, SetNodeStatus
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.commands import DetachVolume
 from volstore.core.model import READ, RELEASE, WRITE
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 
 
 def test_a_release_forgets_the_claim_and_may_be_repeated() -> None:

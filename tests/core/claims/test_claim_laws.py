@@ -11,28 +11,15 @@ from hypothesis import strategies as st
 from tests.core.machine import Machine, allocation, fingerprint, volume
 from tests.core.steps import Step, new_fsm, perform, sequences
 from volstore.api.volumes.views import volume_item
-from volstore.core.acl.commands import PutNamespace
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.commands import ClaimKey, DetachVolume, FreeClaims, ReleaseClaim, TakeClaim, UseVolume
 from volstore.core.claims.rules import READER_ONLY_MODES
-from volstore.core.commands import (
-    ClaimKey,
-    ClaimVolume,
-    Command,
-    DeleteAllocation,
-    DeleteNode,
-    DeregisterVolume,
-    DetachVolume,
-    FreeClaims,
-    MergeVolumes,
-    PutAllocations,
-    RegisterVolumes,
-    ReleaseClaim,
-    ReportAllocations,
-    SetNodeStatus,
-    TakeClaim,
-    UseVolume,
-)
+from volstore.core.commands import Command
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNamespace, RegisterVolumes, ReportAllocations
 from volstore.core.model import ACCESS_MODES, READ, RELEASE, SINGLE_NODE_MODES, WRITE, Capability, Claim, Volume
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.state import State
+from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.server.leader import duties
 

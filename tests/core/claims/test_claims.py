@@ -8,7 +8,9 @@ import pytest
 
 from tests.core.claimable import claimable, held, release, set_status, take
 from tests.core.machine import allocation, fingerprint, volume
-from volstore.core.commands import ClaimVolume, DeleteAllocation, PutAllocations, ReleaseClaim, TakeClaim, UseVolume
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.commands import ReleaseClaim, TakeClaim, UseVolume
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations
 from volstore.core.model import ACCESS_MODES, READ, RELEASE, WRITE, Claim, Namespace
 from volstore.core.volumes.queries import VolumeQuery
 

@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
-from volstore.core.commands import (
-    ClaimVolume,
-    DeleteAllocation,
-    DeleteNode,
-    DeregisterVolume,
-    DetachVolume,
-    PutAllocations,
-    SetNodeStatus,
-)
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.commands import DetachVolume
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations
 from volstore.core.model import RELEASE, WRITE
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.volumes.commands import DeregisterVolume
 from volstore.server.leader import duties
 
 

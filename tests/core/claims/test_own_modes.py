@@ -8,22 +8,14 @@ from msgspec.structs import replace
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
 from volstore.api.volumes.restore import _registering
 from volstore.core.claims.access_modes import is_used_as_stored
-from volstore.core.command_levels import level_of, older_form
-from volstore.core.commands import (
-    BoundHistory,
-    Command,
-    DeregisterVolume,
-    MergeVolumes,
-    PutAllocations,
-    PutVolumes,
-    ReleaseClaim,
-    UpdateVolumes,
-    UseVolume,
-    UseVolumeV2,
-)
+from volstore.core.claims.commands import ReleaseClaim, UseVolume, UseVolumeV2
+from volstore.core.commands import Command, level_of, older_form
+from volstore.core.history.commands import BoundHistory
 from volstore.core.history.reading import as_of
 from volstore.core.history.table import HistoryBounds
+from volstore.core.legacy.commands import PutAllocations
 from volstore.core.model import READ, READY_TO_FREE, WRITE, Capability, shown_modes
+from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes, PutVolumes, UpdateVolumes
 
 ONE, MANY = Capability("single-node-writer", "file-system"), Capability("multi-node-multi-writer", "file-system")
 READERS = Capability("multi-node-reader-only", "file-system")

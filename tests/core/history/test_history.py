@@ -13,21 +13,11 @@ from msgspec.structs import asdict
 
 from tests.core.machine import SECOND, Machine, allocation, machine_with_plugin, volume
 from tests.core.steps import Step, new_fsm, perform, sequences
-from volstore.core.commands import (
-    AdoptRestore,
-    BeginRestore,
-    BoundHistory,
-    Command,
-    DeleteNode,
-    DeregisterVolume,
-    MergeVolumes,
-    PutAllocations,
-    ReleaseClaim,
-    RestorePiece,
-    StoreAllocations,
-    SweepClaims,
-    UseVolume,
-)
+from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.claims.allocation_commands import StoreAllocations
+from volstore.core.claims.commands import ReleaseClaim, SweepClaims, UseVolume
+from volstore.core.codec import Stamped
+from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
 from volstore.core.history import changes, table
 from volstore.core.history.changes import (
@@ -40,11 +30,14 @@ from volstore.core.history.changes import (
     Who,
     values,
 )
+from volstore.core.history.commands import BoundHistory
 from volstore.core.history.reading import Forgotten, as_of, changes_of, index_at
 from volstore.core.history.recorder import Recorder
 from volstore.core.history.table import HistoryBounds
-from volstore.core.log_format import Stamped
+from volstore.core.legacy.commands import AdoptRestore, PutAllocations
 from volstore.core.model import Key, Volume
+from volstore.core.nodes.commands import DeleteNode
+from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
 from volstore.core.volumes.queries import VolumeQuery
 
 pytestmark = pytest.mark.timeout(600)

@@ -8,13 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, node
-from volstore.core.acl.commands import PutNamespace
-from volstore.core.attachments.commands import PutManagedNode
-from volstore.core.commands import DeleteNode, SetNodeStatus, StoreAllocations
+from volstore.core.claims.allocation_commands import StoreAllocations
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import PENDING, READY, UNAVAILABLE, HostVolume
+from volstore.core.legacy.commands import PutManagedNode, PutNamespace, ReportNode
 from volstore.core.model import Capability
-from volstore.core.nodes.commands import PutNodePool, ReportNode
+from volstore.core.nodes.commands import DeleteNode, PutNodePool, SetNodeStatus
 from volstore.core.nodes.rows import NodePool, SeenVolume, reported
 
 ID, OTHER = "11111111-0000-4000-8000-000000000000", "22222222-0000-4000-8000-000000000000"
@@ -192,8 +191,8 @@ def test_a_field_that_makes_a_volume_cannot_be_updated(changes: dict[str, Any], 
 
 
 def test_nobody_fills_the_state_with_volumes_or_pools(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("volstore.core.host_volumes.apply.MOST_ON_NODE", 1)
-    monkeypatch.setattr("volstore.core.nodes.apply.MOST_POOLS", 1)
+    monkeypatch.setattr("volstore.core.host_volumes.commands.MOST_ON_NODE", 1)
+    monkeypatch.setattr("volstore.core.nodes.commands.MOST_POOLS", 1)
     machine.done(PutHostVolume(host_volume()))
     assert "takes no more" in machine.do(PutHostVolume(host_volume(OTHER, name="other"))).text
     report(machine, node_pool="first")

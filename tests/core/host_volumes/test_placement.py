@@ -11,7 +11,7 @@ from tests.core.machine import Machine, node
 from volstore.core.host_volumes.commands import PutHostVolume
 from volstore.core.host_volumes.placement import Search, constraint_flaw, meets, place
 from volstore.core.host_volumes.rows import Constraint, HostVolume
-from volstore.core.nodes.commands import ReportNode
+from volstore.core.legacy.commands import ReportNode
 from volstore.core.nodes.rows import ReportedNode, reported
 from volstore.core.rules import Refusal
 

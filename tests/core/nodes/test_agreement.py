@@ -6,9 +6,8 @@ import pytest
 
 from tests.core.machine import Machine, controller, fingerprint, node, volume
 from volstore.core.attachments.operations import attaches, executor_of
-from volstore.core.commands import DeleteNode
 from volstore.core.model import ControllerInfo, Fingerprint
-from volstore.core.nodes.commands import DescribeNode
+from volstore.core.nodes.commands import DeleteNode, DescribeNode
 from volstore.core.nodes.rows import reported
 
 IDLE = controller(controller_info=ControllerInfo())

@@ -7,8 +7,9 @@ import hashlib
 import pytest
 
 from tests.core.machine import Machine, controller, fingerprint, machine_with_plugin, node, volume
-from volstore.core.commands import DeleteNode, PutNode, SetNodeStatus
+from volstore.core.legacy.commands import PutNode
 from volstore.core.model import ControllerInfo, Fingerprint, Plugin
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 
 SECRET = hashlib.sha256(b"secret").digest()
 

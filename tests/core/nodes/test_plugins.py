@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.core.machine import Machine, machine_with_plugin, volume
-from volstore.core.commands import MergeVolumes
 from volstore.core.model import DatedPlugin, Plugin, dates
+from volstore.core.volumes.commands import MergeVolumes
 
 
 def test_a_plugin_has_dates_from_the_level_on_that_keeps_them() -> None:

@@ -5,9 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tests.core.machine import Machine, controller, fingerprint, node
-from volstore.core.commands import PutNode
+from volstore.core.legacy.commands import PutNode, ReportNode
 from volstore.core.model import NodeInfo
-from volstore.core.nodes.commands import ReportNode
 from volstore.core.nodes.rows import ControllerFlags, ReportedNode, SeenVolume, full, reported
 
 

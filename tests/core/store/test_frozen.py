@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 
-from volstore.core.commands import RegisterVolumes
+from volstore.core.legacy.commands import RegisterVolumes
 from volstore.core.model import Volume
 from volstore.core.store.frozen import Frozen
 

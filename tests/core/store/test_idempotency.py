@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import SECOND, Machine, machine_with_plugin, volume
-from volstore.core.commands import DeregisterVolume, RegisterVolumes
+from volstore.core.legacy.commands import RegisterVolumes
 from volstore.core.log_format import Idempotency
 from volstore.core.store import idempotency
+from volstore.core.volumes.commands import DeregisterVolume
 
 KEY = Idempotency("anonymous", "k", b"hash")
 REGISTER = RegisterVolumes("default", (volume(),))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import typing
+from copy import copy
 from hashlib import sha256
 
 import msgspec
@@ -10,7 +10,6 @@ import pytest
 
 from tests.core.machine import Machine, allocation, controller, fingerprint, machine_with_plugin, node, volume
 from tests.core.store.test_snapshot import full_machine
-from volstore.core import log_format
 from volstore.core.acl.commands import (
     BootstrapAcl,
     GrantAclToken,
@@ -18,46 +17,41 @@ from volstore.core.acl.commands import (
     OpenSession,
     PutAclPolicy,
     PutAclRole,
-    PutAuthMethod,
-    PutBindingRule,
+    PutJobPolicy,
     RoleName,
-    StoreNamespace,
 )
+from volstore.core.acl.methods import PutAuthMethod, PutBindingRule
+from volstore.core.acl.namespaces import StoreNamespace
 from volstore.core.acl.policy import parse_policy
-from volstore.core.acl.rows import MethodConfig
-from volstore.core.attachments.commands import DrainNode, FenceNode, PutManagedNode
-from volstore.core.command_levels import CAME_AT, level_of
-from volstore.core.commands import (
-    AdoptLevel,
-    AdoptRestore,
-    BeginRestore,
-    BoundHistory,
-    ClaimKey,
-    Command,
-    DeleteNode,
-    FreeClaims,
-    MergeVolumes,
-    NoteLeader,
-    PutAllocations,
-    PutNode,
-    ReleaseClaim,
-    ReplaceState,
-    ReportAllocations,
-    RestorePiece,
-    StoreAllocations,
-    TakeClaim,
-    UseVolume,
-)
+from volstore.core.acl.rows import JobAcl, MethodConfig
+from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.claims.allocation_commands import StoreAllocations
+from volstore.core.claims.commands import ClaimKey, FreeClaims, ReleaseClaim, TakeClaim, UseVolume
+from volstore.core.cluster_commands import AdoptLevel, NoteLeader
+from volstore.core.codec import Stamped, UnknownCommand, encode
+from volstore.core.commands import DECLARATIONS, level_of
+from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import PutHostVolume
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.log_format import Stamped, UnknownCommand
+from volstore.core.legacy.commands import (
+    AdoptRestore,
+    DrainNode,
+    FenceNode,
+    PutAllocations,
+    PutManagedNode,
+    PutNode,
+    ReplaceState,
+    ReportAllocations,
+    ReportNode,
+)
 from volstore.core.model import NodeInfo
-from volstore.core.nodes.commands import PutNodePool, ReportNode, SetEligibility, UpdateDrain
+from volstore.core.nodes.commands import DeleteNode, PutNodePool, SetEligibility, UpdateDrain
 from volstore.core.nodes.rows import Drain, FullFingerprint, NodePool, ReportedNode
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL, Known, lacking, too_old
 from volstore.core.store.snapshot import MAGIC
+from volstore.core.volumes.commands import MergeVolumes
 
 OLD = Known("s1", {"version": "0.1.0", "level": "8"})
 NEW = Known("s2", {"version": "0.2.0", "level": "9"})
@@ -146,24 +140,40 @@ def at(monkeypatch: pytest.MonkeyPatch, kind: type, level: int) -> None:
     """Have `kind` be a command that came with `level`, in a build of that level."""
     for module in (
         "volstore.core.store.levels",
-        "volstore.core.log_format",
+        "volstore.core.codec",
         "volstore.core.fsm",
         "volstore.core.store.snapshot",
     ):
         monkeypatch.setattr(f"{module}.LEVEL", level)
-    monkeypatch.setitem(CAME_AT, kind, level)
+    declared = copy(DECLARATIONS[kind])
+    declared.level = level
+    monkeypatch.setitem(DECLARATIONS, kind, declared)
 
 
-def test_every_kind_of_command_has_a_level_and_none_is_above_this_builds() -> None:
-    assert set(CAME_AT) == set(typing.get_args(Command))
-    assert set(CAME_AT.values()) <= set(range(1, LEVEL + 1))
+def came_at(kind: type) -> int:
+    """The level that brought a kind. The content of some may need a later one."""
+    level = DECLARATIONS[kind].level
+    if isinstance(level, int):
+        return level
+    rules = parse_policy(POLICY)
+    plain = (
+        AdoptLevel(0),
+        RestorePiece("r", 2, b""),
+        PutAclPolicy("p", "", "", rules),
+        PutJobPolicy("p", "", "", rules, JobAcl()),
+    )
+    return level({type(command): command for command in plain}[kind])
+
+
+def test_no_kind_of_command_is_above_the_level_of_this_build() -> None:
+    assert set(map(came_at, DECLARATIONS)) <= set(range(1, LEVEL + 1))
 
 
 @pytest.mark.parametrize(
     ("level", "said"), [*enumerate((FIRST_LEVEL, SECOND_LEVEL, THIRD_LEVEL, FOURTH_LEVEL, FIFTH_LEVEL), 1)]
 )
 def test_the_commands_of_earlier_levels_keep_their_fields(level: int, said: dict[str, str]) -> None:
-    kinds = [kind for kind, came in CAME_AT.items() if came == level]
+    kinds = [kind for kind in DECLARATIONS if came_at(kind) == level]
     fields = {kind.__name__: " ".join(field.name for field in msgspec.structs.fields(kind)) for kind in kinds}
     assert fields == said
 
@@ -287,7 +297,7 @@ def test_an_adopted_level_stays_in_the_state() -> None:
 def test_an_older_build_stops_at_a_command_of_a_higher_level(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as newer:
         at(newer, DeleteNode, LEVEL + 1)
-        command = log_format.encode(Stamped(1, DeleteNode("n1")))
+        command = encode(Stamped(1, DeleteNode("n1")))
     machine = machine_with_plugin()
     with pytest.raises(UnknownCommand, match=f"needs feature level {LEVEL + 1}, .* upgrade this node"):
         machine.fsm.apply(command)

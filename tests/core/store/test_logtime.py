@@ -10,18 +10,11 @@ from hypothesis import strategies as st
 
 from tests.core.machine import SECOND, Machine, node, volume
 from volstore.api.acl.views import token_view
-from volstore.core.acl.commands import PutAclToken
-from volstore.core.commands import (
-    AdvanceTime,
-    BeginRestore,
-    CommitRestore,
-    PutNode,
-    RegisterVolumes,
-    RestorePiece,
-    SetNodeStatus,
-    SweepNode,
-)
+from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.legacy.commands import CommitRestore, PutAclToken, PutNode, RegisterVolumes
 from volstore.core.log_format import Idempotency
+from volstore.core.nodes.commands import SetNodeStatus, SweepNode
 from volstore.core.store import idempotency
 from volstore.core.store.idempotency import Remembered
 from volstore.core.store.logtime import MAX_STEP, TICK_EVERY

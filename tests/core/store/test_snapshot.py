@@ -8,13 +8,15 @@ import msgspec
 import pytest
 
 from tests.core.machine import SECOND, Machine, claim, machine_with_plugin, volume
-from volstore.core.commands import DeleteNode, DeregisterVolume, RegisterVolumes
 from volstore.core.fsm import Fsm
+from volstore.core.legacy.commands import RegisterVolumes
 from volstore.core.log_format import Idempotency
 from volstore.core.model import Allocation
+from volstore.core.nodes.commands import DeleteNode
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.snapshot import MAGIC, PIECE_BYTES, Header, Trailer
+from volstore.core.volumes.commands import DeregisterVolume
 
 
 def full_machine() -> Machine:

@@ -8,13 +8,13 @@ from unittest.mock import patch
 import pytest
 
 from tests.core.machine import fingerprint, machine_with_plugin, volume
-from volstore.core.acl.commands import Caller
-from volstore.core.commands import MergeVolumes
+from volstore.core.acl.rows import Caller
+from volstore.core.commands import DECLARATIONS
 from volstore.core.history.changes import _TOLD, REQUEST
 from volstore.core.model import DatedVolume, Namespace, Volume
 from volstore.core.state import State
+from volstore.core.volumes.commands import MergeVolumes
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.core.volumes.register import APPLIERS
 
 BATCH = tuple(
     volume(f"v{7 * n % 24}", namespace=("default", "b")[n % 2], plugin_id="ppq"[n % 3], external_id="x" * (n % 5))
@@ -37,7 +37,7 @@ def seen_after_the_batch(caller: Caller | None) -> list[object]:
     state.recorder.begin(caller, REQUEST)
     notes = state.note_volumes(100)
     with state.earlier_volumes() as earlier:
-        assert APPLIERS[MergeVolumes](state, MergeVolumes(BATCH)) is None
+        assert DECLARATIONS[MergeVolumes].apply(state, MergeVolumes(BATCH)) is None
     queries = [VolumeQuery(namespace, plugin_id=plugin) for namespace in (None, "b") for plugin in ("", "p", "q")]
     return [
         b"".join(state.capture().chunks()),

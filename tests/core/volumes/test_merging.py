@@ -6,17 +6,10 @@ import msgspec
 import pytest
 
 from tests.core.machine import Machine, allocation, fingerprint, machine_with_plugin, node, volume
-from volstore.core.commands import (
-    MergeVolumes,
-    PutAllocations,
-    PutNode,
-    RegisterVolumes,
-    ReleaseClaim,
-    UpdateVolumes,
-    UseVolume,
-)
+from volstore.core.claims.commands import ReleaseClaim, UseVolume
+from volstore.core.legacy.commands import PutAllocations, PutNode, RegisterVolumes
 from volstore.core.model import WRITE, Capability, DatedVolume, MountOptions, Topology, TopologyRequest, Volume, dates
-from volstore.core.volumes.register import check_merge, size
+from volstore.core.volumes.commands import MergeVolumes, UpdateVolumes, check_merge, size
 
 WRITER = Capability("single-node-writer", "file-system")
 READER = Capability("multi-node-reader-only", "file-system")

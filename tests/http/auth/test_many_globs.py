@@ -8,9 +8,10 @@ import pytest
 from tests.api.events.listening import listen
 from tests.http.guarded import EVERYWHERE, make_token, served, with_token
 from tests.process.agents import until
-from volstore.core.acl.commands import PutAclPolicy, PutNamespace
+from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.globs import Globs
 from volstore.core.acl.policy import parse_policy
+from volstore.core.legacy.commands import PutNamespace
 
 SECRET = "33333333-3333-3333-3333-333333333333"
 NAMESPACES = 1100

@@ -9,7 +9,7 @@ import pytest
 from tests.http.conftest import Api
 from tests.http.watch.test_blocking import LIST, READ, waiting
 from tests.process.agents import until
-from volstore.core.commands import SetNodeStatus
+from volstore.core.nodes.commands import SetNodeStatus
 from volstore.http.limits import rate
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from tests.http.conftest import Api
 from tests.process.agents import until
-from volstore.core.commands import DeleteNode, SetNodeStatus
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 
 READ = "/v1/volume/csi/v"
 LIST = "/v1/volumes?type=csi"

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.api.events.listening import listen
-from volstore.core.commands import DeregisterVolume
+from volstore.core.volumes.commands import DeregisterVolume
 from volstore.http.server import pipeline
 from volstore.http.server.pipeline import UNKNOWN_INDEX
 

@@ -16,19 +16,13 @@ from volstore.api.nodes import plugins
 from volstore.api.volumes import endpoints as volumes
 from volstore.api.volumes.lists import VolumeLists
 from volstore.api.volumes.views import VolumeRenderer
-from volstore.core.commands import (
-    ClaimVolume,
-    Command,
-    DeleteAllocation,
-    DeleteNode,
-    DeregisterVolume,
-    DetachVolume,
-    PutAllocations,
-    PutNode,
-    RegisterVolumes,
-    SetNodeStatus,
-)
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.commands import DetachVolume
+from volstore.core.commands import Command
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
 from volstore.core.model import Allocation, Fingerprint, Node, Volume
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.volumes.commands import DeregisterVolume
 from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Reply
 from volstore.http.limits.capacity import WaitersOfCallers

@@ -52,7 +52,7 @@ MISTAKES = {
         calls._succeed, "max(again, row.attach_until)", "again", "one disk, one host", 13, 1200.0
     ),
     "a detach that finds nothing has detached nothing": Mistake(
-        calls._succeeded, "not isinstance(command, FinishAttempt)", "True", "one disk, one host", 53, level=9
+        calls._succeeded, "not strict", "True", "one disk, one host", 53, level=9
     ),
     "other nodes' attachments are in the way": Mistake(
         claiming._in_the_way,

@@ -22,48 +22,44 @@ from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.core.attachments.commands import (
     CancelOperation,
     CloseAttempt,
-    ConfirmHosts,
-    DrainNode,
-    EndAttempt,
     FenceHost,
     FenceHostV2,
-    FenceNode,
     FinishAttempt,
-    NoteRecoveryV2,
-    PutManagedNode,
-    ReportAttachments,
     ReportHost,
 )
 from volstore.core.attachments.operations import LEASE
-from volstore.core.claims.holders import claims
-from volstore.core.command_levels import level_of, older_form
-from volstore.core.commands import (
-    AdvanceTime,
+from volstore.core.backups.commands import (
     BeginRestore,
-    ClaimKey,
-    Command,
-    DeleteAllocation,
-    FreeClaims,
-    MergeVolumes,
-    PutAllocations,
-    PutVolumes,
-    ReleaseClaim,
-    ReplaceRegistry,
-    ReplaceState,
+    ConfirmHosts,
+    NoteRecoveryV2,
     RestoreBackup,
     RestoreElsewhere,
     RestorePiece,
     RestoreState,
-    SetNodeStatus,
-    UseVolume,
-    UseVolumeV2,
+)
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.commands import ClaimKey, FreeClaims, ReleaseClaim, UseVolume, UseVolumeV2
+from volstore.core.claims.holders import claims
+from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.commands import Command, level_of, older_form
+from volstore.core.legacy.commands import (
+    DrainNode,
+    EndAttempt,
+    FenceNode,
+    PutAllocations,
+    PutManagedNode,
+    ReplaceRegistry,
+    ReplaceState,
+    ReportAttachments,
+    ReportNode,
 )
 from volstore.core.log_format import Outcome
 from volstore.core.model import READ, UNPUBLISHING, WRITE, Capability, Node, NodeInfo, Volume
-from volstore.core.nodes.commands import DescribeNode, ReportNode
+from volstore.core.nodes.commands import DescribeNode, SetNodeStatus
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.logtime import MAX_STEP
+from volstore.core.volumes.commands import MergeVolumes, PutVolumes
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.node.reconcile import reconciler
 from volstore.node.reconcile.paths import VolumeKey

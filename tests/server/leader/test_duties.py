@@ -12,19 +12,12 @@ import pytest
 from tests.core.machine import allocation, node, volume
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
-from volstore.core.commands import (
-    AdvanceTime,
-    ClaimVolume,
-    Command,
-    DeleteAllocation,
-    NoteLeader,
-    PutAllocations,
-    PutNode,
-    RegisterVolumes,
-    SetNodeStatus,
-    SweepNode,
-)
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.cluster_commands import AdvanceTime, NoteLeader
+from volstore.core.commands import Command
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
 from volstore.core.log_format import Idempotency, Outcome
+from volstore.core.nodes.commands import SetNodeStatus, SweepNode
 from volstore.core.store.errors import ApiError, NoLeader
 from volstore.server.leader import duties as leading
 from volstore.server.leader.duties import Leading, hear

@@ -5,24 +5,14 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import SECOND, Machine, allocation, node, volume
-from volstore.core.attachments.commands import PutManagedNode
-from volstore.core.commands import (
-    ClaimKey,
-    ClaimVolume,
-    Command,
-    DeleteAllocation,
-    FreeClaims,
-    PutAllocations,
-    PutNode,
-    SetNodeStatus,
-    SweepClaims,
-    SweepNode,
-    UseVolume,
-)
+from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.commands import ClaimKey, FreeClaims, SweepClaims, UseVolume
+from volstore.core.commands import Command
 from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutManagedNode, PutNode, ReportNode
 from volstore.core.model import READ
-from volstore.core.nodes.commands import EndDrain, ReportNode, UpdateDrain
+from volstore.core.nodes.commands import EndDrain, SetNodeStatus, SweepNode, UpdateDrain
 from volstore.core.nodes.rows import Drain, reported
 from volstore.core.store.logtime import MAX_STEP
 from volstore.server.leader import duties

@@ -6,13 +6,13 @@ import asyncio
 from typing import cast
 
 from tests.core.machine import SECOND, Machine
-from volstore.core.acl.commands import PutAclToken
-from volstore.core.attachments.commands import ReportOutcome
-from volstore.core.command_levels import CAME_AT
-from volstore.core.commands import AdvanceTime, Command
+from volstore.core.attachments.rows import AttemptResult
+from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.commands import DECLARATIONS, Command
+from volstore.core.legacy.commands import PutAclToken
 from volstore.core.state import State
 from volstore.http.server.registry import Registry
-from volstore.server.leader.timekeeping import MEASURED, LogClock
+from volstore.server.leader.timekeeping import LogClock
 
 
 class Behind:
@@ -69,4 +69,8 @@ def test_a_token_without_a_ttl_waits_for_nothing() -> None:
 
 
 def test_the_pause_after_every_kind_of_outcome_counts_from_now() -> None:
-    assert {kind for kind in CAME_AT if issubclass(kind, ReportOutcome)} <= set(MEASURED)
+    kinds = [kind for kind in DECLARATIONS if issubclass(kind, AttemptResult)]
+    assert len(kinds) >= 5
+    for kind in kinds:
+        fresh_time, command = DECLARATIONS[kind].fresh_time, kind("op", 1, "OK")
+        assert (fresh_time(command, SECOND), fresh_time(command, SECOND + 1)) == (False, True)

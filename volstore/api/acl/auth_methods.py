@@ -18,8 +18,15 @@ from volstore.api.common.paging import Order, wanted
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import DEFAULT_NAME, check_template
 from volstore.api.login.provider import ProviderError, check_url
-from volstore.core.acl.commands import DeleteAuthMethod, PutAuthMethod
-from volstore.core.acl.methods import METHOD_NOT_FOUND, OIDC, REDACTED, method_refusal, with_kept_secret
+from volstore.core.acl.methods import (
+    METHOD_NOT_FOUND,
+    OIDC,
+    REDACTED,
+    DeleteAuthMethod,
+    PutAuthMethod,
+    method_refusal,
+    with_kept_secret,
+)
 from volstore.core.acl.rows import AuthMethod, MethodConfig
 from volstore.core.acl.tables import METHOD
 from volstore.core.rules import Refusal

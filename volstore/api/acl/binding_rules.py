@@ -14,8 +14,7 @@ from volstore.api.common.filters import shape_of
 from volstore.api.common.paging import Order, wanted
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import check_selector, check_template
-from volstore.core.acl.commands import DeleteBindingRule, PutBindingRule
-from volstore.core.acl.methods import RULE_NOT_FOUND, rule_refusal
+from volstore.core.acl.methods import RULE_NOT_FOUND, DeleteBindingRule, PutBindingRule, rule_refusal
 from volstore.core.acl.rows import BindingRule
 from volstore.core.acl.tables import RULE
 from volstore.core.store.errors import ApiError

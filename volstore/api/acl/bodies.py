@@ -11,8 +11,7 @@ from typing import Any
 from msgspec import Struct
 
 from volstore.common.units import parse_duration
-from volstore.core.acl.commands import RoleName
-from volstore.core.acl.grants import MOST_POLICIES, MOST_ROLES
+from volstore.core.acl.commands import MOST_POLICIES, MOST_ROLES, RoleName
 from volstore.core.acl.rows import JobAcl
 from volstore.http.json.schema import REQUESTS, Boolean, ListOf, Nullable, Object, SchemaError, Text, expected
 

@@ -13,9 +13,8 @@ from volstore.api.acl.views import NamespaceView, namespace_view
 from volstore.api.common.filter_schemas import NAMESPACE
 from volstore.api.common.paging import Asked, Order, answer, wanted
 from volstore.api.common.views import encode
-from volstore.core.acl.apply import namespace_refusal
 from volstore.core.acl.callers import Rights
-from volstore.core.acl.commands import DeleteNamespace, StoreNamespace
+from volstore.core.acl.namespaces import DeleteNamespace, StoreNamespace, namespace_refusal
 from volstore.core.model import DEFAULT_NAMESPACE, Choice, TaskRules
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State

@@ -11,9 +11,8 @@ from volstore.api.acl.rows import ReadRow, Rows
 from volstore.api.acl.views import AclPolicyItem, AclPolicyView, policy_item, policy_view
 from volstore.api.common.filter_schemas import ACL_POLICY
 from volstore.api.common.paging import Asked, Order, answer, wanted
-from volstore.core.acl.apply import job_refusal, policy_refusal
 from volstore.core.acl.callers import Rights
-from volstore.core.acl.commands import DeleteAclPolicy, PutAclPolicy, PutJobPolicy
+from volstore.core.acl.commands import DeleteAclPolicy, PutAclPolicy, PutJobPolicy, job_refusal, policy_refusal
 from volstore.core.acl.policy import PolicyError, parse_policy
 from volstore.core.acl.tables import POLICY
 from volstore.core.state import State

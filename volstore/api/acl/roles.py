@@ -15,8 +15,7 @@ from volstore.api.common.filter_schemas import ACL_ROLE
 from volstore.api.common.paging import Asked, Order, answer, wanted
 from volstore.api.common.views import encode
 from volstore.core.acl.callers import Rights
-from volstore.core.acl.commands import DeleteAclRole, PutAclRole
-from volstore.core.acl.grants import ROLE_NOT_FOUND, role_refusal
+from volstore.core.acl.commands import ROLE_NOT_FOUND, DeleteAclRole, PutAclRole, role_refusal
 from volstore.core.acl.rows import AclRole
 from volstore.core.acl.tables import ROLE
 from volstore.core.state import State

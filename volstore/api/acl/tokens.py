@@ -19,11 +19,18 @@ from volstore.api.common.filter_schemas import ACL_TOKEN
 from volstore.api.common.paging import Asked, Order, answer, by_index_and, wanted
 from volstore.api.common.views import View, encode
 from volstore.backup.token_secrets import SecretUnreadable, TokenSecrets
-from volstore.core.acl.apply import bootstrap_refusal
-from volstore.core.acl.callers import Rights
-from volstore.core.acl.check import PERMISSION_DENIED, TOKEN_NOT_FOUND
-from volstore.core.acl.commands import BootstrapAcl, DeleteAclToken, GrantAclToken, OfferSession, OpenSession
-from volstore.core.acl.grants import SECRET_IN_USE, grant_refusal, session_refusal
+from volstore.core.acl.callers import PERMISSION_DENIED, TOKEN_NOT_FOUND, Rights
+from volstore.core.acl.commands import (
+    SECRET_IN_USE,
+    BootstrapAcl,
+    DeleteAclToken,
+    GrantAclToken,
+    OfferSession,
+    OpenSession,
+    bootstrap_refusal,
+    grant_refusal,
+    session_refusal,
+)
 from volstore.core.acl.rows import AclToken, GrantedToken
 from volstore.core.acl.tables import TOKEN
 from volstore.core.rules import Refusal

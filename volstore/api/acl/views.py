@@ -11,7 +11,7 @@ from typing import Any
 from msgspec import UNSET, UnsetType
 
 from volstore.api.common.views import View
-from volstore.core.acl.grants import ttl_of
+from volstore.core.acl.commands import ttl_of
 from volstore.core.acl.policy import Beside, PolicyError, read_policy
 from volstore.core.acl.rights import AREAS, NamedRule
 from volstore.core.acl.rows import AclPolicy, AclRole, AclToken, GrantedToken, JobPolicy

@@ -7,8 +7,7 @@ from msgspec import Struct
 from volstore.api.acl.views import go_time
 from volstore.api.common.views import View, encode
 from volstore.common.text import did_you_mean
-from volstore.core.acl.callers import MOUNT, WRITE_VOLUME
-from volstore.core.acl.check import PERMISSION_DENIED
+from volstore.core.acl.callers import MOUNT, PERMISSION_DENIED, WRITE_VOLUME
 from volstore.core.acl.rights import AREAS, CAPABILITIES, OPERATOR_CAPABILITIES
 from volstore.core.acl.tables import TOKEN
 from volstore.core.acl.why import Verdict, askable, explain

@@ -32,15 +32,7 @@ from volstore.api.attachments.views import (
 )
 from volstore.api.common.views import View, encode
 from volstore.core.acl.callers import Rights
-from volstore.core.attachments.commands import (
-    CancelOperation,
-    ConfirmHosts,
-    FenceHostV2,
-    FinishAttempt,
-    ReportHost,
-    TargetState,
-    VolumeState,
-)
+from volstore.core.attachments.commands import CancelOperation, FenceHostV2, FinishAttempt, ReportHost
 from volstore.core.attachments.reports import TARGET_STATES, says_nothing_new
 from volstore.core.attachments.rows import (
     ASSIGNED,
@@ -50,8 +42,11 @@ from volstore.core.attachments.rows import (
     DETACHING,
     Attachment,
     Operation,
+    TargetState,
     UnexpectedMount,
+    VolumeState,
 )
+from volstore.core.backups.commands import ConfirmHosts
 from volstore.core.backups.restored import call_waits, waits
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.model import READ

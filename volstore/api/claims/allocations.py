@@ -17,12 +17,19 @@ from volstore.api.common.filter_schemas import ALLOCATION
 from volstore.api.common.paging import SORTED, Asked, Order, answer, by_index_and, wanted
 from volstore.api.common.parameters import RESOURCES
 from volstore.api.common.views import View, encode
-from volstore.core.acl.apply import name_errors
 from volstore.core.acl.callers import READ_JOB, Rights
-from volstore.core.claims.rules import MOST_REFUSED, allocation_refusal, refused_parts_of
-from volstore.core.commands import DeleteAllocation, StoreAllocations, StoreAllocationsV2
+from volstore.core.acl.commands import name_errors
+from volstore.core.claims.allocation_commands import (
+    MOST_REFUSED,
+    DeleteAllocation,
+    StoreAllocations,
+    StoreAllocationsV2,
+    allocation_refusal,
+    allocation_room_refusal,
+    refused_parts_of,
+    too_much_claimed,
+)
 from volstore.core.model import Allocation
-from volstore.core.quota import allocation_room_refusal, too_much_claimed
 from volstore.core.rules import Refusal, quoted, refused_parts
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError

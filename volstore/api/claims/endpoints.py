@@ -19,12 +19,20 @@ from volstore.api.common.views import encode
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.views import ClaimedVolumeView, Sees, claimed_volume_view, nobody
 from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
-from volstore.core.acl.check import may
 from volstore.core.attachments.rows import ATTACHED, Attachment
 from volstore.core.backups.restored import waits
-from volstore.core.claims.access_modes import check_use, is_used_as_stored
-from volstore.core.claims.rules import foreseen_refusal, is_held, nothing_to_detach
-from volstore.core.commands import Command, DetachVolume, ReleaseClaim, UseVolume, UseVolumeV2
+from volstore.core.claims.access_modes import is_used_as_stored
+from volstore.core.claims.commands import (
+    DetachVolume,
+    ReleaseClaim,
+    UseVolume,
+    UseVolumeV2,
+    check_use,
+    foreseen_refusal,
+    is_held,
+    nothing_to_detach,
+)
+from volstore.core.commands import Command, may
 from volstore.core.log_format import Outcome
 from volstore.core.model import READ, READY_TO_FREE, RELEASE, TAKEN
 from volstore.core.rules import Refusal

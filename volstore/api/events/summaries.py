@@ -40,7 +40,7 @@ from volstore.core.model import (
     Volume,
 )
 from volstore.core.nodes.rows import reported
-from volstore.core.volumes.register import REDACTED
+from volstore.core.volumes.commands import REDACTED
 
 SHOWN = 3
 """The most allocations or fields named in a text."""

@@ -33,8 +33,7 @@ from volstore.api.host_volumes.views import (
     visible_users,
 )
 from volstore.core.acl.callers import HOST_VOLUME_CREATE, HOST_VOLUME_READ, HOST_VOLUME_REGISTER, Rights
-from volstore.core.host_volumes.apply import refusal_anywhere
-from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
+from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume, refusal_anywhere
 from volstore.core.host_volumes.placement import MOST_CONSTRAINTS, constraint_flaw, place
 from volstore.core.host_volumes.rows import DEFAULT_PLUGIN, Constraint, HostVolume
 from volstore.core.model import Capability

@@ -11,7 +11,7 @@ from volstore.api.claims.allocation_views import stub_of
 from volstore.api.common.views import View
 from volstore.api.volumes.views import CapabilityView
 from volstore.core.acl.callers import Rights, sees_allocation
-from volstore.core.host_volumes.apply import users
+from volstore.core.host_volumes.commands import users
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.model import Allocation
 from volstore.core.state import State

@@ -10,7 +10,7 @@ from typing import Any
 import structlog
 from msgspec import Struct
 
-from volstore.core.acl.apply import LONGEST_TOKEN_NAME
+from volstore.core.acl.commands import LONGEST_TOKEN_NAME
 from volstore.core.acl.methods import BIND_MANAGEMENT, BIND_ROLE
 from volstore.core.acl.rows import AuthMethod, BindingRule
 from volstore.core.acl.tables import Access

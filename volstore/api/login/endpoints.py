@@ -18,8 +18,7 @@ from volstore.api.acl.views import AclTokenView, token_view
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import bind, known_of, token_name
 from volstore.api.login.provider import ProviderError
-from volstore.core.acl.commands import LogIn
-from volstore.core.acl.methods import JWT, OIDC
+from volstore.core.acl.methods import JWT, OIDC, LogIn
 from volstore.core.acl.rows import AuthMethod
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import hash_secret

@@ -29,10 +29,16 @@ from volstore.api.nodes.views import (
     node_view,
 )
 from volstore.core.acl.callers import Rights, may_control, may_join, sees_allocation
-from volstore.core.commands import DeleteNode, SetNodeStatus
 from volstore.core.model import Allocation
-from volstore.core.nodes.apply import not_allowed
-from volstore.core.nodes.commands import DescribeNode, EndDrain, SetEligibility, UpdateDrainV2
+from volstore.core.nodes.commands import (
+    DeleteNode,
+    DescribeNode,
+    EndDrain,
+    SetEligibility,
+    SetNodeStatus,
+    UpdateDrainV2,
+    not_allowed,
+)
 from volstore.core.nodes.rows import Drain
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader

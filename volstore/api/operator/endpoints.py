@@ -19,7 +19,7 @@ from volstore.backup.sealed import BackupKeys
 from volstore.common.quorum import majority
 from volstore.common.text import command_line, host_and_port
 from volstore.core.attachments.problems import SERVER, Problem
-from volstore.core.commands import BoundHistory
+from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds, refusal_of
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError

@@ -23,7 +23,7 @@ from volstore.api.volumes.views import AttachedVolumeView, ClaimedVolumeView, Vo
 from volstore.core.model import KEPT_EMPTY, READER_AS_INIT_WRITES, READER_ONLY, Volume, is_top_level
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.core.volumes.register import reads_as_init_writes
+from volstore.core.volumes.commands import reads_as_init_writes
 from volstore.http.json.reader import InvalidBody, in_one_turn, read_json
 from volstore.http.json.schema import (
     REQUESTS,

@@ -33,14 +33,18 @@ from volstore.api.volumes.views import (
 )
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, sees_allocation
 from volstore.core.attachments.claiming import listed_refusal
-from volstore.core.commands import DeregisterVolume, PutVolumes
 from volstore.core.model import Key, Volume
-from volstore.core.quota import rewriting_refusal
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
+from volstore.core.volumes.commands import (
+    DeregisterVolume,
+    PutVolumes,
+    check_merge,
+    merge_form_refusal,
+    rewriting_refusal,
+)
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.core.volumes.register import check_merge, merge_form_refusal
 from volstore.http.auth.caller import Denied, HttpCaller
 from volstore.http.auth.rights import (
     EVERY,

@@ -13,12 +13,12 @@ from volstore.api.common.views import View, encode
 from volstore.api.operator.cluster_admin import ClusterAdmin
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
-from volstore.core.commands import PutVolumes
 from volstore.core.history.reading import own_changes
 from volstore.core.history.table import RESTORES
 from volstore.core.model import NOTHING, Volume, dates, given_empty, is_top_level, registered_modes
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
+from volstore.core.volumes.commands import PutVolumes
 from volstore.http.auth.caller import permission_denied
 from volstore.http.json.parameters import NAMESPACE
 from volstore.http.json.replies import Json, Reply

@@ -44,7 +44,7 @@ from volstore.core.model import (
 )
 from volstore.core.state import State
 from volstore.core.store.interning import remembering
-from volstore.core.volumes.register import REDACTED
+from volstore.core.volumes.commands import REDACTED
 
 
 class CapabilityView(View):

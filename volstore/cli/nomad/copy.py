@@ -18,7 +18,7 @@ from volstore.cli.nomad.source import ENDED, NEVER_CHANGES, NOT_USED, Nomad, Use
 from volstore.cli.volumes.bulk import Outcome, batches, deregister, register
 from volstore.cli.volumes.definitions import SAME, Change, Key, change, each, listed, read_volume
 from volstore.client import ClientError, HttpError, SyncClient, segment
-from volstore.core.volumes.register import REDACTED
+from volstore.core.volumes.commands import REDACTED
 from volstore.formats.hcl.volume_file import definition
 
 _AT_ONCE = 200

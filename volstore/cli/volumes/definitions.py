@@ -13,7 +13,7 @@ from volstore.cli.common.output import Failed
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import shortened
 from volstore.core.model import READER_AS_INIT_WRITES, READER_ONLY, Topology, Volume, registered_modes
-from volstore.core.volumes.register import REDACTED
+from volstore.core.volumes.commands import REDACTED
 from volstore.formats.hcl.volume_file import FILE_NAMES, definition
 
 _PAGE = "1000"

@@ -1,15 +1,13 @@
-"""The rights of one caller, by its token or its node's secret. Reads and commands (`check.py`) both use them."""
+"""The rights of one caller, by its token or its node's secret. Reads and commands both use them."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from volstore.core.acl.commands import (
-    Caller,
-)
 from volstore.core.acl.rights import MANAGEMENT, Acl
-from volstore.core.acl.rows import AclToken, GrantedToken
+from volstore.core.acl.rows import AclToken, Caller, GrantedToken
 from volstore.core.model import Allocation
+from volstore.core.rules import Refusal
 from volstore.core.state import State
 
 READ_JOB = ("read-job",)
@@ -70,3 +68,19 @@ def sees_allocation(state: State, rights: Rights, allocation: Allocation) -> boo
         return True
     node = state.node(allocation.node_id)
     return bool(rights.node_secret_hash) and node is not None and node.secret_hash == rights.node_secret_hash
+
+
+def may_mount(rights: Rights, namespace: str) -> bool:
+    return rights.acl.allows(MOUNT, namespace) and rights.acl.allows_area("plugin", "read")
+
+
+def is_node_of_all(state: State, rights: Rights, node_ids: set[str]) -> bool:
+    """Whether the caller showed the secret of each of these nodes, and there is one."""
+    if not rights.node_secret_hash or not node_ids:
+        return False
+    nodes = [state.node(node_id) for node_id in node_ids]
+    return all(node is not None and node.secret_hash == rights.node_secret_hash for node in nodes)
+
+
+TOKEN_NOT_FOUND = Refusal(403, "ACL token not found")
+PERMISSION_DENIED = Refusal(403, "Permission denied")

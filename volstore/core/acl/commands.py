@@ -1,39 +1,79 @@
-"""The commands of access control and namespaces, and the caller of a command.
+"""The commands about policies, roles, tokens and sessions, with refusals in Nomad's words where Nomad has the case.
 
-They carry no token's secret: that stays on the node that answers the request, and the command has only its SHA-256.
-They are part of the union in `commands.py`, which also defines their encoding.
+They carry no token's secret: that stays on the server that answers the request, and the command has only its SHA-256.
 """
 
 from __future__ import annotations
 
-from msgspec import field
+import re
+from typing import Any
 
-from volstore.core.acl.rights import Rules
-from volstore.core.acl.rows import JobAcl, KeyHolder, MethodConfig
-from volstore.core.model import Choice, TaskRules
+from msgspec.structs import asdict, replace
+
+from volstore.core.acl.callers import Rights
+from volstore.core.acl.rights import Rules, level_of_rules
+from volstore.core.acl.rows import (
+    CLIENT_TYPE,
+    MANAGEMENT_TYPE,
+    TOKEN_TYPES,
+    AclPolicy,
+    AclRole,
+    AclToken,
+    Bootstrapped,
+    ClusterKeys,
+    GrantedToken,
+    JobAcl,
+    JobPolicy,
+    KeyHolder,
+    OneTimeToken,
+)
+from volstore.core.acl.tables import Access
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.history.changes import REQUEST
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
 from volstore.core.store.frozen import Frozen
 
+LONGEST_DESCRIPTION = 256
+LONGEST_TOKEN_NAME = 256
+LATEST_DATE = 2**63 - 1
+"""Nanoseconds since 1970, in the year 2262: the latest date that a row can hold."""
+EXPIRED_REMOVED_AT_ONCE = 64
+"""The most expired tokens removed with each change of a token. More than one, so that they don't pile up."""
+_NAME = re.compile(r"[a-zA-Z0-9-]{1,128}", re.ASCII)
+"""Names of policies and namespaces."""
+MOST_POLICIES = 256
+"""The most policies of one role or token."""
+MOST_ROLES = 64
+"""The most roles of one token."""
+ONE_TIME_LIFE = 600 * 10**9
+"""Lifetime of a one-time token, in nanoseconds."""
+ROLE_NOT_FOUND = Refusal(404, "ACL role not found")
+USED_OR_EXPIRED = Refusal(403, "Permission denied: the one-time token was used, or has expired")
+SECRET_IN_USE = Refusal(409, "this secret is another token's or a node's: give another one")
 
-class Caller(Frozen, frozen=True):
-    """The caller of a command: a token by its accessor, or a node by the SHA-256 of its secret. Both are empty for an
-    anonymous caller.
 
-    A command without a caller (None) comes from the cluster itself, or access control is off. It may do anything.
-    """
-
-    accessor_id: str = ""
-    node_secret_hash: bytes = b""
+def errors_refusal(what: str, errors: list[str]) -> Refusal | None:
+    """A refusal that lists all errors, as Go's multierror does."""
+    if not errors:
+        return None
+    count = "1 error" if len(errors) == 1 else f"{len(errors)} errors"
+    return Refusal(400, f"{what}: {count} occurred:\n" + "".join(f"\t* {error}\n" for error in errors) + "\n")
 
 
-class BootstrapAcl(Frozen, frozen=True, tag="bootstrap-acl"):
-    """Make the first management token; again only with the index of the last time as `reset_index`."""
-
-    accessor_id: str
-    secret_hash: bytes
-    reset_index: int = 0
+def name_errors(name: str) -> list[str]:
+    return [] if _NAME.fullmatch(name) else [f"invalid name '{short(name)}'"]
 
 
-class PutAclPolicy(Frozen, frozen=True, tag="put-acl-policy"):
+def description_errors(description: str) -> list[str]:
+    too_long = len(description.encode()) > LONGEST_DESCRIPTION
+    return [f"description longer than {LONGEST_DESCRIPTION}"] if too_long else []
+
+
+# Policies.
+
+
+class PutAclPolicy(Command, frozen=True, tag="put-acl-policy"):
     """`rules` is the proposer's parse of `text`."""
 
     name: str
@@ -42,40 +82,45 @@ class PutAclPolicy(Frozen, frozen=True, tag="put-acl-policy"):
     rules: Rules
 
 
-class DeleteAclPolicy(Frozen, frozen=True, tag="delete-acl-policy"):
-    name: str
+def policy_refusal(name: str, description: str, unreadable: str | None = None) -> Refusal | None:
+    """The refusal of a policy that is invalid in any state. `unreadable`: the error of parsing its rules."""
+    errors = [] if unreadable is None else [f"failed to parse rules: {unreadable}"]
+    return errors_refusal("policy 0 invalid", [*name_errors(name), *errors, *description_errors(description)])
 
 
-class PutAclToken(Frozen, frozen=True, tag="put-acl-token"):
-    """`kind` is the token's type. With `secret_hash` it makes a new token; otherwise it changes the token of
-    `accessor_id`.
-
-    `ttl`: nanoseconds of log time from now until it expires, 0 for never; for a new token only.
-    """
-
-    accessor_id: str
-    secret_hash: bytes = b""
-    name: str = ""
-    kind: str = ""
-    policies: tuple[str, ...] = ()
-    global_: bool = False
-    ttl: int = 0
-
-
-class DeleteAclToken(Frozen, frozen=True, tag="delete-acl-token"):
-    accessor_id: str
+def _put_policy(state: State, command: PutAclPolicy) -> Refusal | None:
+    refusal = policy_refusal(command.name, command.description)
+    if refusal is not None:
+        return refusal
+    old = state.access.policies.get(command.name)
+    state.access.put_policy(
+        AclPolicy(
+            name=command.name,
+            description=command.description,
+            text=command.text,
+            rules=command.rules,
+            create_index=old.create_index if old is not None else state.index,
+            modify_index=state.index,
+        )
+    )
+    return None
 
 
-class PutNamespace(Frozen, frozen=True, tag="put-namespace"):
-    name: str
-    description: str = ""
+Declaration(
+    PutAclPolicy,
+    apply=_put_policy,
+    level=lambda command: max(1, level_of_rules(command.rules)),
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name],
+    fresh_time=None,
+    fall_back=None,
+)
 
 
-class DeleteNamespace(Frozen, frozen=True, tag="delete-namespace"):
-    name: str
-
-
-class PutJobPolicy(Frozen, frozen=True, tag="put-job-policy"):
+class PutJobPolicy(Command, frozen=True, tag="put-job-policy"):
     """As PutAclPolicy, also with the job that the policy is for."""
 
     name: str
@@ -85,7 +130,68 @@ class PutJobPolicy(Frozen, frozen=True, tag="put-job-policy"):
     job_acl: JobAcl
 
 
-class PutAclRole(Frozen, frozen=True, tag="put-acl-role"):
+def job_refusal(job: JobAcl) -> Refusal | None:
+    """A job ACL must name the namespace first, then the job, and so on."""
+    named = (("Task", job.task, "Group", job.group), ("Group", job.group, "JobID", job.job_id))
+    errors = [
+        f"JobACL: {above} must be set to set {below}"
+        for below, given, above, needed in (*named, ("JobID", job.job_id, "Namespace", job.namespace))
+        if given and not needed
+    ]
+    return errors_refusal("policy 0 invalid", errors)
+
+
+def _put_job_policy(state: State, command: PutJobPolicy) -> Refusal | None:
+    put = PutAclPolicy(command.name, command.description, command.text, command.rules)
+    refusal = job_refusal(command.job_acl) or _put_policy(state, put)
+    if refusal is None:
+        row = state.access.policies.rows[command.name]
+        state.access.put_policy(JobPolicy(**asdict(row), job_acl=command.job_acl))
+    return refusal
+
+
+Declaration(
+    PutJobPolicy,
+    apply=_put_job_policy,
+    level=lambda command: max(3, level_of_rules(command.rules)),
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class DeleteAclPolicy(Command, frozen=True, tag="delete-acl-policy"):
+    name: str
+
+
+def _delete_policy(state: State, command: DeleteAclPolicy) -> Refusal | None:
+    """Deleting a missing policy succeeds."""
+    if state.access.policies.get(command.name) is not None:
+        state.access.remove_policy(command.name, state.index)
+    return None
+
+
+Declaration(
+    DeleteAclPolicy,
+    apply=_delete_policy,
+    level=1,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# Roles.
+
+
+class PutAclRole(Command, frozen=True, tag="put-acl-role"):
     """`new`: make a role with this new ID; otherwise change the role of `id`."""
 
     id: str
@@ -95,8 +201,139 @@ class PutAclRole(Frozen, frozen=True, tag="put-acl-role"):
     new: bool = False
 
 
-class DeleteAclRole(Frozen, frozen=True, tag="delete-acl-role"):
+def role_refusal(command: PutAclRole) -> Refusal | None:
+    """The refusal of a role that is invalid in any state."""
+    errors = [*name_errors(command.name), *description_errors(command.description)]
+    if not command.policies:
+        errors.append("at least one policy should be specified")
+    return errors_refusal("role 0 invalid", errors)
+
+
+def _put_role(state: State, command: PutAclRole) -> Refusal | None:
+    access, name = state.access, short(command.name)
+    refusal = role_refusal(command)
+    if refusal is not None:
+        return refusal
+    old, named = access.roles.get(command.id), access.role_named(command.name)
+    if (old is None) != command.new:
+        return Refusal(409, f"role {command.id} already exists") if command.new else _no_role(command.id)
+    if named is not None and named.id != command.id:
+        return Refusal(400, f"role with name {name} already exists")
+    missing = next((policy for policy in command.policies if policy not in access.policies.rows), None)
+    if missing is not None:
+        return Refusal(400, f"cannot find policy {short(missing)}")
+    access.put_role(
+        AclRole(
+            id=command.id,
+            name=command.name,
+            description=command.description,
+            policies=tuple(dict.fromkeys(command.policies)),
+            create_index=old.create_index if old is not None else state.index,
+            modify_index=state.index,
+        )
+    )
+    return None
+
+
+def _no_role(id: str) -> Refusal:
+    return Refusal(404, f"cannot find role {short(id)}")
+
+
+Declaration(
+    PutAclRole,
+    apply=_put_role,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class DeleteAclRole(Command, frozen=True, tag="delete-acl-role"):
     id: str
+
+
+def _delete_role(state: State, command: DeleteAclRole) -> Refusal | None:
+    """Tokens keep the ID of a deleted role; it grants nothing."""
+    if command.id not in state.access.roles.rows:
+        return ROLE_NOT_FOUND
+    state.access.remove_role(command.id, state.index)
+    return None
+
+
+Declaration(
+    DeleteAclRole,
+    apply=_delete_role,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# Tokens.
+
+
+class BootstrapAcl(Command, frozen=True, tag="bootstrap-acl"):
+    """Make the first management token; again only with the index of the last time as `reset_index`."""
+
+    accessor_id: str
+    secret_hash: bytes
+    reset_index: int = 0
+
+
+def bootstrap_refusal(state: State, command: object) -> Refusal | None:
+    done = state.access.bootstrapped
+    if done is not None and isinstance(command, BootstrapAcl) and command.reset_index != done.index:
+        return Refusal(400, f"ACL bootstrap already done (reset index: {done.index})")
+    return None
+
+
+def _bootstrap(state: State, command: BootstrapAcl) -> Refusal | None:
+    refusal = bootstrap_refusal(state, command)
+    if refusal is not None:
+        return refusal
+    state.access.put_token(
+        AclToken(
+            accessor_id=command.accessor_id,
+            secret_hash=command.secret_hash,
+            name="Bootstrap Token",
+            type=MANAGEMENT_TYPE,
+            global_=True,
+            create_time=state.stamp,
+            create_index=state.index,
+            modify_index=state.index,
+        ),
+        expires=0,
+    )
+    state.access.bootstrap(Bootstrapped(index=state.index, accessor_id=command.accessor_id))
+    return None
+
+
+def _anybody(state: State, rights: Rights, command: Command) -> bool:
+    """There is no token yet, or the command carries a one-time one. Its applier refuses a second use."""
+    return True
+
+
+Declaration(
+    BootstrapAcl,
+    apply=_bootstrap,
+    level=1,
+    may=_anybody,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.accessor_id],
+    fresh_time=None,
+    fall_back=None,
+)
 
 
 class RoleName(Frozen, frozen=True):
@@ -106,7 +343,7 @@ class RoleName(Frozen, frozen=True):
     name: str = ""
 
 
-class GrantAclToken(Frozen, frozen=True, tag="grant-acl-token"):
+class GrantAclToken(Command, frozen=True, tag="grant-acl-token"):
     """Make the token of `accessor_id` with this secret, or change it. Without `secret_hash` the token must exist. An
     existing token must have the same hash.
 
@@ -129,14 +366,184 @@ class GrantAclToken(Frozen, frozen=True, tag="grant-acl-token"):
     sealed: bytes = b""
 
 
-class OfferSession(Frozen, frozen=True, tag="offer-session"):
+def grant_refusal(command: GrantAclToken) -> Refusal | None:
+    """The refusal of a token that is invalid in any state."""
+    errors = ["token name too long"] if len(command.name.encode()) > LONGEST_TOKEN_NAME else []
+    granted = command.policies or command.roles
+    if command.kind not in TOKEN_TYPES:
+        errors.append("token type must be client or management")
+    elif command.kind == CLIENT_TYPE and not (granted or command.node_id):
+        errors.append("client token missing policies or roles")
+    elif command.kind == MANAGEMENT_TYPE and granted:
+        errors.append("management token cannot be associated with policies or roles")
+    elif command.kind == MANAGEMENT_TYPE and command.node_id:
+        errors.append("a management token may register any node: NodeID is for client tokens")
+    return errors_refusal("token 0 invalid", errors)
+
+
+def _grant_token(state: State, command: GrantAclToken) -> Refusal | None:
+    access = state.access
+    old = access.token(command.accessor_id, state.log_time)
+    refusal = grant_refusal(command) or _change_refusal(access, old, command)
+    if refusal is not None:
+        return refusal
+    roles: list[str] = []
+    for named in command.roles:
+        role = access.roles.get(named.id) if named.id else access.role_named(named.name)
+        if role is None:
+            return Refusal(400, f"cannot find role {short(named.id or named.name)}")
+        roles.append(role.id)
+    if old is None and command.accessor_id in access.tokens.rows:
+        # It has expired: the new token must not inherit its sessions.
+        access.remove_token(command.accessor_id, state.index)
+    access.remove_expired(state.log_time, state.index, EXPIRED_REMOVED_AT_ONCE)
+    granted: dict[str, Any] = {
+        "name": command.name,
+        "type": command.kind,
+        "policies": command.policies,
+        "roles": tuple(dict.fromkeys(roles)),
+        "node_id": command.node_id,
+        "global_": command.global_,
+        "modify_index": state.index,
+    }
+    if old is not None:
+        access.put_token(GrantedToken(**{**asdict(old), "ttl": ttl_of(old), **granted}))
+        return None
+    token = GrantedToken(
+        accessor_id=command.accessor_id,
+        secret_hash=command.secret_hash,
+        create_time=state.stamp,
+        expiration_time=command.expiration_time or expiration_date(state, command.lasts),
+        ttl=command.ttl,
+        sealed=command.sealed,
+        create_index=state.index,
+        **granted,
+    )
+    access.put_token(token, expires=state.log_time + command.lasts if command.lasts else 0)
+    return None
+
+
+def expiration_date(state: State, ttl: int) -> int:
+    """The token's expiration date for users; 0 for never."""
+    return min(max(state.stamp + ttl, 1), LATEST_DATE) if ttl else 0
+
+
+def ttl_of(token: AclToken) -> int:
+    """The requested TTL in nanoseconds; 0 for none."""
+    if isinstance(token, GrantedToken):
+        return token.ttl
+    return token.expiration_time - token.create_time if token.expiration_time else 0
+
+
+def _change_refusal(access: Access, old: AclToken | None, command: GrantAclToken) -> Refusal | None:
+    accessor_id = short(command.accessor_id)
+    if old is None:
+        if not command.secret_hash:
+            return Refusal(404, f"cannot find token {accessor_id}")
+        return SECRET_IN_USE if access.knows_secret(command.secret_hash) else None
+    if command.secret_hash not in (b"", old.secret_hash):
+        return Refusal(409, f"token {accessor_id} already exists, and its secret cannot be changed: make a new one")
+    if isinstance(old, GrantedToken) and old.parent:
+        return Refusal(400, f"{accessor_id} is a session: it has the rights of token {old.parent}, change that one")
+    if old.global_ != command.global_:
+        return Refusal(400, f"cannot toggle global mode of {accessor_id}")
+    if command.ttl and command.ttl != ttl_of(old):
+        return Refusal(400, f"cannot update expiration TTL of {accessor_id}: make a new token instead")
+    # Clients repeat dates with a precision of seconds.
+    if command.expiration_time and command.expiration_time // 10**9 != access.expiration_date(old) // 10**9:
+        return Refusal(400, f"cannot update expiration time of {accessor_id}: make a new token instead")
+    return None
+
+
+Declaration(
+    GrantAclToken,
+    apply=_grant_token,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.accessor_id],
+    fresh_time=lambda command, lag: bool(command.lasts),
+    fall_back=None,
+)
+
+
+class DeleteAclToken(Command, frozen=True, tag="delete-acl-token"):
+    accessor_id: str
+
+
+def _delete_token(state: State, command: DeleteAclToken) -> Refusal | None:
+    if state.access.token(command.accessor_id) is None:
+        return Refusal(400, f"Cannot delete nonexistent tokens: {short(command.accessor_id)}")
+    state.access.remove_token(command.accessor_id, state.index)
+    return None
+
+
+Declaration(
+    DeleteAclToken,
+    apply=_delete_token,
+    level=1,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.accessor_id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# Sessions, which one-time tokens open.
+
+
+class OfferSession(Command, frozen=True, tag="offer-session"):
     """Make the one-time token of `accessor_id`, for its holder."""
 
     accessor_id: str
     secret_hash: bytes
 
 
-class OpenSession(Frozen, frozen=True, tag="open-session"):
+def _offer_session(state: State, command: OfferSession) -> Refusal | None:
+    access = state.access
+    token = access.token(command.accessor_id, state.log_time)
+    if token is None:
+        return Refusal(404, f"cannot find token {short(command.accessor_id)}")
+    if access.origin(token) is not token:  # otherwise a session could renew itself for ever
+        return Refusal(400, "a session can't offer another one: ask with the token itself")
+    if access.knows_secret(command.secret_hash):
+        return SECRET_IN_USE
+    access.remove_expired(state.log_time, state.index, EXPIRED_REMOVED_AT_ONCE)
+    access.put_one_time(
+        OneTimeToken(
+            accessor_id=token.accessor_id,
+            secret_hash=command.secret_hash,
+            expires=state.log_time + ONE_TIME_LIFE,
+            expiration_time=expiration_date(state, ONE_TIME_LIFE),
+            create_index=state.index,
+        )
+    )
+    return None
+
+
+def _is_own_token(state: State, rights: Rights, command: OfferSession) -> bool:
+    return rights.token is not None and rights.token.accessor_id == command.accessor_id
+
+
+Declaration(
+    OfferSession,
+    apply=_offer_session,
+    level=3,
+    may=_is_own_token,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.accessor_id],
+    fresh_time=lambda command, lag: True,
+    fall_back=None,
+)
+
+
+class OpenSession(Command, frozen=True, tag="open-session"):
     """Exchange a one-time token, named by its secret's hash, for a session. The session ends after `lasts` nanoseconds,
     or with its token."""
 
@@ -146,74 +553,61 @@ class OpenSession(Frozen, frozen=True, tag="open-session"):
     lasts: int
 
 
-class PutAuthMethod(Frozen, frozen=True, tag="put-auth-method"):
-    """`kind` is its type; `key` is for a new one (rows.AuthMethod). `keeps_secret`: keep the present client secret."""
-
-    name: str
-    kind: str
-    locality: str
-    max_ttl: int
-    config: MethodConfig
-    key: bytes
-    name_format: str = ""
-    default: bool = False
-    keeps_secret: bool = False
-
-    def __repr__(self) -> str:
-        return f"PutAuthMethod({self.name})"
+def session_refusal(state: State, command: object) -> Refusal | None:
+    """The refusal if no session can be opened at `now` (log time)."""
+    if not isinstance(command, OpenSession):
+        return None
+    row = state.access.one_time_of(command.one_time_hash, state.log_time)
+    token = None if row is None else state.access.token(row.accessor_id, state.log_time)
+    return USED_OR_EXPIRED if token is None else None
 
 
-class DeleteAuthMethod(Frozen, frozen=True, tag="delete-auth-method"):
-    name: str
+def _open_session(state: State, command: OpenSession) -> Refusal | None:
+    access = state.access
+    refusal = session_refusal(state, command)
+    row = access.one_time_of(command.one_time_hash, state.log_time)
+    if refusal is not None or row is None:
+        return refusal
+    if access.knows_secret(command.secret_hash) or command.accessor_id in access.tokens.rows:
+        return SECRET_IN_USE
+    access.remove_one_time(row.accessor_id)
+    parent = access.tokens.rows[row.accessor_id]
+    session = GrantedToken(
+        accessor_id=command.accessor_id,
+        secret_hash=command.secret_hash,
+        name=parent.name,
+        global_=parent.global_,
+        create_time=state.stamp,
+        create_index=state.index,
+        modify_index=state.index,
+        parent=parent.accessor_id,
+    )
+    end, date = state.log_time + command.lasts, expiration_date(state, command.lasts)
+    last = access.expiry(parent)
+    if last and last < end:
+        end, date = last, access.expiration_date(parent)
+    access.make_room(session.family, state.index)
+    access.put_token(replace(session, expiration_time=date), expires=end)
+    return None
 
 
-class PutBindingRule(Frozen, frozen=True, tag="put-binding-rule"):
-    """`new`: make a rule with this new ID; otherwise change the rule of `id`. An empty `method` means the rule's
-    present one."""
+Declaration(
+    OpenSession,
+    apply=_open_session,
+    level=3,
+    may=_anybody,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.accessor_id],
+    fresh_time=lambda command, lag: True,
+    fall_back=None,
+)
 
-    id: str
-    description: str = ""
-    method: str = ""
-    selector: str = ""
-    bind_type: str = ""
-    bind_name: str = ""
-    new: bool = False
-
-
-class DeleteBindingRule(Frozen, frozen=True, tag="delete-binding-rule"):
-    id: str
-
-
-class LogIn(Frozen, frozen=True, tag="log-in"):
-    """Make a token for a user whom the proposer has verified. A command of the cluster itself. `method_index` and the
-    indexes in `rules` are the ModifyIndexes that the proposer saw. `roles` are IDs.
-    """
-
-    method: str
-    method_index: int
-    rules: tuple[tuple[str, int], ...]
-    subject: str
-    accessor_id: str
-    secret_hash: bytes
-    name: str
-    policies: tuple[str, ...] = ()
-    roles: tuple[str, ...] = ()
-    management: bool = False
+# The keys that seal tokens' secrets.
 
 
-class StoreNamespace(Frozen, frozen=True, tag="store-namespace"):
-    """As PutNamespace, with all fields of a namespace (model.FullNamespace)."""
-
-    name: str
-    description: str = ""
-    meta: dict[str, str] = field(default_factory=dict)
-    capabilities: TaskRules | None = None
-    node_pools: Choice | None = None
-    vault: Choice | None = None
-    consul: Choice | None = None
-
-
-class PutClusterKeys(Frozen, frozen=True, tag="put-cluster-keys"):
+class PutClusterKeys(Command, frozen=True, tag="put-cluster-keys"):
     """Replace the cluster's keys (rows.ClusterKeys), unless they have changed. A command of the cluster itself."""
 
     holders: tuple[KeyHolder, ...]
@@ -221,25 +615,22 @@ class PutClusterKeys(Frozen, frozen=True, tag="put-cluster-keys"):
     if_modify_index: int
 
 
-AclCommand = (
-    BootstrapAcl
-    | PutAclPolicy
-    | DeleteAclPolicy
-    | PutAclToken
-    | DeleteAclToken
-    | PutNamespace
-    | DeleteNamespace
-    | PutJobPolicy
-    | PutAclRole
-    | DeleteAclRole
-    | GrantAclToken
-    | OfferSession
-    | OpenSession
-    | StoreNamespace
-    | PutAuthMethod
-    | DeleteAuthMethod
-    | PutBindingRule
-    | DeleteBindingRule
-    | LogIn
-    | PutClusterKeys
+def _put_keys(state: State, command: PutClusterKeys) -> Refusal | None:
+    if state.access.cluster_keys.modify_index != command.if_modify_index:
+        return Refusal(409, "the cluster's keys have changed meanwhile")
+    state.access.keys.put(ClusterKeys(holders=command.holders, current=command.current, modify_index=state.index))
+    return None
+
+
+Declaration(
+    PutClusterKeys,
+    apply=_put_keys,
+    level=7,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: (),
+    fresh_time=None,
+    fall_back=None,
 )

@@ -1,20 +1,24 @@
-"""Appliers of logins: auth methods, binding rules, and the tokens made by a login.
+"""The commands about logins: auth methods, binding rules, and the tokens made by a login.
 
-One member verifies the caller's token and evaluates the binding rules. The state accepts the result only if the method
+One server verifies the caller's token and evaluates the binding rules. The state accepts the result only if the method
 and those rules haven't changed since.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
 from msgspec.structs import replace
 
-from volstore.core.acl.apply import EXPIRED_REMOVED_AT_ONCE, description_errors, errors_refusal, name_errors
-from volstore.core.acl.commands import DeleteAuthMethod, DeleteBindingRule, LogIn, PutAuthMethod, PutBindingRule
-from volstore.core.acl.grants import SECRET_IN_USE, expiration_date
-from volstore.core.acl.rows import CLIENT_TYPE, MANAGEMENT_TYPE, AuthMethod, BindingRule, GrantedToken
+from volstore.core.acl.commands import (
+    EXPIRED_REMOVED_AT_ONCE,
+    SECRET_IN_USE,
+    description_errors,
+    errors_refusal,
+    expiration_date,
+    name_errors,
+)
+from volstore.core.acl.rows import CLIENT_TYPE, MANAGEMENT_TYPE, AuthMethod, BindingRule, GrantedToken, MethodConfig
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.history.changes import REQUEST
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 
@@ -25,7 +29,6 @@ SHORTEST_TTL, LONGEST_TTL = 60 * 10**9, 24 * 3600 * 10**9
 """Bounds of MaxTokenTTL in nanoseconds. After that time users must log in again, which proves that their account still
 exists."""
 MOST_METHODS, MOST_RULES = 64, 1000
-
 METHOD_NOT_FOUND = Refusal(404, "ACL auth-method not found")
 RULE_NOT_FOUND = Refusal(404, "ACL binding rule not found")
 SECRET_MOVES = Refusal(
@@ -37,6 +40,23 @@ SECRET_UNKNOWN = Refusal(
     400, f"OIDCClientSecret: '{REDACTED}' stands for a secret that is kept, and none is: give the secret itself"
 )
 CHANGED = Refusal(409, "the auth method or a binding rule was changed just now: log in again")
+
+
+class PutAuthMethod(Command, frozen=True, tag="put-auth-method"):
+    """`kind` is its type; `key` is for a new one (rows.AuthMethod). `keeps_secret`: keep the present client secret."""
+
+    name: str
+    kind: str
+    locality: str
+    max_ttl: int
+    config: MethodConfig
+    key: bytes
+    name_format: str = ""
+    default: bool = False
+    keeps_secret: bool = False
+
+    def __repr__(self) -> str:
+        return f"PutAuthMethod({self.name})"
 
 
 def method_refusal(command: PutAuthMethod) -> Refusal | None:
@@ -100,6 +120,24 @@ def _put_method(state: State, command: PutAuthMethod) -> Refusal | None:
     return None
 
 
+Declaration(
+    PutAuthMethod,
+    apply=_put_method,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class DeleteAuthMethod(Command, frozen=True, tag="delete-auth-method"):
+    name: str
+
+
 def _delete_method(state: State, command: DeleteAuthMethod) -> Refusal | None:
     """Delete its rules, too: otherwise they would apply to a later method of the same name."""
     access = state.access
@@ -109,6 +147,33 @@ def _delete_method(state: State, command: DeleteAuthMethod) -> Refusal | None:
         access.remove_rule(rule.id, state.index)
     access.remove_method(command.name, state.index)
     return None
+
+
+Declaration(
+    DeleteAuthMethod,
+    apply=_delete_method,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class PutBindingRule(Command, frozen=True, tag="put-binding-rule"):
+    """`new`: make a rule with this new ID; otherwise change the rule of `id`. An empty `method` means the rule's
+    present one."""
+
+    id: str
+    description: str = ""
+    method: str = ""
+    selector: str = ""
+    bind_type: str = ""
+    bind_name: str = ""
+    new: bool = False
 
 
 def rule_refusal(command: PutBindingRule) -> Refusal | None:
@@ -154,11 +219,60 @@ def _put_rule(state: State, command: PutBindingRule) -> Refusal | None:
     return None
 
 
+Declaration(
+    PutBindingRule,
+    apply=_put_rule,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class DeleteBindingRule(Command, frozen=True, tag="delete-binding-rule"):
+    id: str
+
+
 def _delete_rule(state: State, command: DeleteBindingRule) -> Refusal | None:
     if command.id not in state.access.rules.rows:
         return RULE_NOT_FOUND
     state.access.remove_rule(command.id, state.index)
     return None
+
+
+Declaration(
+    DeleteBindingRule,
+    apply=_delete_rule,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class LogIn(Command, frozen=True, tag="log-in"):
+    """Make a token for a user whom the proposer has verified. A command of the cluster itself. `method_index` and the
+    indexes in `rules` are the ModifyIndexes that the proposer saw. `roles` are IDs.
+    """
+
+    method: str
+    method_index: int
+    rules: tuple[tuple[str, int], ...]
+    subject: str
+    accessor_id: str
+    secret_hash: bytes
+    name: str
+    policies: tuple[str, ...] = ()
+    roles: tuple[str, ...] = ()
+    management: bool = False
 
 
 def _log_in(state: State, command: LogIn) -> Refusal | None:
@@ -193,10 +307,15 @@ def _log_in(state: State, command: LogIn) -> Refusal | None:
     return None
 
 
-APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
-    PutAuthMethod: _put_method,
-    DeleteAuthMethod: _delete_method,
-    PutBindingRule: _put_rule,
-    DeleteBindingRule: _delete_rule,
-    LogIn: _log_in,
-}
+Declaration(
+    LogIn,
+    apply=_log_in,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.accessor_id],
+    fresh_time=lambda command, lag: True,
+    fall_back=None,
+)

@@ -213,3 +213,14 @@ class Bootstrapped(Frozen, frozen=True, kw_only=True):
 
     index: int
     accessor_id: str
+
+
+class Caller(Frozen, frozen=True):
+    """The caller of a command: a token by its accessor, or a node by the SHA-256 of its secret. Both are empty for an
+    anonymous caller.
+
+    A command without a caller (None) comes from the cluster itself, or access control is off. It may do anything.
+    """
+
+    accessor_id: str = ""
+    node_secret_hash: bytes = b""

@@ -1,101 +1,115 @@
-"""The commands about volumes on hosts. They came with level 2 (levels.py), unless noted."""
+"""The commands about attachments: a node agent's reports, and an operator's fences and cancellations."""
 
 from __future__ import annotations
 
-from msgspec import field
-
-from volstore.core.attachments.rows import UnexpectedMount
-from volstore.core.model import Node
-from volstore.core.store.frozen import Frozen
-
-
-class PutManagedNode(Frozen, frozen=True, tag="put-managed-node"):
-    """As PutNode, from a node whose agent manages its volumes: from now on until the node is deleted."""
-
-    node: Node
-
-
-class TargetState(Frozen, frozen=True):
-    """One allocation's target as a node reports it: `waiting`, `publishing`, `published` or `unpublishing`."""
-
-    allocation_id: str
-    state: str
-    error: str = ""
+from volstore.core.acl.callers import Rights, is_node_of_all
+from volstore.core.attachments import fences, operations, reports
+from volstore.core.attachments.rows import DETACH, QUEUED, AttemptResult, NodeReport
+from volstore.core.backups import unlisted
+from volstore.core.backups.restored import cause
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.history.changes import CANCELLED, NODE_FENCED, NODE_REPORTED, REQUEST
+from volstore.core.quota import LOOKED_AT
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
 
 
-class VolumeState(Frozen, frozen=True):
-    """One volume as a node reports it. `staged` is true until unstaging is certain."""
-
-    plugin_id: str
-    external_id: str
-    staged: bool
-    targets: tuple[TargetState, ...] = ()
-    error: str = ""
+class ReportHost(NodeReport, Command, frozen=True, tag="report-host"):
+    """Take a node agent's report (reports.py). A fenced node's unlisted volumes are revoked (unlisted.py)."""
 
 
-class ReportAttachments(Frozen, frozen=True, tag="report-attachments"):
-    """All volumes of a node, reported after the node had read its work of index `work_index`."""
-
-    node_id: str
-    boot_id: str
-    work_index: int
-    volumes: tuple[VolumeState, ...] = ()
-    unexpected: tuple[UnexpectedMount, ...] = ()
+def _report(state: State, command: ReportHost) -> Refusal | None:
+    refusal = reports.take_report(state, command)
+    if refusal is None:
+        unlisted.revoke(state, command.node_id)
+    return refusal
 
 
-class ReportHost(ReportAttachments, frozen=True, tag="report-host"):
-    """As ReportAttachments, but a fenced node's unlisted volumes are revoked (unlisted.py). Level 7."""
+def may_report_attachments(state: State, rights: Rights, command: NodeReport) -> bool:
+    return is_node_of_all(state, rights, {command.node_id})
 
 
-class ReportOutcome(Frozen, frozen=True, tag="report-outcome"):
-    """The result of an operation's attempt: the gRPC code's name, or NOT_SENT. `publish_context` comes from an
-    attach."""
-
-    id: str
-    attempt: int
-    code: str
-    message: str = ""
-    publish_context: dict[str, str] = field(default_factory=dict)
-
-    def __repr__(self) -> str:
-        return f"ReportOutcome({self.id}, {self.attempt}, {self.code})"
+def _report_cost(state: State, command: ReportHost, most: int) -> int:
+    rows = sum(1 + len(row.claims) for row in state.attachments.on_node(command.node_id))
+    return (rows + len(command.volumes) + len(command.unexpected)) * LOOKED_AT
 
 
-class SettleAttempt(ReportOutcome, frozen=True, tag="settle-attempt"):
-    """As ReportOutcome, but an outcome that arrives twice counts once: only another detach can confirm one in doubt.
-    Level 3.
-    """
+Declaration(
+    ReportHost,
+    apply=_report,
+    level=7,
+    may=may_report_attachments,
+    cause=NODE_REPORTED,
+    cost=_report_cost,
+    quota=None,
+    names=lambda command: [*(one.external_id for one in command.volumes), command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)
 
-    def __repr__(self) -> str:
-        return f"SettleAttempt({self.id}, {self.attempt}, {self.code})"
 
-
-class EndAttempt(SettleAttempt, frozen=True, tag="end-attempt"):
-    """As SettleAttempt. `unanswered`: the driver gave no result and may still execute the call. Level 6."""
+class CloseAttempt(AttemptResult, Command, frozen=True, tag="close-attempt"):
+    """Take the result of an operation's attempt (operations.py). `unanswered`: the driver gave no result and may still
+    execute the call."""
 
     unanswered: bool = False
 
     def __repr__(self) -> str:
-        return f"EndAttempt({self.id}, {self.attempt}, {self.code}, unanswered={self.unanswered})"
-
-
-class CloseAttempt(EndAttempt, frozen=True, tag="close-attempt"):
-    """As EndAttempt, but after another node's NOT_FOUND the volume's own node makes the call, if it can. Level 7."""
-
-    def __repr__(self) -> str:
-        return f"CloseAttempt({self.id}, {self.attempt}, {self.code}, unanswered={self.unanswered})"
+        return f"{type(self).__name__}({self.id}, {self.attempt}, {self.code}, unanswered={self.unanswered})"
 
 
 class FinishAttempt(CloseAttempt, frozen=True, tag="finish-attempt"):
     """As CloseAttempt, but NOT_FOUND doesn't end a detach, and a call that is UNIMPLEMENTED is repeated only after a
-    node with the plugin's controller has reported again. Level 9."""
-
-    def __repr__(self) -> str:
-        return f"FinishAttempt({self.id}, {self.attempt}, {self.code}, unanswered={self.unanswered})"
+    node with the plugin's controller has reported again."""
 
 
-class FenceNode(Frozen, frozen=True, tag="fence-node"):
-    """Declare that a node is off (`on`), or that it may have volumes again. `force`: even while its agent reports."""
+def _end_attempt(state: State, command: CloseAttempt) -> Refusal | None:
+    strict = isinstance(command, FinishAttempt)
+    return operations.take_outcome(state, command, unanswered=command.unanswered, strict=strict)
+
+
+def may_report_outcome(state: State, rights: Rights, command: AttemptResult) -> bool:
+    """Any node may learn that an operation has ended."""
+    call = state.attachments.call(command.id)
+    if call is None:
+        return bool(rights.node_secret_hash)
+    return any(is_node_of_all(state, rights, {node_id}) for node_id in call.executors)
+
+
+def lags_a_second(command: AttemptResult, lag: int) -> bool:
+    """The pause before the next attempt counts from log time, and may be a second short."""
+    return lag > operations.SECOND
+
+
+Declaration(
+    CloseAttempt,
+    apply=_end_attempt,
+    level=7,
+    may=may_report_outcome,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=lags_a_second,
+    fall_back=None,
+)
+Declaration(
+    FinishAttempt,
+    apply=_end_attempt,
+    level=9,
+    may=may_report_outcome,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=lags_a_second,
+    fall_back=lambda it: CloseAttempt(it.id, it.attempt, it.code, it.message, it.publish_context, it.unanswered),
+)
+
+
+class FenceHost(Command, frozen=True, tag="fence-host"):
+    """Declare that a node is off (`on`), or that it may have volumes again. `force`: even while its agent reports. The
+    fence also takes the volumes that the registry doesn't list there (unlisted.py)."""
 
     node_id: str
     on: bool
@@ -103,54 +117,83 @@ class FenceNode(Frozen, frozen=True, tag="fence-node"):
     force: bool = False
 
 
-class FenceHost(FenceNode, frozen=True, tag="fence-host"):
-    """As FenceNode, and it also takes the volumes that the registry doesn't list there (unlisted.py). Level 7."""
-
-
 class FenceHostV2(FenceHost, frozen=True, tag="fence-host-v2"):
-    """As FenceHost, and it also ends the controller calls that the node was making. Level 9."""
+    """As FenceHost, and it also ends the controller calls that the node was making."""
 
 
-class DrainNode(Frozen, frozen=True, tag="drain-node"):
-    """Release all claims on a node and refuse new ones (`on`), or accept them again."""
+def _fence(state: State, command: FenceHost) -> Refusal | None:
+    host = state.attachments.host(command.node_id)
+    if not command.on and host is not None and host.fenced and host.reported_index < state.attachments.restored_at:
+        return Refusal(
+            409,
+            f"{cause(state)}, and node {host.id} hasn't said yet what it has: let its agent run, then repeat",
+        )
+    refusal = fences.fence(state, command.node_id, on=command.on, reason=command.reason, force=command.force)
+    if refusal is None:
+        unlisted.revoke(state, command.node_id)
+    return refusal
 
-    node_id: str
-    on: bool
+
+def _fence_and_end_attempts(state: State, command: FenceHostV2) -> Refusal | None:
+    refusal = _fence(state, command)
+    if refusal is None and command.on:
+        operations.end_attempts(state, command.node_id)
+    return refusal
 
 
-class CancelOperation(Frozen, frozen=True, tag="cancel-operation"):
+Declaration(
+    FenceHost,
+    apply=_fence,
+    level=7,
+    may=management_only,
+    cause=NODE_FENCED,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    FenceHostV2,
+    apply=_fence_and_end_attempts,
+    level=9,
+    may=management_only,
+    cause=NODE_FENCED,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.node_id],
+    fresh_time=None,
+    fall_back=lambda command: FenceHost(command.node_id, command.on, command.reason, command.force),
+)
+
+
+class CancelOperation(Command, frozen=True, tag="cancel-operation"):
     """Treat a detach as done: the operator vouches for it."""
 
     id: str
 
 
-class NoteRecovery(Frozen, frozen=True, tag="note-recovery"):
-    """The first command of a cluster that was made from a survivor: committed ones may be missing. Level 8."""
+def _cancel(state: State, command: CancelOperation) -> Refusal | None:
+    call = state.attachments.call(command.id)
+    if call is None:
+        return Refusal(404, f"no operation {short(command.id)}: it is over, or never was")
+    if call.kind != DETACH:
+        return Refusal(409, f"operation {call.id} is an {call.kind}: release what claims the volume, and it ends")
+    if call.state != QUEUED:
+        return Refusal(409, f"operation {call.id} is being made by node {call.executor}: wait until it has ended")
+    operations.cancel(state, call)
+    return None
 
 
-class NoteRecoveryV2(NoteRecovery, frozen=True, tag="note-recovery-v2"):
-    """As NoteRecovery, and the index leaps also without node agents: clients may hold lost indexes. Level 9."""
-
-
-class ConfirmHosts(Frozen, frozen=True, tag="confirm-hosts"):
-    """The operator vouches that each host with an agent is off or known here (recovery.py). Level 8."""
-
-
-AttachCommand = (
-    PutManagedNode
-    | ReportAttachments
-    | ReportOutcome
-    | SettleAttempt
-    | EndAttempt
-    | CloseAttempt
-    | FinishAttempt
-    | ReportHost
-    | FenceNode
-    | FenceHost
-    | FenceHostV2
-    | DrainNode
-    | CancelOperation
-    | NoteRecovery
-    | NoteRecoveryV2
-    | ConfirmHosts
+Declaration(
+    CancelOperation,
+    apply=_cancel,
+    level=2,
+    may=management_only,
+    cause=CANCELLED,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
 )

@@ -5,9 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.attachments import operations
-from volstore.core.attachments.commands import CancelOperation, DrainNode, FenceNode
-from volstore.core.attachments.rows import DETACH, DETACHING, QUEUED, Host, RevokedVolume
-from volstore.core.claims.apply import ClaimChanges
+from volstore.core.attachments.rows import DETACHING, Host, RevokedVolume
+from volstore.core.claims.changes import ClaimChanges
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 
@@ -21,15 +20,15 @@ def _host(state: State, node_id: str) -> Host | Refusal:
     return host or Refusal(409, f"node {node_id} has no agent that manages its volumes: detach them with volume detach")
 
 
-def fence(state: State, command: FenceNode) -> Refusal | None:
+def fence(state: State, node_id: str, *, on: bool, reason: str, force: bool) -> Refusal | None:
     """Detach a node's volumes without its report. Volumes that need no detaching are free at once."""
-    host = _host(state, command.node_id)
+    host = _host(state, node_id)
     if isinstance(host, Refusal):
         return host
-    if not command.on:
+    if not on:
         return _lift(state, host)
     node = state.node(host.id)
-    if node is not None and node.status == "ready" and not command.force:
+    if node is not None and node.status == "ready" and not force:
         return Refusal(
             409,
             f"node {host.id} is ready, its agent is heard: a fence says that the host is off. Drain it, or repeat with "
@@ -54,7 +53,7 @@ def fence(state: State, command: FenceNode) -> Refusal | None:
         replace(
             state.attachments.hosts.rows[host.id],
             fenced=True,
-            reason=command.reason[:LONGEST_REASON],
+            reason=reason[:LONGEST_REASON],
             revoked=(*host.revoked, *notes),
             work_index=state.index,
         )
@@ -93,7 +92,7 @@ def keep(before: State, after: State) -> None:
             forget(after, host)
     for was in before.attachments.hosts:
         if was.fenced and attachments.host(was.id) is not None:
-            fence(after, FenceNode(was.id, True, was.reason, force=True))
+            fence(after, was.id, on=True, reason=was.reason, force=True)
             host = attachments.hosts.rows[was.id]
             known = {(note.plugin_id, note.external_id) for note in host.revoked}
             # The host must also give up volumes that the backup doesn't know, before the fence can end.
@@ -105,29 +104,15 @@ def keep(before: State, after: State) -> None:
             attachments.put_host(replace(host, revoked=(*host.revoked, *others)))
 
 
-def drain(state: State, command: DrainNode) -> Refusal | None:
-    host = _host(state, command.node_id)
+def drain(state: State, node_id: str, *, on: bool) -> Refusal | None:
+    host = _host(state, node_id)
     if isinstance(host, Refusal):
         return host
     changes = ClaimChanges(state)
-    for row in state.attachments.on_node(host.id) if command.on else ():
+    for row in state.attachments.on_node(host.id) if on else ():
         for claim in row.claims:
             if (volume := state.volume(claim.namespace, claim.volume_id)) is not None:
                 changes.release(volume, claim.allocation_id, host.id)
     changes.put()
-    state.attachments.put_host(
-        replace(state.attachments.hosts.rows[host.id], draining=command.on, work_index=state.index)
-    )
-    return None
-
-
-def cancel(state: State, command: CancelOperation) -> Refusal | None:
-    call = state.attachments.call(command.id)
-    if call is None:
-        return Refusal(404, f"no operation {short(command.id)}: it is over, or never was")
-    if call.kind != DETACH:
-        return Refusal(409, f"operation {call.id} is an {call.kind}: release what claims the volume, and it ends")
-    if call.state != QUEUED:
-        return Refusal(409, f"operation {call.id} is being made by node {call.executor}: wait until it has ended")
-    operations.cancel(state, call)
+    state.attachments.put_host(replace(state.attachments.hosts.rows[host.id], draining=on, work_index=state.index))
     return None

@@ -11,7 +11,6 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.attachments import unanswered_attach
-from volstore.core.attachments.commands import CloseAttempt, EndAttempt, FinishAttempt, ReportOutcome, SettleAttempt
 from volstore.core.attachments.rows import (
     ASSIGNED,
     ATTACH,
@@ -22,6 +21,7 @@ from volstore.core.attachments.rows import (
     LEAVING,
     QUEUED,
     Attachment,
+    AttemptResult,
     Operation,
     WatchedAttachment,
 )
@@ -68,7 +68,7 @@ def settle(state: State, row: Attachment) -> None:
     """Store `row` after applying what follows from it, and queue or cancel its controller call."""
     attachments = state.attachments
     call = attachments.call(row.operation_id)
-    if row.state == DETACHING and row.live and call is not None:  # as `late.comes_back` allows
+    if row.state == DETACHING and row.live and call is not None:  # as `comes_back` allows
         attachments.remove_call(call.id, state.index)
         row, call = replace(row, state=ATTACHING, operation_id="", error="", since=state.index), None
     if row.state in (ATTACHING, ATTACHED) and not row.live:
@@ -165,47 +165,61 @@ def attaches(state: State, plugin_id: str) -> bool:
     )
 
 
-def check_outcome(state: State, command: ReportOutcome) -> Refusal | None:
+def check_outcome(state: State, command: AttemptResult, *, strict: bool, counts_once: bool) -> Refusal | None:
     call = state.attachments.call(command.id)
     if call is None:
         return Refusal(409, f"operation {command.id} is over, or never was: drop its outcome")
     if not 1 <= command.attempt <= call.attempt:
         return Refusal(409, f"operation {call.id} has had no attempt {command.attempt}: it is at {call.attempt}")
     # An older attempt's success counts between two attempts. While another attempt runs, wait for that one.
-    counts = command.attempt == call.attempt if call.state == ASSIGNED else _succeeded(call, command)
-    if isinstance(command, SettleAttempt) and call.state == QUEUED and call.confirmed:
+    counts = command.attempt == call.attempt if call.state == ASSIGNED else _succeeded(call, command, strict)
+    if counts_once and call.state == QUEUED and call.confirmed:
         counts = False  # another detach must confirm the first; a repeated answer isn't one
     if not counts:
         return Refusal(409, f"attempt {command.attempt} of operation {call.id} was superseded: drop its outcome")
     return None
 
 
-def _succeeded(call: Operation, command: ReportOutcome) -> bool:
+def _succeeded(call: Operation, command: AttemptResult, strict: bool) -> bool:
     """In CSI a detach's NOT_FOUND says that the volume may still be attached. Commands before level 9 take it as OK."""
-    lenient = call.kind == DETACH and not isinstance(command, FinishAttempt)
+    lenient = call.kind == DETACH and not strict
     return command.code == "OK" or (lenient and command.code == "NOT_FOUND")
 
 
-def take_outcome(state: State, command: ReportOutcome) -> Refusal | None:
-    refusal = check_outcome(state, command)
+def take_outcome(
+    state: State,
+    command: AttemptResult,
+    *,
+    unanswered: bool,
+    strict: bool,
+    counts_once: bool = True,
+    watches: bool = True,
+    asks_own_node: bool = True,
+) -> Refusal | None:
+    """End an attempt. `unanswered`: the driver may still execute the call. `strict`: NOT_FOUND doesn't end a detach,
+    and UNIMPLEMENTED isn't repeated.
+
+    Only retired commands turn the others off. `counts_once`: a repeated result doesn't confirm a detach. `watches`:
+    unanswered attaches are waited for. `asks_own_node`: after another node's NOT_FOUND, the volume's own node tries.
+    """
+    refusal = check_outcome(state, command, strict=strict, counts_once=counts_once)
     call = state.attachments.call(command.id)
     if refusal is not None or call is None:
         return refusal
     row = state.attachments.get(call.attachment_key)
     if row is None:
         raise ValueError("an operation's attachment is there as long as the operation is")
-    if isinstance(command, EndAttempt):
+    if watches:
         row = unanswered_attach.watched(state, call, row)
-    if isinstance(command, CloseAttempt) and command.code == "NOT_FOUND" and _own_node_may_know(state, call):
+    if asks_own_node and command.code == "NOT_FOUND" and _own_node_may_know(state, call):
         state.attachments.put(row, state.index)
         _begin_attempt(state, call, call.node_id)
-    elif _succeeded(call, command):
+    elif _succeeded(call, command, strict):
         _succeed(state, call, row, command)
     else:
-        unanswered = not isinstance(command, EndAttempt) or command.unanswered
         _fail(state, call, row, command.code, command.message, unanswered=unanswered)
         failed = state.attachments.call(call.id)
-        if isinstance(command, FinishAttempt) and command.code == "UNIMPLEMENTED" and failed is not None:
+        if strict and command.code == "UNIMPLEMENTED" and failed is not None:
             state.attachments.put_call(replace(failed, not_before=NEVER), state.index)
     assign(state, call.plugin_id)
     return None
@@ -216,7 +230,7 @@ def _own_node_may_know(state: State, call: Operation) -> bool:
     return call.state == ASSIGNED and call.executor != call.node_id and _can_call(state, call.node_id, call.plugin_id)
 
 
-def _succeed(state: State, call: Operation, row: Attachment, command: ReportOutcome) -> None:
+def _succeed(state: State, call: Operation, row: Attachment, command: AttemptResult) -> None:
     attachments = state.attachments
     if call.kind == ATTACH:
         attachments.remove_call(call.id, state.index)

@@ -177,3 +177,46 @@ class Loss(Frozen, frozen=True):
     index: int
     recovered: bool
     checked_at: int = 0
+
+
+class TargetState(Frozen, frozen=True):
+    """One allocation's target as a node reports it: `waiting`, `publishing`, `published` or `unpublishing`."""
+
+    allocation_id: str
+    state: str
+    error: str = ""
+
+
+class VolumeState(Frozen, frozen=True):
+    """One volume as a node reports it. `staged` is true until unstaging is certain."""
+
+    plugin_id: str
+    external_id: str
+    staged: bool
+    targets: tuple[TargetState, ...] = ()
+    error: str = ""
+
+
+class NodeReport(Frozen, frozen=True):
+    """All volumes of a node, reported after the node had read its work of index `work_index`."""
+
+    node_id: str
+    boot_id: str
+    work_index: int
+    volumes: tuple[VolumeState, ...] = ()
+    unexpected: tuple[UnexpectedMount, ...] = ()
+
+
+class AttemptResult(Frozen, frozen=True):
+    """The result of an operation's attempt: the gRPC code's name, or NOT_SENT. `publish_context` comes from an
+    attach."""
+
+    id: str
+    attempt: int
+    code: str
+    message: str = ""
+    publish_context: dict[str, str] = field(default_factory=dict)
+
+    def __repr__(self) -> str:
+        """The context may hold credentials."""
+        return f"{type(self).__name__}({self.id}, {self.attempt}, {self.code})"

@@ -9,7 +9,6 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.attachments import fences
-from volstore.core.attachments.commands import ConfirmHosts, NoteRecovery, NoteRecoveryV2
 from volstore.core.attachments.rows import Loss
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -18,12 +17,11 @@ LEAP = 10**9
 """More indexes than a lost part of the log can have had."""
 
 
-def note_recovery(state: State, command: NoteRecovery) -> Refusal | None:
-    begin(state, recovered=True, checked=False, leaps=isinstance(command, NoteRecoveryV2))
+def note(state: State, *, leaps: bool) -> None:
+    begin(state, recovered=True, checked=False, leaps=leaps)
     for host in list(state.attachments.hosts):
         if host.fenced:  # the fence may have ended in the lost part
             fences.forget(state, host)
-    return None
 
 
 def begin(state: State, *, recovered: bool, checked: bool, leaps: bool = False) -> None:
@@ -44,7 +42,7 @@ def keep(before: State, after: State) -> None:
         after.attachments.losses.put(loss)
 
 
-def confirm(state: State, command: ConfirmHosts) -> Refusal | None:
+def confirm(state: State) -> Refusal | None:
     loss = state.attachments.loss
     if loss is None:
         return Refusal(409, "nothing waits for that: this cluster wasn't recovered, nor restored from another one")

@@ -8,36 +8,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.core.attachments import claiming, fences, operations, reports
-from volstore.core.attachments.commands import FenceHost, ReportHost
+from volstore.core.attachments import claiming, operations
 from volstore.core.attachments.rows import DETACHING, Host, RevokedVolume, UnexpectedMount
 from volstore.core.attachments.tables import LONGEST_UNEXPECTED
-from volstore.core.backups.restored import cause
-from volstore.core.rules import Refusal
 from volstore.core.state import State
 
 MOST_REVOKED = 10 * LONGEST_UNEXPECTED
 """Reports add no revoked volumes beyond this number. Further ones stay unexpected."""
-
-
-def fence(state: State, command: FenceHost) -> Refusal | None:
-    host = state.attachments.host(command.node_id)
-    if not command.on and host is not None and host.fenced and host.reported_index < state.attachments.restored_at:
-        return Refusal(
-            409,
-            f"{cause(state)}, and node {host.id} hasn't said yet what it has: let its agent run, then repeat",
-        )
-    refusal = fences.fence(state, command)
-    if refusal is None:
-        _revoke(state, command.node_id)
-    return refusal
-
-
-def take_report(state: State, command: ReportHost) -> Refusal | None:
-    refusal = reports.take_report(state, command)
-    if refusal is None:
-        _revoke(state, command.node_id)
-    return refusal
 
 
 def may_have_more(state: State, node_id: str) -> bool:
@@ -68,10 +45,10 @@ def remember(before: State, after: State, was: Host) -> None:
     after.attachments.put_host(replace(host, unexpected=unexpected))
     for disk in lost if was.fenced else ():
         _detach(after, was.id, *disk)
-    _revoke(after, was.id)
+    revoke(after, was.id)
 
 
-def _revoke(state: State, node_id: str) -> None:
+def revoke(state: State, node_id: str) -> None:
     """Turn a fenced host's unexpected mounts into revoked volumes. Mounts of unknown disks stay unexpected."""
     host = state.attachments.hosts.rows[node_id]
     if not host.fenced or not host.unexpected:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
-from volstore.core.commands import BeginRestore
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.tables import Table
 
@@ -53,10 +52,10 @@ class Upload:
         """The announcement of the present restore."""
         return self.table.get(0)
 
-    def begin(self, command: BeginRestore, time: int) -> None:
+    def begin(self, id: str, size: int, digest: bytes, time: int) -> None:
         """Begin a restore. An earlier unfinished one is dropped."""
         self.clear()
-        self.table.put(Piece(id=command.id, number=0, size=command.size, digest=command.digest, time=time))
+        self.table.put(Piece(id=id, number=0, size=size, digest=digest, time=time))
 
     def add(self, id: str, number: int, data: bytes) -> str | None:
         """Add a piece; returns the reason if it is refused. A repeated piece is accepted."""

@@ -16,6 +16,8 @@ from volstore.core.claims.counts import size
 from volstore.core.claims.holders import claims_of, holders
 from volstore.core.claims.rules import (
     READER_ONLY_MODES,
+    ClaimRequest,
+    already_claimed,
     claim_form_refusal,
     health_refusal,
     node_refusal,
@@ -24,8 +26,6 @@ from volstore.core.claims.rules import (
     unknown_allocation,
     writers_refusal,
 )
-from volstore.core.command_levels import taking
-from volstore.core.commands import UseVolume, UseVolumeV2
 from volstore.core.history.reading import modes_before_use
 from volstore.core.model import (
     ACCESS_MODES_TODAY,
@@ -53,12 +53,14 @@ _BY_WRITERS = (
 """The access modes, from the strictest to the widest."""
 
 
-def check_use(state: State, command: UseVolume) -> Capability | Refusal:
-    """Check a UseVolume, and return the volume's mode of use with it. The allocation must be in the volume's namespace:
-    the caller's rights are for that one."""
+def check_modes(
+    state: State, command: ClaimRequest, wanted: Capability, path: str, *, keeps_modes: bool, share: bool, resume: bool
+) -> Capability | Refusal:
+    """Check a claim, and return the volume's mode of use with it. The allocation must be in the volume's namespace:
+    the caller's rights are for that one. `keeps_modes`: a volume with modes of its own is used in these alone."""
     if command.mode == RELEASE:
         return Refusal(400, "validation: a claim is taken to read (0) or to write (1)")
-    refusal = claim_form_refusal(taking(command)) or _modes_refusal(command) or _path_refusal(command)
+    refusal = claim_form_refusal(command) or _modes_refusal(wanted) or _path_refusal(path)
     if refusal is not None:
         return refusal
     volume = state.volume(command.namespace, command.id)
@@ -67,20 +69,19 @@ def check_use(state: State, command: UseVolume) -> Capability | Refusal:
     allocation = state.allocation(command.allocation_id)
     if allocation is None or allocation.namespace != command.namespace:
         return unknown_allocation(command)
-    refusal = node_refusal(taking(command), allocation.node_id) or terminal_refusal(allocation)
+    refusal = node_refusal(command, allocation.node_id) or terminal_refusal(allocation)
     if refusal is not None:
         return refusal
-    used = _mode_of_use(state, volume, command)
+    used = _mode_of_use(state, volume, command, wanted, keeps_modes=keeps_modes, share=share)
     if isinstance(used, Refusal):
         return used
     volume = in_mode(volume, used)
-    resume = isinstance(command, UseVolumeV2) and command.resume
     refusal = (
         claiming.check_take(state, volume, allocation, command.mode, resume=resume)
         or sharing.check_disk(state, volume, allocation, command.mode)
         or other_node_refusal(state, volume, allocation)
     )
-    if refusal is None and not holds(volume, command):
+    if refusal is None and not already_claimed(volume, command):
         refusal = health_refusal(state, volume) or (
             writers_refusal(state, volume, allocation) if command.mode == WRITE else None
         )
@@ -117,23 +118,18 @@ def with_own_modes(state: State, volume: Volume) -> Volume:
     return stated(volume, True, own_modes(state, volume), ()) if type(volume) is Volume else volume
 
 
-def holds(volume: Volume, command: UseVolume) -> bool:
-    """Whether the allocation already has exactly this claim."""
-    return command.allocation_id in (volume.read_claims if command.mode == READ else volume.write_claims)
-
-
-def _mode_of_use(state: State, volume: Volume, command: UseVolume) -> Capability | Refusal:
+def _mode_of_use(
+    state: State, volume: Volume, command: ClaimRequest, wanted: Capability, *, keeps_modes: bool, share: bool
+) -> Capability | Refusal:
     """The volume's mode of use with this claim. The claim must be well-formed."""
-    if isinstance(command, UseVolumeV2) and (only := own_modes(state, volume)) is not None:
+    if keeps_modes and (only := own_modes(state, volume)) is not None:
         volume = replace(volume, requested_capabilities=(only,))
-    wanted = Capability(command.access_mode, command.attachment_mode)
     own = len(claims_of(volume, command.allocation_id))
     used = Capability(volume.access_mode, volume.attachment_mode)
     if own and _fits(used, wanted) and (command.mode == READ or used.access_mode not in READER_ONLY_MODES):
         return used  # also for a writer that becomes a reader: it may still have the disk mounted in the old mode
-    shares = isinstance(command, UseVolumeV2) and command.share
-    if size(volume) > own or holds(volume, command):
-        if shares and command.mode == WRITE and used.access_mode in READER_ONLY_MODES:
+    if size(volume) > own or already_claimed(volume, command):
+        if share and command.mode == WRITE and used.access_mode in READER_ONLY_MODES:
             # If the volume has a mode for writers, only its present readers are in the way.
             wanted = next((one for one in _offered(volume, wanted) if one.access_mode not in READER_ONLY_MODES), wanted)
         return used if _fits(used, wanted) else _used_otherwise(state, volume, used, wanted)
@@ -141,7 +137,7 @@ def _mode_of_use(state: State, volume: Volume, command: UseVolume) -> Capability
     if not possible:
         known = ", ".join(map(_words, volume.requested_capabilities))
         return Refusal(409, f"unschedulable: the volume can't be used as {_words(wanted)}, only as one of: {known}")
-    if shares and command.mode == READ and (many := Capability(_MANY_READERS, possible[0].attachment_mode)) in possible:
+    if share and command.mode == READ and (many := Capability(_MANY_READERS, possible[0].attachment_mode)) in possible:
         return many
     for capability in possible:
         if command.mode == READ or capability.access_mode not in READER_ONLY_MODES:
@@ -179,16 +175,16 @@ def _used_otherwise(state: State, volume: Volume, used: Capability, wanted: Capa
     )
 
 
-def _modes_refusal(command: UseVolume) -> Refusal | None:
+def _modes_refusal(wanted: Capability) -> Refusal | None:
     for kind, mode, known in (
-        ("access", command.access_mode, ACCESS_MODES_TODAY[:-1]),
-        ("attachment", command.attachment_mode, ATTACHMENT_MODES),
+        ("access", wanted.access_mode, ACCESS_MODES_TODAY[:-1]),
+        ("attachment", wanted.attachment_mode, ATTACHMENT_MODES),
     ):
         if mode and mode not in known:
             return Refusal(400, f"validation: unknown {kind} mode {quoted(mode)}, one of: {', '.join(known)}")
     return None
 
 
-def _path_refusal(command: UseVolume) -> Refusal | None:
-    error = claiming.path_error(command.path) if command.path else ""
+def _path_refusal(path: str) -> Refusal | None:
+    error = claiming.path_error(path) if path else ""
     return Refusal(400, f"validation: {error}") if error else None

@@ -1,26 +1,10 @@
-"""The rules for allocations, claims, releases and detaches: every refusal and its text."""
+"""The rules for taking and releasing a claim: every refusal and its text."""
 
 from __future__ import annotations
 
 from volstore.core.attachments import claiming
-from volstore.core.claims.holders import claims_of, claims_on, holders, is_alive
-from volstore.core.command_levels import releasing, taking
-from volstore.core.commands import (
-    ClaimVolume,
-    Command,
-    DeleteAllocation,
-    DetachVolume,
-    PutAllocations,
-    ReleaseClaim,
-    ReportAllocations,
-    StoreAllocations,
-    StoreAllocationsV2,
-    TakeClaim,
-    UseVolume,
-)
+from volstore.core.claims.holders import claims_of, claims_on, holders
 from volstore.core.model import (
-    CLIENT_STATUSES,
-    DESIRED_STATUSES,
     READ,
     READY_TO_FREE,
     RELEASE,
@@ -31,13 +15,9 @@ from volstore.core.model import (
     Plugin,
     Volume,
 )
-from volstore.core.rules import Refusal, id_refusal, quoted, short
+from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
-
-# The rules for claims, releases and detaches: every refusal and its text.
-#
-# Pure functions of the state and a command.
-
+from volstore.core.store.frozen import Frozen
 
 SINGLE_WRITER = "single-node-single-writer"
 READER_ONLY_MODES = ("single-node-reader-only", "multi-node-reader-only")
@@ -45,10 +25,18 @@ _ONE_WRITER = ("multi-node-single-writer", SINGLE_WRITER)
 _WRITERS_OF_ANY_JOB = ("multi-node-multi-writer", "single-node-multi-writer")
 
 
-# Claims.
+class ClaimRequest(Frozen, frozen=True):
+    """A claim or a release, as the rules see it. `mode` and `state` as in Claim. `node_id` empty: the allocation's."""
+
+    namespace: str
+    id: str
+    allocation_id: str
+    mode: int
+    state: int = 0
+    node_id: str = ""
 
 
-def check_claim(state: State, command: ClaimVolume, path: str = "") -> Refusal | None:
+def check_claim(state: State, command: ClaimRequest, path: str = "") -> Refusal | None:
     refusal = claim_form_refusal(command)
     if refusal is not None:
         return refusal
@@ -69,47 +57,7 @@ def check_claim(state: State, command: ClaimVolume, path: str = "") -> Refusal |
     )
 
 
-def check_take(state: State, command: TakeClaim) -> Refusal | None:
-    """As check_claim, but the allocation must be in the volume's namespace: the caller's rights are for that one."""
-    asked = taking(command)
-    if command.mode == RELEASE:
-        return Refusal(400, "validation: a claim is taken to read (0) or to write (1)")
-    refusal = claim_form_refusal(asked)
-    if refusal is None and state.volume(command.namespace, command.id) is not None:
-        allocation = state.allocation(command.allocation_id)
-        if allocation is None or allocation.namespace != command.namespace:
-            refusal = unknown_allocation(command)
-    return refusal or check_claim(state, asked, command.path)
-
-
-def check_release(state: State, command: ReleaseClaim) -> Refusal | None:
-    """As check_claim, but there must be a claim to release."""
-    refusal = check_claim(state, releasing(command))
-    if refusal is not None:
-        return refusal
-    volume = state.volume(command.namespace, command.id)
-    if volume is None or not claims_of(volume, command.allocation_id):
-        return _nothing_to_release(command)
-    return None
-
-
-def foreseen_refusal(state: State, command: Command) -> Refusal | None:
-    """The refusal of a claim or release that the rules of level 2 would certainly refuse. Checked when the request
-    arrives, since a member of level 1 would accept it.
-    """
-    if not isinstance(command, UseVolume | ReleaseClaim):
-        return None
-    volume = state.volume(command.namespace, command.id)
-    if volume is None:
-        return None
-    if isinstance(command, ReleaseClaim):
-        return check_release(state, command) if not claims_of(volume, command.allocation_id) else None
-    allocation = state.allocation(command.allocation_id)
-    elsewhere = allocation is not None and allocation.namespace != command.namespace
-    return unknown_allocation(command) if elsewhere else None
-
-
-def unknown_allocation(command: TakeClaim | UseVolume) -> Refusal:
+def unknown_allocation(command: ClaimRequest) -> Refusal:
     """The text is the same for an allocation in another namespace and for an unknown one, so that it reveals
     nothing."""
     return Refusal(
@@ -119,26 +67,13 @@ def unknown_allocation(command: TakeClaim | UseVolume) -> Refusal:
     )
 
 
-def _nothing_to_release(command: ReleaseClaim) -> Refusal:
-    return Refusal(
-        404, f"nothing to release: allocation {short(command.allocation_id)} has no claim on volume {short(command.id)}"
-    )
-
-
-def already_claimed(volume: Volume, command: ClaimVolume) -> bool:
+def already_claimed(volume: Volume, command: ClaimRequest) -> bool:
     """Whether the allocation already has exactly this claim."""
     held = volume.read_claims if command.mode == READ else volume.write_claims
     return command.allocation_id in held
 
 
-def is_held(volume: Volume, command: UseVolume) -> bool:
-    """Whether the claim is taken, and not one that is being released."""
-    held = volume.read_claims if command.mode == READ else volume.write_claims
-    claim = held.get(command.allocation_id)
-    return claim is not None and claim.state == TAKEN
-
-
-def claim_form_refusal(command: ClaimVolume) -> Refusal | None:
+def claim_form_refusal(command: ClaimRequest) -> Refusal | None:
     if not command.id:
         return Refusal(400, "missing volume ID")
     if not command.allocation_id:
@@ -156,7 +91,7 @@ def claim_form_refusal(command: ClaimVolume) -> Refusal | None:
     return None
 
 
-def _check_release(state: State, volume: Volume, command: ClaimVolume) -> Refusal | None:
+def _check_release(state: State, volume: Volume, command: ClaimRequest) -> Refusal | None:
     """The claim of a vanished allocation can be released, too: it still names its node."""
     for claim in claims_of(volume, command.allocation_id):
         return node_refusal(command, claim.node_id)
@@ -164,7 +99,7 @@ def _check_release(state: State, volume: Volume, command: ClaimVolume) -> Refusa
     return None if allocation is None else node_refusal(command, allocation.node_id)
 
 
-def node_refusal(command: ClaimVolume, node_id: str) -> Refusal | None:
+def node_refusal(command: ClaimRequest, node_id: str) -> Refusal | None:
     if command.node_id in ("", node_id):
         return None
     return Refusal(
@@ -259,174 +194,3 @@ def _ill_health(plugin: Plugin | None) -> str:
         return "gone"
     nodes = f"{plugin.nodes_healthy} of {plugin.nodes_expected} nodes"
     return f"not healthy: {nodes} and {plugin.controllers_healthy} of {plugin.controllers_expected} controllers are"
-
-
-# Detaching.
-
-
-def nothing_to_detach(state: State, command: Command) -> Refusal | None:
-    """The refusal if a detach would free nothing: it was done before, or is meant for another node."""
-    if not isinstance(command, DetachVolume):
-        return None
-    volume = state.volume(command.namespace, command.id)
-    if volume is None or command.node_id in state.claimed_nodes(volume):
-        return None
-    return Refusal(
-        404, f"nothing to detach: nothing on node {short(command.node_id)} has a claim on volume {short(command.id)}"
-    )
-
-
-def check_detach(state: State, command: DetachVolume) -> Refusal | None:
-    """A detach is refused while a holder of the volume runs on the node, unless the node is down or gone."""
-    if not command.id:
-        return Refusal(400, "missing volume ID")
-    if not command.node_id:
-        return Refusal(400, "detach requires node ID")
-    volume = state.volume(command.namespace, command.id)
-    if volume is None:
-        return Refusal(404, f"volume not found: {short(command.id)}")
-    node = state.node(command.node_id)
-    if node is None or node.status == "down":
-        return None
-    alive = [claim for claim in claims_on(volume, command.node_id) if is_alive(state, claim)]
-    if not alive:
-        return None
-    return Refusal(
-        409,
-        f"volume in use: {volume.id}: node {node.id} is {node.status}, and what runs there can't be detached: "
-        f"claimed by {holders(state, volume, alive)}",
-    )
-
-
-# The rules for reports of allocations: every refusal and its text.
-#
-# Pure functions of the state and a command.
-
-
-AnyReport = PutAllocations | ReportAllocations | StoreAllocations
-MOST_REFUSED = 50
-"""The most allocations of one report that can be refused while the others are stored. With more, the whole report is
-refused: outcomes are remembered, so they must stay small."""
-
-
-def check_put_allocations(state: State, command: PutAllocations | ReportAllocations) -> Refusal | None:
-    """Check each allocation's form, and whether it contradicts its claims. Returns the first refusal."""
-    refusal = _forms_refusal(command)
-    if refusal is not None:
-        return refusal
-    refused = refused_allocations(state, command)
-    return next(iter(refused.values()), None)
-
-
-def check_store(state: State, command: StoreAllocations) -> Refusal | dict[str, Refusal]:
-    """As check_put_allocations, but an allocation that is malformed or contradicts its claims doesn't refuse the
-    others. Unless the whole is refused, it returns `refused_parts_of`."""
-    refusal = _ids_refusal(command)
-    if refusal is not None:
-        return refusal
-    refused = refused_parts_of(state, command)
-    if len(refused) < min(len(command.allocations), MOST_REFUSED + 1):
-        return refused
-    first, more = next(iter(refused.values())), len(refused) - 1
-    return first._replace(text=f"{first.text}; {more} more are refused, and none was stored") if more else first
-
-
-def refused_parts_of(state: State, command: StoreAllocations) -> dict[str, Refusal]:
-    """The refusals of malformed or contradicting allocations, by ID, in the command's order."""
-    refused, anywhere = {}, isinstance(command, StoreAllocationsV2)
-    for allocation in command.allocations:
-        form = allocation_refusal(allocation) or (None if anywhere else _namespace_refusal(state, allocation))
-        refusal = _change_refusal(state, allocation) if form is None else Refusal(400, form)
-        if refusal is not None:
-            refused[allocation.id] = refusal
-    return refused
-
-
-def refused_allocations(state: State, command: AnyReport) -> dict[str, Refusal]:
-    """The refusals of allocations that contradict their claims, by ID, in the command's order."""
-    found = ((allocation.id, _change_refusal(state, allocation)) for allocation in command.allocations)
-    return {id: refusal for id, refusal in found if refusal is not None}
-
-
-def _ids_refusal(command: StoreAllocations) -> Refusal | None:
-    """Each allocation needs an ID, and each ID may come once: refusals are reported by ID."""
-    if not command.allocations:
-        return Refusal(400, "validation: missing allocation definition")
-    seen: set[str] = set()
-    for allocation in command.allocations:
-        if not allocation.id:
-            return Refusal(400, allocation_refusal(allocation) or "validation: missing allocation id")
-        refusal = id_refusal("allocation", allocation.id)
-        if refusal is not None:
-            return Refusal(400, refusal)
-        if allocation.id in seen:
-            return Refusal(400, f"validation: allocation id {quoted(allocation.id)} is given twice")
-        seen.add(allocation.id)
-    return None
-
-
-def _forms_refusal(command: AnyReport) -> Refusal | None:
-    if not command.allocations:
-        return Refusal(400, "validation: missing allocation definition")
-    seen: set[str] = set()
-    for allocation in command.allocations:
-        form = allocation_refusal(allocation)
-        if form is not None:
-            return Refusal(400, form)
-        if allocation.id in seen:
-            return Refusal(400, f"validation: allocation id {quoted(allocation.id)} is given twice")
-        seen.add(allocation.id)
-    return None
-
-
-def allocation_refusal(allocation: Allocation) -> str | None:
-    """The refusal of an allocation that is malformed in any state."""
-    given = allocation.id, allocation.node_id, allocation.job_id, allocation.client_status, allocation.desired_status
-    if not all(given):
-        names = "allocation id", "node id", "job id", "client status", "desired status"
-        missing = [f"missing {name}" for name, value in zip(names, given, strict=True) if not value]
-        return "validation: " + ", ".join(missing)
-    refusal = id_refusal("allocation", allocation.id) or id_refusal("node", allocation.node_id)
-    if refusal is not None:
-        return refusal
-    for name, value, known in (
-        ("client", allocation.client_status, CLIENT_STATUSES),
-        ("desired", allocation.desired_status, DESIRED_STATUSES),
-    ):
-        if value not in known:
-            return f"validation: unknown {name} status {quoted(value)}, one of: {', '.join(known)}"
-    return None
-
-
-def _change_refusal(state: State, allocation: Allocation) -> Refusal | None:
-    """While an allocation has a claim, its node, job and namespace can't change: the claim has them, too."""
-    for volume in state.volumes_claimed_by(allocation.id):
-        for claim in claims_of(volume, allocation.id):
-            for name, held, new in (
-                ("node", claim.node_id, allocation.node_id),
-                ("job", claim.job_id, allocation.job_id),
-                ("namespace", claim.namespace, allocation.namespace),
-            ):
-                if held != new:
-                    return Refusal(
-                        409,
-                        f"allocation exists: {allocation.id}: its {name} cannot be updated from {quoted(held)} to "
-                        f"{quoted(new)} while it claims volume {volume.id}: claimed by "
-                        f"{holders(state, volume, (claim,))}",
-                    )
-    return None
-
-
-def check_delete_allocation(state: State, command: DeleteAllocation) -> Refusal | None:
-    return Refusal(404, "alloc not found") if state.allocation(command.id) is None else None
-
-
-def _namespace_refusal(state: State, allocation: Allocation) -> str | None:
-    """A new allocation needs an existing namespace. A known one may outlive its namespace."""
-    known = state.allocation(allocation.id)
-    if state.namespace(allocation.namespace) is not None or (known and known.namespace == allocation.namespace):
-        return None
-    return (
-        f"validation: allocation {allocation.id} is in nonexistent namespace {quoted(allocation.namespace)}: make that "
-        "first, with volstore namespace apply"
-    )

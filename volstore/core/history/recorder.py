@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from volstore.core.acl.commands import Caller
+from volstore.core.acl.rows import Caller
 from volstore.core.history import table as bounds
 from volstore.core.history.changes import (
     ANYBODY,

@@ -1,29 +1,427 @@
-"""The commands about nodes and node pools. They came with level 3 (levels.py), unless noted."""
+"""The commands about nodes and node pools.
+
+A node's report is weighed against the other nodes' reports, so that one node doesn't decide a plugin's properties. A
+plugin changes its provider when more nodes report another one. It needs a controller while one of its controllers says
+so. A controller is overruled if it has another provider, or if it would change that need without the right to. It is
+stored as unhealthy and without capabilities, so it gets no calls and no volume waits for it.
+"""
 
 from __future__ import annotations
 
+import re
+
 from msgspec import field
+from msgspec.structs import replace
 
-from volstore.core.nodes.rows import Drain, NodePool, ReportedNode
-from volstore.core.store.frozen import Frozen
+from volstore.core.acl.callers import Rights, is_node_of_all, may_join
+from volstore.core.attachments import fences, operations
+from volstore.core.attachments.rows import Host
+from volstore.core.claims.changes import release_node
+from volstore.core.claims.holders import running_on
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.history.changes import NODE_DRAINED, NODE_GONE, REQUEST, SWEPT
+from volstore.core.host_volumes import commands as host_volumes
+from volstore.core.model import NODE_STATUSES, Fingerprint, Node, Plugin
+from volstore.core.nodes.instances import provider_of, requires_controller
+from volstore.core.nodes.plugins import Agreed, follow_node
+from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, Drain, LastDrain, NodePool, ReportedNode, reported
+from volstore.core.quota import LEAST_REWRITTEN, LOOKED_AT
+from volstore.core.rules import Refusal, id_refusal, quoted
+from volstore.core.state import State
+
+DRAINING, COMPLETE, CANCELED = "draining", "complete", "canceled"
+"""The states of a node's last drain."""
+MOST_POOLS = 1000
+"""The most node pools besides the built-in ones: each node could name a new one."""
+LONGEST_DESCRIPTION = 256
+"""The most characters of a pool's description."""
+_NOT_FOUND = Refusal(404, "node not found")
+_POOL_NAME = re.compile(r"[a-zA-Z0-9_-]{1,128}")
+
+# A node's report.
 
 
-class ReportNode(Frozen, frozen=True, tag="report-node"):
+class DescribeNode(Command, frozen=True, tag="describe-node"):
     """Replace a node's earlier report by `node` (computed fields empty). `manages`: its agent manages its volumes from
-    now on, until the node is deleted."""
+    now on, until the node is deleted. `trusted`: the node may decide whether its plugins need a controller."""
 
     node: ReportedNode
     manages: bool = False
-
-
-class DescribeNode(ReportNode, frozen=True, tag="describe-node"):
-    """As ReportNode, but weighed against other nodes' reports (nodes/apply.py). `trusted`: the node may decide whether
-    its plugins need a controller. Level 7."""
-
     trusted: bool = True
 
 
-class UpdateDrain(Frozen, frozen=True, tag="update-drain"):
+def report_node(
+    state: State, node: ReportedNode, *, manages: bool, trusted: bool, weighs: bool = True
+) -> Refusal | None:
+    """Keep the fields set by operators: a report can't change them."""
+    old = state.node(node.id)
+    if old is not None:
+        before = reported(old)
+        node = replace(node, ineligible=before.ineligible, drain=before.drain, last_drain=before.last_drain)
+    agreed = None
+    if weighs:
+        node, agreed = weighed(state, node, trusted=trusted)
+    refusal = pool_refusal(NodePool(name=node.node_pool)) if node.node_pool != DEFAULT_POOL else None
+    refusal = refusal or _one_too_many(state, node.node_pool) or put_node(state, node, agreed)
+    if refusal is not None:
+        return refusal
+    if state.pools.get(node.node_pool) is None:  # as in Nomad, a node's report creates its pool
+        state.put_pool(NodePool(name=node.node_pool, create_index=state.index, modify_index=state.index))
+    if manages:
+        manage(state, node.id)
+    host_volumes.follow_node(state, node)
+    return None
+
+
+def put_node(state: State, node: Node, agreed: dict[str, Agreed] | None = None) -> Refusal | None:
+    refusal = check_put_node(state, node)
+    if refusal is not None:
+        return refusal
+    old = state.node(node.id)
+    # ModifyIndex moves with every report, even a repeated one. So a 'down' that was proposed because the node was
+    # silent is refused if a report came first (SetNodeStatus.if_modify_index).
+    _move_node(
+        state,
+        old,
+        replace(
+            normalised_node(node),
+            create_index=old.create_index if old is not None else state.index,
+        ),
+        agreed,
+    )
+    return None
+
+
+def check_put_node(state: State, node: Node) -> Refusal | None:
+    """Once a node has reported a secret, later reports must have the same one."""
+    refusal = id_refusal("node", node.id) or _status_refusal(node.status)
+    for name, fingerprints in (
+        ("CSIControllerPlugins", node.controller_plugins),
+        ("CSINodePlugins", node.node_plugins),
+    ):
+        refusal = refusal or _fingerprints_refusal(name, fingerprints)
+    if refusal is not None:
+        return Refusal(400, refusal)
+    known = state.node(node.id)
+    if known is not None and known.secret_hash and known.secret_hash != node.secret_hash:
+        return Refusal(403, "node secret ID does not match. Not registering node.")
+    return None
+
+
+def _status_refusal(status: str) -> str | None:
+    if status in NODE_STATUSES:
+        return None
+    return f"validation: unknown node status {quoted(status)}, one of: {', '.join(NODE_STATUSES)}"
+
+
+def _fingerprints_refusal(name: str, fingerprints: dict[str, Fingerprint]) -> str | None:
+    for plugin_id, fingerprint in fingerprints.items():
+        refusal = id_refusal("plugin", plugin_id)
+        if refusal is not None:
+            return refusal
+        if fingerprint.plugin_id not in ("", plugin_id):
+            return (
+                f"validation: {name}[{quoted(plugin_id)}] has the PluginID {quoted(fingerprint.plugin_id)}: "
+                "it must be the plugin's that it stands under"
+            )
+    return None
+
+
+def normalised_node(node: Node) -> Node:
+    """The node, with each fingerprint's plugin ID set to its key."""
+
+    def named(fingerprints: dict[str, Fingerprint]) -> dict[str, Fingerprint]:
+        return {id: replace(fingerprint, plugin_id=id) for id, fingerprint in fingerprints.items()}
+
+    return replace(node, controller_plugins=named(node.controller_plugins), node_plugins=named(node.node_plugins))
+
+
+def _move_node(state: State, old: Node | None, new: Node, agreed: dict[str, Agreed] | None = None) -> None:
+    same_status = old is not None and old.status == new.status
+    moved = replace(
+        new,
+        modify_index=state.index,
+        status_updated_at=old.status_updated_at if old is not None and same_status else state.stamp // 10**9,
+    )
+    if not same_status and state.timers.measured:
+        if new.status == "down":
+            state.timers.node_down(new.id, state.counted_from)
+        else:
+            state.timers.node_up(new.id)
+    state.put_node(moved)
+    follow_node(state, old, moved, agreed)
+    operations.follow_node(state, moved.id)
+
+
+def manage(state: State, node_id: str) -> None:
+    """Mark the node as one whose agent manages its volumes, from now on."""
+    if state.attachments.host(node_id) is None:
+        state.attachments.put_host(Host(id=node_id, work_index=state.index))
+    operations.follow_node(state, node_id)
+
+
+def weighed(state: State, node: ReportedNode, *, trusted: bool) -> tuple[ReportedNode, dict[str, Agreed]]:
+    """The report to store, and the resulting properties of its plugins. A node alone decides about plugins that no
+    other node runs."""
+    old = state.node(node.id) or Node(id=node.id)
+    controllers = dict(node.controller_plugins)
+    agreed: dict[str, Agreed] = {}
+    for id in {*node.controller_plugins, *node.node_plugins}:
+        plugin = state.plugin(id)
+        if plugin is None:
+            continue
+        own = (id in old.controller_plugins) + (id in old.node_plugins)
+        decides = trusted or plugin.controllers_expected + plugin.nodes_expected == own
+        provider, required = _provider(state, plugin, old, node), plugin.controller_required
+        if (seen := controllers.get(id)) is not None:
+            if why := _objection(plugin, provider, node.id, seen, trusted=decides):
+                info = seen.controller_info and type(seen.controller_info)()
+                controllers[id] = replace(seen, healthy=False, health_description=why, controller_info=info)
+            elif decides:
+                before = id in old.controller_plugins and requires_controller(old.controller_plugins[id])
+                required = requires_controller(seen) or state.instances.requiring(id) > before
+        agreed[id] = Agreed(provider, required)
+    return replace(node, controller_plugins=controllers), agreed
+
+
+def not_allowed(node_id: str) -> str:
+    """The health of a controller whose node lacks the right to it."""
+    return f'not allowed: grant plugin {{ policy = "write" }} in the policy node-{node_id}, then start the agent again'
+
+
+def _provider(state: State, plugin: Plugin, old: Node, new: Node) -> str:
+    def others(provider: str) -> int:
+        return state.instances.providing(plugin.id, provider) - (provider_of(old, plugin.id) == provider)
+
+    said = provider_of(new, plugin.id)
+    return said if said and (not plugin.provider or others(said) + 1 > others(plugin.provider)) else plugin.provider
+
+
+def _objection(plugin: Plugin, provider: str, node_id: str, seen: Fingerprint, *, trusted: bool) -> str:
+    if seen.provider not in ("", provider):
+        return (
+            f"other nodes run this plugin with the provider {quoted(provider)}: give this one another ID, or start "
+            "the agent again once most nodes have its provider"
+        )
+    attaches = seen.controller_info is not None and seen.controller_info.supports_attach_detach
+    if not trusted and (attaches or requires_controller(seen)) != plugin.controller_required:
+        return not_allowed(node_id)
+    return ""
+
+
+def carry_over(before: State, after: State, node_id: str) -> None:
+    """Bring a node with an agent into a restored state that doesn't know it as one."""
+    node = before.node(node_id)
+    if node is None:
+        raise ValueError("a host is removed with its node")
+    if after.node(node_id) is None:
+        told, agreed = weighed(after, reported(node), trusted=True)
+        if after.pools.get(told.node_pool) is None:
+            after.put_pool(NodePool(name=told.node_pool, create_index=after.index, modify_index=after.index))
+        _move_node(after, None, replace(told, drain=None), agreed)
+    manage(after, node_id)
+
+
+def may_report_node(state: State, rights: Rights, node: Node) -> bool:
+    """A known node proves its identity by its secret, in the report or as its token. An unknown one can't yet."""
+    if rights.acl.allows_area("node", "write") or may_join(state, rights, node.id):
+        return True
+    known = state.node(node.id)
+    if known is None or not known.secret_hash:
+        return False
+    return known.secret_hash in (rights.node_secret_hash, node.secret_hash)
+
+
+def _report_cost(state: State, command: DescribeNode, most: int) -> int:
+    node = command.node
+    others = _plugins(node) * LEAST_REWRITTEN + state.host_volumes.count_on(node.id) * LOOKED_AT
+    return _node_cost(state, node.id) + others
+
+
+def _node_cost(state: State, id: str) -> int:
+    node = state.node(id)
+    return 0 if node is None else state.node_bytes(id) + _plugins(node) * LEAST_REWRITTEN
+
+
+def _plugins(node: Node) -> int:
+    return len(node.node_plugins) + len(node.controller_plugins)
+
+
+Declaration(
+    DescribeNode,
+    apply=lambda state, command: report_node(state, command.node, manages=command.manages, trusted=command.trusted),
+    level=7,
+    may=lambda state, rights, command: may_report_node(state, rights, command.node),
+    cause=REQUEST,
+    cost=_report_cost,
+    quota=None,
+    names=lambda command: [command.node.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# A node's status, and its removal.
+
+
+class SetNodeStatus(Command, frozen=True, tag="set-node-status"):
+    """`if_modify_index` > 0: refused unless the node is still at that ModifyIndex."""
+
+    id: str
+    status: str
+    if_modify_index: int = 0
+
+
+def check_set_node_status(state: State, command: SetNodeStatus) -> Refusal | None:
+    refusal = _status_refusal(command.status)
+    if refusal is not None:
+        return Refusal(400, refusal)
+    node = state.node(command.id)
+    if node is None:
+        return Refusal(404, "node not found")
+    return _changed_meanwhile(node, command.if_modify_index)
+
+
+def _changed_meanwhile(node: Node, wanted: int) -> Refusal | None:
+    if wanted in (0, node.modify_index):
+        return None
+    return Refusal(409, f"node {node.id} has changed meanwhile: its ModifyIndex is {node.modify_index}, not {wanted}")
+
+
+def _set_node_status(state: State, command: SetNodeStatus) -> Refusal | None:
+    refusal = check_set_node_status(state, command)
+    old = state.node(command.id)
+    if refusal is not None or old is None:
+        return refusal
+    if old.status != command.status:
+        _move_node(state, old, replace(old, status=command.status))
+    return None
+
+
+def _may_change_node(state: State, rights: Rights, command: SetNodeStatus | DeleteNode) -> bool:
+    return rights.acl.allows_area("node", "write") or is_node_of_all(state, rights, {command.id})
+
+
+Declaration(
+    SetNodeStatus,
+    apply=_set_node_status,
+    level=1,
+    may=_may_change_node,
+    cause=REQUEST,
+    cost=lambda state, command, most: _node_cost(state, command.id),
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class DeleteNode(Command, frozen=True, tag="delete-node"):
+    """Remove a node, its plugin instances, and the claims held on it. `if_modify_index` as for SetNodeStatus."""
+
+    id: str
+    if_modify_index: int = 0
+
+
+def check_delete_node(state: State, command: DeleteNode) -> Refusal | None:
+    node = state.node(command.id)
+    return Refusal(404, "node not found") if node is None else _changed_meanwhile(node, command.if_modify_index)
+
+
+def departure_refusal(state: State, node_id: str) -> Refusal | None:
+    """The refusal of a node's removal while it has volumes: they would count as free."""
+    rows = state.attachments.on_node(node_id)
+    if rows:
+        return Refusal(
+            409,
+            f"node {node_id} has volumes ({', '.join(row.external_id for row in rows[:3])}): let its agent unmount "
+            f"them, or, if that host is off for good: volstore node fence {node_id}",
+        )
+    if state.attachments.assigned_to(node_id):
+        return Refusal(409, f"node {node_id} is making a controller's call: repeat once that has ended")
+    return None
+
+
+def _delete_node(state: State, command: DeleteNode) -> Refusal | None:
+    old = state.node(command.id)
+    refusal = check_delete_node(state, command) or departure_refusal(state, command.id)
+    if refusal is not None or old is None:
+        return refusal
+    state.attachments.remove_host(command.id)
+    state.remove_node(command.id)
+    follow_node(state, old, None)
+    release_node(state, command.id)
+    host_volumes.release_node(state, old)
+    return None
+
+
+Declaration(
+    DeleteNode,
+    apply=_delete_node,
+    level=1,
+    may=_may_change_node,
+    cause=NODE_GONE,
+    cost=lambda state, command, most: _node_cost(state, command.id),
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class SweepNode(Command, frozen=True, tag="sweep-node"):
+    """Remove a node, as DeleteNode does, if it has been down for `down_for` nanoseconds of log time; otherwise refused.
+
+    `running`: even if an allocation with a claim there hasn't ended; its claims are released, too.
+    """
+
+    id: str
+    if_modify_index: int
+    down_for: int
+    running: bool = False
+
+
+def check_sweep_node(state: State, command: SweepNode) -> Refusal | None:
+    """As in Nomad's nodeGC, a node with running allocations stays: a time-out must not free volumes that may be in
+    use."""
+    node, since = state.node(command.id), state.timers.down_since(command.id)
+    if node is None:
+        return Refusal(404, "node not found")
+    refusal = _changed_meanwhile(node, command.if_modify_index)
+    if refusal is not None:
+        return refusal
+    if node.status != "down" or since is None or state.log_time - since < command.down_for:
+        return Refusal(409, f"node {node.id} has not been down for {command.down_for // 10**9} s")
+    if not command.running and (running := running_on(state, node.id)) is not None:
+        return Refusal(
+            409, f"node {node.id} holds a volume for allocation {running.allocation_id}, which has not ended"
+        )
+    return None
+
+
+def _sweep_node(state: State, command: SweepNode) -> Refusal | None:
+    refusal = check_sweep_node(state, command)
+    if refusal is not None:
+        return refusal
+    return _delete_node(state, DeleteNode(command.id))
+
+
+Declaration(
+    SweepNode,
+    apply=_sweep_node,
+    level=2,
+    may=management_only,
+    cause=SWEPT,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# Drains and eligibility.
+
+
+class UpdateDrain(Command, frozen=True, tag="update-drain"):
     """Drain a node, or end its drain (`drain` None). After that it takes volumes again only if `eligible`."""
 
     id: str
@@ -36,29 +434,224 @@ class UpdateDrainV2(UpdateDrain, frozen=True, tag="update-drain-v2"):
     """As UpdateDrain, and the histories of the node's volumes name the drain as the cause."""
 
 
-class EndDrain(Frozen, frozen=True, tag="end-drain"):
+def _update_drain(state: State, command: UpdateDrain) -> Refusal | None:
+    """If the node's agent manages its volumes, it gives them up. Otherwise the scheduler of the allocations moves
+    them."""
+    node = state.node(command.id)
+    if node is None:
+        return _NOT_FOUND
+    on, known = command.drain is not None, reported(node)
+    if state.attachments.host(node.id) is not None:
+        refusal = fences.drain(state, node.id, on=on)
+        if refusal is not None:
+            return refusal
+    last, drain = known.last_drain, command.drain
+    if drain is not None:
+        started = known.drain.started_at if known.drain is not None else state.stamp
+        drain = replace(drain, started_at=started)
+        last = LastDrain(status=DRAINING, started_at=started, updated_at=state.stamp, meta=command.meta)
+    elif known.drain is not None and last is not None:
+        last = replace(last, status=CANCELED, updated_at=state.stamp, meta=command.meta or last.meta)
+    _put(state, replace(known, drain=drain, last_drain=last, ineligible=on or not command.eligible))
+    return None
+
+
+def _put(state: State, node: ReportedNode) -> None:
+    """Store the node, and update the tables that depend on it."""
+    old = state.node(node.id)
+    state.put_node(replace(node, modify_index=state.index), heard=False)
+    follow_node(state, old, node)  # from now on, fingerprints of an earlier level get more flags
+
+
+def _may_operate_node(state: State, rights: Rights, command: UpdateDrain | SetEligibility) -> bool:
+    """For operators, not for nodes: it may take volumes from running allocations."""
+    return rights.acl.allows_area("node", "write")
+
+
+Declaration(
+    UpdateDrain,
+    apply=_update_drain,
+    level=3,
+    may=_may_operate_node,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    UpdateDrainV2,
+    apply=_update_drain,
+    level=9,
+    may=_may_operate_node,
+    cause=NODE_DRAINED,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=lambda command: UpdateDrain(command.id, command.drain, command.eligible, command.meta),
+)
+
+
+class EndDrain(Command, frozen=True, tag="end-drain"):
     """End a drain if no claims are left on its node."""
 
     id: str
 
 
-class SetEligibility(Frozen, frozen=True, tag="set-eligibility"):
+def end_drains(state: State) -> None:
+    """End the drains that the present command has completed."""
+    left = sorted(state.draining.left)  # so that every member has the same order of events
+    state.draining.left.clear()
+    for id in left:
+        _end_drain(state, EndDrain(id))
+
+
+def drained(state: State, node: Node | None) -> bool:
+    """Whether the node's drain is complete: no claims are left there."""
+    return isinstance(node, ReportedNode) and node.drain is not None and not state.volumes_claimed_on(node.id)
+
+
+def _end_drain(state: State, command: EndDrain) -> Refusal | None:
+    """The node stays ineligible, as in Nomad."""
+    node = state.node(command.id)
+    if isinstance(node, ReportedNode) and drained(state, node):
+        last = node.last_drain and replace(node.last_drain, status=COMPLETE, updated_at=state.stamp)
+        _put(state, replace(node, drain=None, last_drain=last))
+    return None
+
+
+Declaration(
+    EndDrain,
+    apply=_end_drain,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class SetEligibility(Command, frozen=True, tag="set-eligibility"):
     """Set whether schedulers may place new allocations on a node."""
 
     id: str
     eligible: bool
 
 
-class PutNodePool(Frozen, frozen=True, tag="put-node-pool"):
+def _set_eligibility(state: State, command: SetEligibility) -> Refusal | None:
+    node = state.node(command.id)
+    if node is None:
+        return _NOT_FOUND
+    known = reported(node)
+    if command.eligible and known.drain is not None:
+        return Refusal(
+            409, f"can not set node {node.id}'s scheduling eligibility to eligible while it is draining: end that first"
+        )
+    host = state.attachments.host(node.id)
+    if command.eligible and host is not None and host.draining:
+        fences.drain(state, node.id, on=False)
+    if known.ineligible == command.eligible:
+        _put(state, replace(known, ineligible=not command.eligible))
+    return None
+
+
+Declaration(
+    SetEligibility,
+    apply=_set_eligibility,
+    level=3,
+    may=_may_operate_node,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# Node pools.
+
+
+class PutNodePool(Command, frozen=True, tag="put-node-pool"):
     """Make or replace a pool (its indexes empty)."""
 
     pool: NodePool
 
 
-class DeleteNodePool(Frozen, frozen=True, tag="delete-node-pool"):
+def pool_refusal(pool: NodePool) -> Refusal | None:
+    """The refusal of an invalid pool, also when a node names it."""
+    if pool.name in BUILT_IN_POOLS:
+        return Refusal(400, f"validation: modifying node pool {quoted(pool.name)} is not allowed")
+    if not _POOL_NAME.fullmatch(pool.name):
+        return Refusal(
+            400, f"validation: invalid name {quoted(pool.name)}: a node pool's has 1 to 128 letters, digits, - and _"
+        )
+    if len(pool.description) > LONGEST_DESCRIPTION:
+        return Refusal(400, f"validation: description longer than {LONGEST_DESCRIPTION}")
+    return None
+
+
+def _one_too_many(state: State, name: str) -> Refusal | None:
+    if state.pools.get(name) is not None or len(state.pools.table) < MOST_POOLS:
+        return None
+    return Refusal(409, f"there are {MOST_POOLS} node pools, and {quoted(name)} would be one more: delete others first")
+
+
+def _put_pool(state: State, command: PutNodePool) -> Refusal | None:
+    pool = command.pool
+    refusal = pool_refusal(pool) or _one_too_many(state, pool.name)
+    if refusal is not None:
+        return refusal
+    old = state.pools.get(pool.name)
+    state.put_pool(
+        replace(pool, create_index=state.index if old is None else old.create_index, modify_index=state.index)
+    )
+    return None
+
+
+Declaration(
+    PutNodePool,
+    apply=_put_pool,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.pool.name],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class DeleteNodePool(Command, frozen=True, tag="delete-node-pool"):
     name: str
 
 
-NodeCommand = (
-    ReportNode | DescribeNode | UpdateDrain | UpdateDrainV2 | EndDrain | SetEligibility | PutNodePool | DeleteNodePool
+def _delete_pool(state: State, command: DeleteNodePool) -> Refusal | None:
+    name = command.name
+    if name in BUILT_IN_POOLS:
+        return Refusal(400, f"validation: deleting node pool {quoted(name)} is not allowed")
+    if state.pools.get(name) is None:
+        return Refusal(404, "node pool not found")
+    if state.pools.has_nodes(name):
+        return Refusal(409, f"node pool {quoted(name)} has nodes: have them report another pool first")
+    state.remove_pool(name)
+    return None
+
+
+Declaration(
+    DeleteNodePool,
+    apply=_delete_pool,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name],
+    fresh_time=None,
+    fall_back=None,
 )

@@ -20,7 +20,7 @@ _CONTROLLED = 9
 
 
 class Agreed(NamedTuple):
-    """What a plugin is according to all its nodes (nodes/apply.py)."""
+    """What a plugin is according to all its nodes (commands.py)."""
 
     provider: str
     controller_required: bool

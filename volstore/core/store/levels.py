@@ -3,7 +3,7 @@
 A build of level N knows all that came with the levels up to N. A later level never changes an earlier one: a released
 kind of command keeps its fields and its effect, and a row keeps its bytes. So the state and its digest follow from the
 commands alone, and members of different builds can be compared. New features come as new kinds of commands, at a new
-level (`command_levels.CAME_AT`). The state's bytes change only once such a command was applied. An entry's first byte,
+level (`commands.Declaration`). The state's bytes change only once such a command was applied. An entry's first byte,
 and the byte after a snapshot's magic, is the level that a member needs to read it. A member of a lower level stops, and
 says why.
 

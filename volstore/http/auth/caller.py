@@ -5,10 +5,8 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Mapping
 
-from volstore.core.acl.callers import Rights, rights_of
-from volstore.core.acl.check import PERMISSION_DENIED, TOKEN_NOT_FOUND
-from volstore.core.acl.commands import Caller
-from volstore.core.acl.rows import MANAGEMENT_TYPE
+from volstore.core.acl.callers import PERMISSION_DENIED, TOKEN_NOT_FOUND, Rights, rights_of
+from volstore.core.acl.rows import MANAGEMENT_TYPE, Caller
 from volstore.core.acl.tables import ANONYMOUS, Source
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError

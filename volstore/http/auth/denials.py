@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from volstore.core.acl.check import PERMISSION_DENIED
+from volstore.core.acl.callers import PERMISSION_DENIED
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.rights import EVERY, Need
 from volstore.http.json.parameters import Parameters

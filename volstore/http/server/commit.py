@@ -12,12 +12,9 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from volstore.core.acl.check import may
-from volstore.core.commands import Command
-from volstore.core.cost import effort_of
+from volstore.core.commands import Command, effort_of, may, named_in, room_refusal
 from volstore.core.log_format import Idempotency, Outcome
-from volstore.core.named import named_in
-from volstore.core.quota import REWRITTEN_BYTES, room_refusal
+from volstore.core.quota import REWRITTEN_BYTES
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader, Overloaded

@@ -10,7 +10,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from volstore.api.events.buffer import EventBuffer
-from volstore.core.acl.commands import Caller
+from volstore.core.acl.rows import Caller
 from volstore.core.commands import Command
 from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.state import State

@@ -15,16 +15,22 @@ import msgspec
 import structlog
 from msgspec import Struct
 
-from volstore.core.attachments.apply import departure_refusal
 from volstore.core.backups.unlisted import may_have_more
+from volstore.core.claims.commands import ClaimKey, FreeClaims, SweepClaims
 from volstore.core.claims.holders import claims_of, is_alive
-from volstore.core.commands import ClaimKey, Command, FreeClaims, NoteLeader, SetNodeStatus, SweepClaims, SweepNode
+from volstore.core.cluster_commands import NoteLeader
+from volstore.core.commands import Command
 from volstore.core.events import Event, NodeChanged, Restored
 from volstore.core.host_volumes.commands import DeleteHostVolume
 from volstore.core.model import UNPUBLISHING, Key, Volume
-from volstore.core.nodes.apply import drained
-from volstore.core.nodes.commands import EndDrain
-from volstore.core.rules import check_sweep_node
+from volstore.core.nodes.commands import (
+    EndDrain,
+    SetNodeStatus,
+    SweepNode,
+    check_sweep_node,
+    departure_refusal,
+    drained,
+)
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader, Overloaded
 from volstore.core.store.tables import Ordered

@@ -8,21 +8,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from volstore.core.acl.commands import GrantAclToken, LogIn, OfferSession, OpenSession, PutAclToken
-from volstore.core.attachments.commands import CloseAttempt, EndAttempt, FinishAttempt, ReportOutcome, SettleAttempt
-from volstore.core.commands import AdvanceTime, Command
+from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.commands import DECLARATIONS, Command
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader, Overloaded
 from volstore.core.store.logtime import TICK_EVERY
 from volstore.http.server.registry import Registry
 
 LOOK_EVERY = 1.0
-"""Seconds between two checks whether log time must advance, and the maximal age of log time where it matters."""
+"""Seconds between two checks whether log time must advance."""
 _DEADLINE = 10.0
-
-_OUTCOMES = (ReportOutcome, SettleAttempt, EndAttempt, CloseAttempt, FinishAttempt)
-MEASURED = frozenset((PutAclToken, GrantAclToken, OfferSession, OpenSession, LogIn, *_OUTCOMES))
-"""Commands that may need a measure first."""
 
 
 class LogClock:
@@ -66,24 +61,14 @@ class LogClock:
         has begun. Then it proposes a measure. That moves log time, or a move that came after the request has voided it:
         either way all members measure again from a moment after the request, and no later leader adds time from before.
         """
-        if not self._counts_from_now(command):
+        fresh_time = DECLARATIONS[type(command)].fresh_time
+        if fresh_time is None or not fresh_time(command, self.elapsed()):
             return
         await registry.barrier(stale=False, deadline=deadline)
         state = registry.state
         if state.timers.measured:
             # Only a move makes the other members measure again, so propose at least one nanosecond.
             await registry.submit(AdvanceTime(state.log_time, max(1, self.elapsed())), deadline)
-
-    def _counts_from_now(self, command: Command) -> bool:
-        match command:
-            case PutAclToken():
-                return bool(command.ttl)
-            case GrantAclToken():
-                return bool(command.lasts)
-            case OfferSession() | OpenSession() | LogIn():
-                return True
-            case _:
-                return isinstance(command, ReportOutcome) and self.elapsed() > LOOK_EVERY * 1e9
 
     def measure(self, state: State) -> AdvanceTime:
         return AdvanceTime(state.log_time, self.elapsed())

@@ -1,8 +1,8 @@
-"""Registration as in today's Nomad: an existing volume keeps the fields that aren't given.
+"""The commands about volumes: register and deregister.
 
-Registering an existing volume changes only the given fields. Fields that identify or create the storage can't change.
-Secrets and context can, even while the volume is in use, so that users can rotate them. The texts are those of today's
-Nomad, with words that keep Terraform's provider from repeating hopeless requests (rules.py).
+Registering an existing volume changes only the given fields, as in today's Nomad. Fields that identify or create the
+storage can't change. Secrets and context can, even while the volume is in use, so that users can rotate them. The texts
+are those of today's Nomad, with words that keep Terraform's provider from repeating hopeless requests (rules.py).
 
 The Volumes API page gives a volume with top-level modes, not with capabilities. Since level 9 such a volume shows these
 modes, and while it is unused it takes every field that is given, but for its disk and its plugin.
@@ -10,17 +10,23 @@ modes, and while it is unused it takes every field that is given, but for its di
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from functools import lru_cache
 from operator import attrgetter
 from typing import Any
 
+from msgspec import field
 from msgspec.structs import replace
 
+from volstore.core import quota
+from volstore.core.acl.callers import WRITE_VOLUME, Rights, may_mount
+from volstore.core.attachments import claiming
 from volstore.core.claims.access_modes import own_modes
-from volstore.core.claims.holders import holders
-from volstore.core.commands import MergeVolumes, PutVolumes, UpdateVolumes
+from volstore.core.claims.holders import claims, holders, is_alive
+from volstore.core.commands import Command, Declaration, in_namespace
+from volstore.core.history.changes import REQUEST
 from volstore.core.model import (
     ACCESS_MODES_TODAY,
+    ATTACHMENT_MODES,
     KEPT_EMPTY,
     NOTHING,
     READER_AS_INIT_WRITES,
@@ -39,7 +45,9 @@ from volstore.core.model import (
     shown_modes,
     stated,
 )
-from volstore.core.rules import Refusal, bytes_refusal, modes_and_capabilities, quoted, shape_refusal, short
+from volstore.core.nodes.plugins import release_plugin
+from volstore.core.quota import LEAST_REWRITTEN, any_grows, namespace_full, volume_cost
+from volstore.core.rules import Refusal, id_refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store.interning import remembering
 
@@ -54,6 +62,167 @@ _UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 _identifying = attrgetter("name", "external_id", "clone_id", "snapshot_id", "plugin_id", "parameters")
 _Kind = tuple[str, tuple[Capability, ...], TopologyRequest | None, dict[str, str]]
 
+# Registering: the commands. Their rules and the rows that they make follow below.
+
+
+class MergeVolumes(Command, frozen=True, tag="merge-volumes"):
+    """Register all of `volumes` (unchecked, computed fields empty), each in its own namespace, or none. An existing
+    volume keeps the fields that aren't given."""
+
+    volumes: tuple[Volume, ...]
+
+
+class UpdateVolumes(Command, frozen=True, tag="update-volumes"):
+    """As MergeVolumes, but an existing volume keeps its secrets if none are given."""
+
+    volumes: tuple[Volume, ...]
+
+
+class PutVolumes(MergeVolumes, frozen=True, tag="put-volumes"):
+    """As MergeVolumes, or as UpdateVolumes with `keep_secrets`. A volume that is given with top-level modes shows them,
+    and while it is unused it takes every field that is given.
+
+    `if_exists`: the status that refuses an existing ID; 0: the volume is updated. `empty`: the names of the maps and
+    lists that were given as empty ones, by namespace and ID.
+    """
+
+    keep_secrets: bool = False
+    if_exists: int = 0
+    empty: dict[Key, tuple[str, ...]] = field(default_factory=dict)
+
+
+def _merge_volumes(state: State, command: MergeVolumes) -> Refusal | None:
+    refusal = check_merge(state, command)
+    if refusal is not None:
+        return refusal
+    volumes = command.volumes
+    if len(volumes) > 1 and not any(state.volume(given.namespace, given.id) for given in volumes):
+        rows = [_row(state, None, given, command) for given in volumes]
+        state.add_volumes(rows)
+    else:
+        rows = [_put(state, given, command) for given in volumes]
+    for row in rows if state.attachments.rows.rows else ():
+        for attachment in state.attachments.of_volume(row.plugin_id, row.external_id):
+            state.attachments.touch(attachment.node_id, state.index)  # its secrets may have changed
+    return None
+
+
+def _update_volumes(state: State, command: UpdateVolumes) -> Refusal | None:
+    def keeping(given: Volume) -> Volume:
+        existing = state.volume(given.namespace, given.id)
+        return given if given.secrets or existing is None else replace(given, secrets=existing.secrets)
+
+    return _merge_volumes(state, MergeVolumes(tuple(keeping(volume) for volume in command.volumes)))
+
+
+def _may_register(state: State, rights: Rights, command: MergeVolumes | UpdateVolumes) -> bool:
+    namespaces = {volume.namespace for volume in command.volumes}
+    return rights.acl.allows_area("plugin", "read") and all(
+        rights.acl.allows(WRITE_VOLUME, namespace) for namespace in namespaces
+    )
+
+
+def _may_update(state: State, rights: Rights, command: UpdateVolumes) -> bool:
+    """Sending secrets to another place needs the right to see them."""
+    return _may_register(state, rights, command) and all(
+        may_mount(rights, volume.namespace) for volume in command.volumes if moves_kept_secrets(state, volume)
+    )
+
+
+def _may_put(state: State, rights: Rights, command: PutVolumes) -> bool:
+    """As for UpdateVolumes, if it keeps secrets."""
+    return _may_register(state, rights, command) and all(
+        may_mount(rights, volume.namespace)
+        for volume in (command.volumes if command.keep_secrets else ())
+        if moves_kept_secrets(state, volume, command.empty.get((volume.namespace, volume.id), ()))
+    )
+
+
+def _register_cost(state: State, command: MergeVolumes | UpdateVolumes, most: int) -> int:
+    stored = sum([volume_cost(state, volume.namespace, volume.id) for volume in command.volumes])
+    return min(stored, most) + (len(command.volumes) - 1) * LEAST_REWRITTEN
+
+
+def _register_quota(state: State, command: MergeVolumes | UpdateVolumes, most_bytes: int) -> Refusal | None:
+    for volume in command.volumes:
+        if state.volume_sizes.of(volume.namespace) >= most_bytes and _volume_grows(state, volume):
+            return namespace_full(volume.namespace, "volumes", most_bytes)
+    return None
+
+
+def _volume_grows(state: State, given: Volume) -> bool:
+    old = state.volume(given.namespace, given.id)
+    return (
+        old is None
+        or len(given.requested_capabilities) > len(old.requested_capabilities)
+        or any_grows(old, given, "secrets", "context", "mount_options")
+        or (bool(given.access_mode) and any_grows(old, given, *RETAKEN))
+    )
+
+
+def rewriting_refusal(state: State, command: Command) -> Refusal | None:
+    """The refusal of a batch that names more than REWRITTEN_BYTES, whoever sends it."""
+    if not isinstance(command, (MergeVolumes, UpdateVolumes)) or len(command.volumes) == 1:
+        return None
+    stored = sum([volume_cost(state, volume.namespace, volume.id) for volume in command.volumes])
+    if stored <= quota.REWRITTEN_BYTES:
+        return None
+    return Refusal(
+        413,
+        f"validation: Volumes: these volumes hold {stored} bytes with their histories, and one request may change "
+        f"{quota.REWRITTEN_BYTES}: send fewer at once",
+    )
+
+
+def _volume_names(command: MergeVolumes | UpdateVolumes) -> list[str]:
+    return [in_namespace(volume.namespace, volume.id) for volume in command.volumes]
+
+
+def _register_at_level_8(command: PutVolumes) -> Command | None:
+    if command.if_exists:
+        return None
+    return UpdateVolumes(command.volumes) if command.keep_secrets else MergeVolumes(command.volumes)
+
+
+Declaration(
+    MergeVolumes,
+    apply=_merge_volumes,
+    level=3,
+    may=_may_register,
+    cause=REQUEST,
+    cost=_register_cost,
+    quota=_register_quota,
+    names=_volume_names,
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    UpdateVolumes,
+    apply=_update_volumes,
+    level=5,
+    may=_may_update,
+    cause=REQUEST,
+    cost=_register_cost,
+    quota=_register_quota,
+    names=_volume_names,
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    PutVolumes,
+    apply=_merge_volumes,
+    level=9,
+    may=_may_put,
+    cause=REQUEST,
+    cost=_register_cost,
+    quota=_register_quota,
+    names=_volume_names,
+    fresh_time=None,
+    fall_back=_register_at_level_8,
+)
+
+# Registering: a volume's form.
+
 
 def merge_form_refusal(volume: Volume, *, as_nomad: bool = False) -> str | None:
     """The refusal of a volume that is malformed in any state (without its computed fields). `as_nomad`: also of what
@@ -67,6 +236,62 @@ def merge_form_refusal(volume: Volume, *, as_nomad: bool = False) -> str | None:
         return "validation: only one of snapshot_id and clone_id is allowed"
     checks_request = as_nomad or volume.requested_capabilities
     return _capacity_refusal(volume) or (_request_refusal(volume.requested_topologies) if checks_request else None)
+
+
+def shape_refusal(volume: Volume, access_modes: tuple[str, ...]) -> str | None:
+    """The refusal of a volume whose ID, plugin or modes are missing or malformed."""
+    access, attachment, capabilities = volume.access_mode, volume.attachment_mode, volume.requested_capabilities
+    if not (volume.id and volume.plugin_id and (capabilities or (access and attachment))):
+        return _missing(volume)
+    return (
+        id_refusal("volume", volume.id)
+        or (_modes_refusal("", access, attachment, access_modes) if access or attachment else None)
+        or (_capabilities_refusal(capabilities, access_modes) if capabilities else None)
+    )
+
+
+def _missing(volume: Volume) -> str:
+    modes = () if volume.requested_capabilities else (volume.access_mode, volume.attachment_mode)
+    given = (volume.id, volume.plugin_id, *modes)
+    wanted = ("volume id", "plugin id", "access mode", "attachment mode")[: len(given)]
+    missing = [f"missing {name}" for name, value in zip(wanted, given, strict=True) if not value]
+    return "validation: " + ", ".join(missing)
+
+
+def _modes_refusal(where: str, access: str, attachment: str, access_modes: tuple[str, ...]) -> str | None:
+    """Absent modes are valid here."""
+    if access in access_modes and attachment in ATTACHMENT_MODES:
+        return None
+    for kind, mode, known in (("access", access, access_modes), ("attachment", attachment, ATTACHMENT_MODES)):
+        if mode and mode not in known:
+            return f"validation: {where}unknown {kind} mode {quoted(mode)}, one of: {', '.join(known)}"
+    return None
+
+
+@lru_cache(maxsize=256)
+def _capabilities_refusal(capabilities: tuple[Capability, ...], access_modes: tuple[str, ...]) -> str | None:
+    """Cached: most volumes request the same capabilities."""
+    for number, capability in enumerate(capabilities):
+        where = f"RequestedCapabilities[{number}]: "
+        modes = (("access", capability.access_mode), ("attachment", capability.attachment_mode))
+        missing = [f"missing {kind} mode" for kind, mode in modes if not mode]
+        if missing:
+            return f"validation: {where}{', '.join(missing)}"
+        refusal = _modes_refusal(where, capability.access_mode, capability.attachment_mode, access_modes)
+        if refusal is not None:
+            return refusal
+    return None
+
+
+def bytes_refusal(volume: Volume) -> str | None:
+    for name, value in (
+        ("RequestedCapacityMin", volume.requested_capacity_min),
+        ("RequestedCapacityMax", volume.requested_capacity_max),
+        ("Capacity", volume.capacity),
+    ):
+        if value < 0:
+            return f"validation: {name} is {value}: it is a number of bytes, at least 0"
+    return None
 
 
 def _capacity_refusal(volume: Volume) -> str | None:
@@ -97,6 +322,22 @@ def size(number: int) -> str:
     power = (len(str(number)) - 1) // 3
     whole, tenth = divmod(number * 10 // 1000**power, 10)
     return f"{whole}.{tenth} {_UNITS[power]}" if tenth and whole < 10 else f"{whole} {_UNITS[power]}"
+
+
+def modes_and_capabilities(volume: Volume) -> tuple[str, str, tuple[Capability, ...]]:
+    """The access mode, attachment mode and capabilities of a valid volume. Missing ones are derived from the others."""
+    capabilities = volume.requested_capabilities or _capability(volume.access_mode, volume.attachment_mode)
+    first = capabilities[0]
+    return volume.access_mode or first.access_mode, volume.attachment_mode or first.attachment_mode, capabilities
+
+
+@lru_cache(maxsize=len(ACCESS_MODES_TODAY) * len(ATTACHMENT_MODES))
+def _capability(access_mode: str, attachment_mode: str) -> tuple[Capability, ...]:
+    """One shared object for all volumes with these modes."""
+    return (Capability(access_mode, attachment_mode),)
+
+
+# Registering: the rules against the state, and the new rows.
 
 
 def check_merge(state: State, command: MergeVolumes) -> Refusal | None:
@@ -290,22 +531,6 @@ def _options(existing: Volume, given: Volume) -> MountOptions | None:
     return options
 
 
-def _merge_volumes(state: State, command: MergeVolumes) -> Refusal | None:
-    refusal = check_merge(state, command)
-    if refusal is not None:
-        return refusal
-    volumes = command.volumes
-    if len(volumes) > 1 and not any(state.volume(given.namespace, given.id) for given in volumes):
-        rows = [_row(state, None, given, command) for given in volumes]
-        state.add_volumes(rows)
-    else:
-        rows = [_put(state, given, command) for given in volumes]
-    for row in rows if state.attachments.rows.rows else ():
-        for attachment in state.attachments.of_volume(row.plugin_id, row.external_id):
-            state.attachments.touch(attachment.node_id, state.index)  # its secrets may have changed
-    return None
-
-
 def _put(state: State, given: Volume, command: MergeVolumes) -> DatedVolume:
     existing = state.volume(given.namespace, given.id)
     row = _row(state, existing, given, command)
@@ -333,14 +558,6 @@ def _row(state: State, existing: Volume | None, given: Volume, command: MergeVol
     if top_level or kept_empty or isinstance(row, StatedVolume):
         return stated(row, top_level, own, kept_empty)
     return row
-
-
-def _update_volumes(state: State, command: UpdateVolumes) -> Refusal | None:
-    def keeping(given: Volume) -> Volume:
-        existing = state.volume(given.namespace, given.id)
-        return given if given.secrets or existing is None else replace(given, secrets=existing.secrets)
-
-    return _merge_volumes(state, MergeVolumes(tuple(keeping(volume) for volume in command.volumes)))
 
 
 def moves_kept_secrets(state: State, given: Volume, empty: tuple[str, ...] = ()) -> bool:
@@ -443,8 +660,60 @@ def _merged(state: State, existing: Volume, given: Volume) -> DatedVolume:
     )
 
 
-APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
-    MergeVolumes: _merge_volumes,
-    UpdateVolumes: _update_volumes,
-    PutVolumes: _merge_volumes,
-}
+# Deregistering.
+
+
+class DeregisterVolume(Command, frozen=True, tag="deregister-volume"):
+    namespace: str
+    id: str
+    force: bool = False
+
+
+def check_deregister(state: State, command: DeregisterVolume) -> Refusal | None:
+    """With `force`, a volume in use can be removed if all claimants have ended or vanished."""
+    if not command.id:
+        return Refusal(400, "missing volume ID")
+    volume = state.volume(command.namespace, command.id)
+    if volume is None:
+        return Refusal(404, f"volume not found: {short(command.id)}")
+    if not volume.in_use or (command.force and not any(is_alive(state, claim) for claim in claims(volume))):
+        return None
+    return Refusal(409, f"volume in use: {volume.id}: claimed by {holders(state, volume)}")
+
+
+def _deregister_volume(state: State, command: DeregisterVolume) -> Refusal | None:
+    volume = state.volume(command.namespace, command.id)
+    refusal = check_deregister(state, command) or _attached_refusal(state, volume)
+    if refusal is not None or volume is None:
+        return refusal
+    state.remove_volume(volume.namespace, volume.id)
+    release_plugin(state, volume.plugin_id)
+    return None
+
+
+def _attached_refusal(state: State, volume: Volume | None) -> Refusal | None:
+    """Refused even with `force`: its secrets are needed until every node has given the volume up."""
+    if volume is None:
+        return None
+    for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):
+        if (row.namespace, row.volume_id) == (volume.namespace, volume.id):
+            return Refusal(409, f"volume in use: {volume.id}: {claiming.words(row)}")
+    return None
+
+
+def _may_deregister(state: State, rights: Rights, command: DeregisterVolume) -> bool:
+    return rights.acl.allows(WRITE_VOLUME, command.namespace)
+
+
+Declaration(
+    DeregisterVolume,
+    apply=_deregister_volume,
+    level=1,
+    may=_may_deregister,
+    cause=REQUEST,
+    cost=lambda state, command, most: volume_cost(state, command.namespace, command.id),
+    quota=None,
+    names=lambda command: [in_namespace(command.namespace, command.id)],
+    fresh_time=None,
+    fall_back=None,
+)

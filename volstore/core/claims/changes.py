@@ -1,4 +1,4 @@
-"""Appliers of the commands about allocations and claims.
+"""Changes claims, once a command was found valid.
 
 A claim is part of its volume's row. It may outlive its allocation, so it has the allocation's node, job and namespace.
 It ends by a release, by its allocation's end (`complete`, `failed`), with its node, or by an operator.
@@ -6,57 +6,20 @@ It ends by a release, by its allocation's end (`complete`, `failed`), with its n
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import Any
-
 from msgspec.structs import replace
 
 from volstore.core.attachments import claiming
 from volstore.core.attachments.rows import AttachmentKey
-from volstore.core.claims import rules as claim_rules
-from volstore.core.claims.access_modes import check_use, in_mode, with_own_modes
-from volstore.core.claims.holders import claims_of, claims_on, is_alive
-from volstore.core.command_levels import releasing, taking
-from volstore.core.commands import (
-    ClaimVolume,
-    DeleteAllocation,
-    DetachVolume,
-    FreeClaims,
-    PutAllocations,
-    ReleaseClaim,
-    ReportAllocations,
-    StoreAllocations,
-    StoreAllocationsV2,
-    SweepClaims,
-    TakeClaim,
-    UseVolume,
-    UseVolumeV2,
-)
-from volstore.core.host_volumes import apply as host_volumes
-from volstore.core.model import (
-    NOTHING,
-    READ,
-    READY_TO_FREE,
-    RELEASE,
-    UNPUBLISHING,
-    Allocation,
-    Capability,
-    Claim,
-    Key,
-    Volume,
-)
-from volstore.core.nodes.plugins import put_plugin
-from volstore.core.rules import Refusal, partly
+from volstore.core.claims.access_modes import in_mode, with_own_modes
+from volstore.core.claims.holders import claims_of, claims_on
+from volstore.core.claims.rules import ClaimRequest, already_claimed
+from volstore.core.model import NOTHING, READ, READY_TO_FREE, RELEASE, UNPUBLISHING, Capability, Claim, Key, Volume
 from volstore.core.state import State
-
-# Collects one command's changes of claims by volume, so that each row is copied and stored once.
-#
-# The result is the same as if the claims had ended one after the other: departures are recorded in that order, as in
-# level 1 (levels.py).
 
 
 class ClaimChanges:
-    """Create it, collect changes, and call `put`, all while one command is applied."""
+    """Collects one command's changes of claims by volume, so that each row is copied and stored once. Call `put` at
+    the end. The result is the same as if the claims had ended one after the other."""
 
     __slots__ = ("_drafts", "_given_up", "_held", "_state")
 
@@ -180,104 +143,9 @@ class _Draft:
         return left
 
 
-# Appliers of the commands about allocations and claims.
-
-
-def _put_allocations(state: State, command: PutAllocations | ReportAllocations) -> Refusal | None:
-    refusal = claim_rules.check_put_allocations(state, command)
-    if refusal is None:
-        _store(state, command.allocations)
-    return refusal
-
-
-def _store_allocations(state: State, command: StoreAllocations) -> Refusal | None:
-    refused = claim_rules.check_store(state, command)
-    if isinstance(refused, Refusal):
-        return refused
-    stored = [allocation for allocation in command.allocations if allocation.id not in refused]
-    _store(state, stored)
-    for allocation in stored:
-        host_volumes.follow_allocation(state, allocation)
-    return partly({id: why.text for id, why in refused.items()}) if refused else None
-
-
-def _store(state: State, allocations: Iterable[Allocation]) -> None:
-    changes = ClaimChanges(state)
-    for allocation in allocations:
-        old = state.allocation(allocation.id)
-        state.put_allocation(
-            replace(
-                allocation,
-                create_index=old.create_index if old is not None else state.index,
-                modify_index=state.index,
-            )
-        )
-        _follow_allocation(state, allocation, changes)
-    changes.put()
-
-
-def _follow_allocation(state: State, allocation: Allocation, changes: ClaimChanges) -> None:
-    """Update the plugins that the allocation runs and the volumes that it claims: they show it. If it has ended, end
-    its claims."""
-    _move_plugins(state, allocation.id)
-    for volume in state.volumes_claimed_by(allocation.id):
-        if allocation.ended:
-            changes.release(volume, allocation.id)
-        else:
-            changes.show(volume, allocation.id)
-
-
-def _move_plugins(state: State, allocation_id: str) -> None:
-    """A plugin's own answer shows its instances' allocations; its volumes' answers don't."""
-    for plugin in state.plugins_run_by(allocation_id):
-        put_plugin(state, replace(plugin, modify_index=state.index))
-
-
-def _delete_allocation(state: State, command: DeleteAllocation) -> Refusal | None:
-    refusal = claim_rules.check_delete_allocation(state, command)
-    if refusal is not None:
-        return refusal
-    state.remove_allocation(command.id)
-    _move_plugins(state, command.id)
-    changes = ClaimChanges(state)
-    for volume in state.volumes_claimed_by(command.id):
-        changes.show(volume, command.id)
-    changes.put()
-    return None
-
-
-def _claim_volume(state: State, command: ClaimVolume) -> Refusal | None:
-    refusal = claim_rules.check_claim(state, command)
-    if refusal is None:
-        _carry_out(state, command)
-    return refusal
-
-
-def _take_claim(state: State, command: TakeClaim) -> Refusal | None:
-    refusal = claim_rules.check_take(state, command)
-    if refusal is None:
-        _carry_out(state, taking(command), path=command.path)
-    return refusal
-
-
-def _use_volume(state: State, command: UseVolume) -> Refusal | None:
-    used = check_use(state, command)
-    if isinstance(used, Refusal):
-        return used
-    _carry_out(state, taking(command), path=command.path, used=used, keeps_modes=isinstance(command, UseVolumeV2))
-    return None
-
-
-def _release_claim(state: State, command: ReleaseClaim) -> Refusal | None:
-    refusal = claim_rules.check_release(state, command)
-    if refusal is None:
-        _carry_out(state, releasing(command), force=command.force)
-    return refusal
-
-
-def _carry_out(
+def carry_out(
     state: State,
-    command: ClaimVolume,
+    command: ClaimRequest,
     *,
     path: str = "",
     force: bool = False,
@@ -306,7 +174,7 @@ def _carry_out(
         moved = state.volume(command.namespace, command.id) or volume
     elif command.mode == RELEASE:
         moved = _released(volume, command)
-    elif claim_rules.already_claimed(volume, command):
+    elif already_claimed(volume, command):
         moved = volume
     else:
         moved = _claimed(state, volume, command)
@@ -314,7 +182,7 @@ def _carry_out(
     state.put_volume(replace(moved, modify_index=state.index, touch_index=state.index), (command.allocation_id,))
 
 
-def _claimed(state: State, volume: Volume, command: ClaimVolume) -> Volume:
+def _claimed(state: State, volume: Volume, command: ClaimRequest) -> Volume:
     """The volume with the allocation as reader or writer, and without its earlier claims."""
     allocation = state.allocation(command.allocation_id)
     if allocation is None:
@@ -340,7 +208,7 @@ def _with(claims: dict[str, Claim], claim: Claim) -> dict[str, Claim]:
     return more
 
 
-def _released(volume: Volume, command: ClaimVolume) -> Volume:
+def _released(volume: Volume, command: ClaimRequest) -> Volume:
     """The volume without the claim, or with the progress of its unmounting. Without a claim there is no progress to
     record: otherwise a release would create a claim.
     """
@@ -354,61 +222,15 @@ def _released(volume: Volume, command: ClaimVolume) -> Volume:
     return replace(volume, past_claims=_with(volume.past_claims, noted))
 
 
-def _detach_volume(state: State, command: DetachVolume) -> Refusal | None:
-    refusal = claim_rules.check_detach(state, command)
-    volume = state.volume(command.namespace, command.id)
-    if refusal is not None or volume is None:
-        return refusal
-    changes = ClaimChanges(state)
-    _free_node(changes, volume, command.node_id)
-    changes.put()
-    return None
-
-
-def _sweep_claims(state: State, command: SweepClaims) -> Refusal | None:
-    """Check each claim again, because it may have changed since it was found abandoned. Changed claims stay, without a
-    refusal."""
-    changes = ClaimChanges(state)
-    for key in command.claims:
-        volume = state.volume(key.namespace, key.volume_id)
-        if volume is None or state.node(key.node_id) is not None:
-            continue
-        if any(
-            claim.node_id == key.node_id and not is_alive(state, claim)
-            for claim in claims_of(volume, key.allocation_id)
-        ):
-            changes.release(volume, key.allocation_id, key.node_id)
-    changes.put()
-    return None
-
-
-def _free_claims(state: State, command: FreeClaims) -> Refusal | None:
-    """Check each claim again, as in _sweep_claims."""
-    changes = ClaimChanges(state)
-    for key in command.claims:
-        volume = state.volume(key.namespace, key.volume_id)
-        if volume is None:
-            continue
-        gone = state.node(key.node_id) is None
-        if any(
-            claim.node_id == key.node_id
-            and (state.allocation(claim.allocation_id) is None or (gone and not is_alive(state, claim)))
-            for claim in claims_of(volume, key.allocation_id)
-        ):
-            changes.release(volume, key.allocation_id, key.node_id)
-    changes.put()
-    return None
-
-
 def release_node(state: State, node_id: str) -> None:
     """Release all claims on a node that was just removed."""
     changes = ClaimChanges(state)
     for volume in state.volumes_claimed_on(node_id):
-        _free_node(changes, volume, node_id)
+        free_node(changes, volume, node_id)
     changes.put()
 
 
-def _free_node(changes: ClaimChanges, volume: Volume, node_id: str) -> None:
+def free_node(changes: ClaimChanges, volume: Volume, node_id: str) -> None:
     for claim in claims_on(volume, node_id):
         changes.release(volume, claim.allocation_id, node_id)
 
@@ -429,20 +251,3 @@ def _without(volume: Volume, allocation_id: str) -> Volume:
         write_claims=kept(volume.write_claims),
         past_claims=kept(volume.past_claims),
     )
-
-
-APPLIERS: dict[type, Callable[[State, Any], Refusal | None]] = {
-    PutAllocations: _put_allocations,
-    ReportAllocations: _put_allocations,
-    StoreAllocations: _store_allocations,
-    StoreAllocationsV2: _store_allocations,
-    DeleteAllocation: _delete_allocation,
-    ClaimVolume: _claim_volume,
-    TakeClaim: _take_claim,
-    UseVolume: _use_volume,
-    UseVolumeV2: _use_volume,
-    ReleaseClaim: _release_claim,
-    DetachVolume: _detach_volume,
-    SweepClaims: _sweep_claims,
-    FreeClaims: _free_claims,
-}

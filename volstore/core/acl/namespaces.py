@@ -1,0 +1,115 @@
+"""The commands about namespaces."""
+
+from __future__ import annotations
+
+from msgspec import field
+
+from volstore.core.acl.commands import description_errors, errors_refusal, name_errors
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.history.changes import REQUEST
+from volstore.core.model import DEFAULT_NAMESPACE, Choice, FullNamespace, Namespace, TaskRules
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
+from volstore.core.volumes.queries import VolumeQuery
+
+
+class StoreNamespace(Command, frozen=True, tag="store-namespace"):
+    """Make or replace a namespace."""
+
+    name: str
+    description: str = ""
+    meta: dict[str, str] = field(default_factory=dict)
+    capabilities: TaskRules | None = None
+    node_pools: Choice | None = None
+    vault: Choice | None = None
+    consul: Choice | None = None
+
+
+def namespace_refusal(name: str, description: str) -> Refusal | None:
+    return errors_refusal("invalid namespace", [*name_errors(name), *description_errors(description)])
+
+
+def put_namespace(state: State, name: str, description: str) -> Refusal | None:
+    refusal = namespace_refusal(name, description)
+    if refusal is not None:
+        return refusal
+    old = state.namespace(name)
+    state.put_namespace(
+        Namespace(
+            name=name,
+            description=description,
+            create_index=old.create_index if old is not None else state.index,
+            modify_index=state.index,
+        )
+    )
+    return None
+
+
+def _store_namespace(state: State, command: StoreNamespace) -> Refusal | None:
+    refusal = put_namespace(state, command.name, command.description)
+    row = state.namespace(command.name)
+    if refusal is not None or row is None:
+        return refusal
+    state.put_namespace(
+        FullNamespace(
+            name=row.name,
+            description=row.description,
+            create_index=row.create_index,
+            modify_index=row.modify_index,
+            meta=command.meta,
+            capabilities=command.capabilities,
+            node_pools=command.node_pools,
+            vault=command.vault,
+            consul=command.consul,
+        )
+    )
+    return None
+
+
+Declaration(
+    StoreNamespace,
+    apply=_store_namespace,
+    level=3,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class DeleteNamespace(Command, frozen=True, tag="delete-namespace"):
+    name: str
+
+
+def _delete_namespace(state: State, command: DeleteNamespace) -> Refusal | None:
+    """Refused while the namespace has volumes or allocations."""
+    name = short(command.name)
+    if command.name == DEFAULT_NAMESPACE:
+        return Refusal(400, "validation: the default namespace cannot be deleted")
+    if state.namespace(command.name) is None:
+        return Refusal(404, f"namespace not found: {name}")
+    volume = next(state.volumes(VolumeQuery(namespace=command.name)), None)
+    if volume is not None:
+        return Refusal(409, f"namespace {name} has volumes, {volume.id} among them: deregister them first")
+    allocation = next(iter(state.allocations(namespace=command.name)), None)
+    if allocation is not None:
+        return Refusal(409, f"namespace {name} has allocations, {allocation.id} among them: they must go first")
+    state.remove_namespace(command.name)
+    return None
+
+
+Declaration(
+    DeleteNamespace,
+    apply=_delete_namespace,
+    level=1,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name],
+    fresh_time=None,
+    fall_back=None,
+)

@@ -1,0 +1,287 @@
+"""The commands that restore a backup, which comes through the log in pieces, and that note a recovery."""
+
+from __future__ import annotations
+
+import contextlib
+
+from volstore.core.acl.callers import Rights
+from volstore.core.attachments import fences
+from volstore.core.backups import recovery, unlisted
+from volstore.core.backups.rebuilding import Rebuilding
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.history.changes import REQUEST
+from volstore.core.nodes.commands import carry_over
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+from volstore.core.store import snapshot
+
+RESTORE_PIECE_BYTES = 128 * 1024
+"""Applying one piece takes some 15 ms, as its rows are loaded at once."""
+
+# The upload.
+
+
+class BeginRestore(Command, frozen=True, tag="begin-restore"):
+    """Announce a backup that comes in pieces: `size` bytes of state, and their SHA-256."""
+
+    id: str
+    size: int
+    digest: bytes
+
+
+def _begin_restore(state: State, command: BeginRestore) -> Refusal | None:
+    state.staging.begin(command.id, command.size, command.digest, state.counted_from)
+    return None
+
+
+def may_upload(state: State, rights: Rights, command: Command) -> bool:
+    """No request makes these commands directly. A restore needs management from its beginning."""
+    return rights.acl.allows_area("operator", "write")
+
+
+Declaration(
+    BeginRestore,
+    apply=_begin_restore,
+    level=1,
+    may=may_upload,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class RestorePiece(Command, frozen=True, tag="restore-piece"):
+    """The next piece, numbered from 1, of at most RESTORE_PIECE_BYTES."""
+
+    id: str
+    number: int
+    data: bytes
+
+    def __repr__(self) -> str:
+        """A backup holds secrets."""
+        return f"RestorePiece({self.id}, {self.number})"
+
+
+def _restore_piece(state: State, command: RestorePiece) -> Refusal | None:
+    staging = state.staging
+    before = len(staging.table)
+    flaw = staging.add(command.id, command.number, command.data)
+    if flaw is not None:
+        return Refusal(409, flaw)
+    if len(staging.table) > before:
+        if command.number == 1:
+            with contextlib.suppress(ValueError):  # the commit tells
+                staging.rebuilding = Rebuilding(command.data)
+        elif staging.rebuilding is not None:
+            staging.rebuilding.feed(command.data)
+    return None
+
+
+def _piece_level(command: RestorePiece) -> int:
+    """A member must be able to read the backup, whose first piece has its level."""
+    return max(1, snapshot.level_of(command.data)) if command.number == 1 else 1
+
+
+Declaration(
+    RestorePiece,
+    apply=_restore_piece,
+    level=_piece_level,
+    may=may_upload,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class AbandonRestore(Command, frozen=True, tag="abandon-restore"):
+    """Drop the received pieces."""
+
+    id: str
+
+
+def _abandon_restore(state: State, command: AbandonRestore) -> Refusal | None:
+    announced = state.staging.announced
+    if announced is not None and announced.id == command.id:
+        state.staging.clear()
+    return None
+
+
+Declaration(
+    AbandonRestore,
+    apply=_abandon_restore,
+    level=1,
+    may=may_upload,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# The restore.
+
+
+class Restoring(Command, frozen=True):
+    """The base of the commands that replace the state by the uploaded backup of `id`, or change nothing."""
+
+    id: str
+
+
+class RestoreBackup(Restoring, frozen=True, tag="restore-backup"):
+    """Restore a backup of this cluster. The present fences stay, and the backup's are ignored. Volumes that nodes have
+    now count as unlisted there if the backup lacks them, and such nodes stay known. `keep_access`: policies, roles,
+    tokens, auth methods and binding rules stay, too."""
+
+    keep_access: bool = False
+
+
+class RestoreElsewhere(RestoreBackup, frozen=True, tag="restore-elsewhere"):
+    """As RestoreBackup, for another cluster's backup (backups/recovery.py). `hosts_checked`: as ConfirmHosts."""
+
+    hosts_checked: bool = False
+
+
+class RestoreState(RestoreBackup, frozen=True, tag="restore-state"):
+    """As RestoreBackup, or as RestoreElsewhere if the backup is `foreign`. The cluster keeps its origin (logtime.py),
+    and after a foreign backup the index always leaps: clients may hold indexes of the lost cluster."""
+
+    foreign: bool = False
+    hosts_checked: bool = False
+
+
+def replace_state(
+    state: State, id: str, *, keep_access: bool = False, keep_fences: bool = True, foreign: bool = False
+) -> Refusal | None:
+    """Make the uploaded backup the state's successor."""
+    pieces = state.staging.whole(id)
+    if isinstance(pieces, str):
+        return Refusal(409, pieces)
+    try:
+        rebuilding = state.staging.rebuilding
+        backup = rebuilding.finish() if rebuilding is not None else State.restored(pieces)
+    except ValueError as error:
+        return Refusal(400, f"validation: the backup can't be restored: {error}")
+    state.put_on(backup, foreign=foreign)
+    if (after := state.successor) is not None:
+        if keep_fences:
+            fences.keep(state, after)
+        if keep_access:
+            after.access.take_over(state.access, after.index, after.log_time - state.log_time)
+    return None
+
+
+def _restore_backup(
+    state: State, command: RestoreBackup, *, foreign: bool = False, checked: bool = False, leaps: bool = False
+) -> Refusal | None:
+    refusal = replace_state(state, command.id, keep_access=command.keep_access, foreign=foreign)
+    if (after := state.successor) is not None:
+        for host in state.attachments.hosts:
+            if after.attachments.host(host.id) is None and unlisted.may_have_any(state, host):
+                carry_over(state, after, host.id)
+            unlisted.remember(state, after, host)
+        recovery.keep(state, after)
+        if foreign:
+            recovery.begin(after, recovered=False, checked=checked, leaps=leaps)
+            state.index = after.index
+    return refusal
+
+
+def _restore_state(state: State, command: RestoreState) -> Refusal | None:
+    refusal = _restore_backup(state, command, foreign=command.foreign, checked=command.hosts_checked, leaps=True)
+    if state.successor is not None:
+        state.successor.timers.keep_origin(state.timers)
+    return refusal
+
+
+def _restore_at_level_8(command: RestoreState) -> Command:
+    if command.foreign:
+        return RestoreElsewhere(command.id, command.keep_access, command.hosts_checked)
+    return RestoreBackup(command.id, command.keep_access)
+
+
+Declaration(
+    RestoreBackup,
+    apply=_restore_backup,
+    level=7,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    RestoreElsewhere,
+    apply=lambda state, command: _restore_backup(state, command, foreign=True, checked=command.hosts_checked),
+    level=8,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    RestoreState,
+    apply=_restore_state,
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=_restore_at_level_8,
+)
+
+# The recovery (recovery.py).
+
+
+class Recovering(Command, frozen=True):
+    """The base of the commands that come first in a cluster that was made from a survivor: committed ones may be
+    missing."""
+
+
+class NoteRecoveryV2(Recovering, frozen=True, tag="note-recovery-v2"):
+    """Note a recovery. The index leaps, as node agents and clients may hold lost indexes."""
+
+
+Declaration(
+    NoteRecoveryV2,
+    apply=lambda state, command: recovery.note(state, leaps=True),
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: (),
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class ConfirmHosts(Command, frozen=True, tag="confirm-hosts"):
+    """The operator vouches that each node with an agent is off or known here."""
+
+
+Declaration(
+    ConfirmHosts,
+    apply=lambda state, command: recovery.confirm(state),
+    level=8,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: (),
+    fresh_time=None,
+    fall_back=None,
+)

@@ -1,0 +1,350 @@
+"""The commands about allocations: a scheduler or a node reports them, and their end releases their claims."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.msgpack import encode
+from msgspec.structs import replace
+
+from volstore.core import quota
+from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all
+from volstore.core.claims import counts
+from volstore.core.claims.changes import ClaimChanges
+from volstore.core.claims.holders import claims_of, holders
+from volstore.core.commands import Command, Declaration, in_namespace
+from volstore.core.history.changes import ALLOCATION_ENDED, REQUEST
+from volstore.core.host_volumes import commands as host_volumes
+from volstore.core.host_volumes.tables import volume_ids
+from volstore.core.model import CLIENT_STATUSES, DESIRED_STATUSES, Allocation, Key
+from volstore.core.nodes.plugins import put_plugin
+from volstore.core.quota import LEAST_REWRITTEN, LOOKED_AT, SMALL_STUB_BYTES, namespace_full, volume_cost
+from volstore.core.rules import Refusal, id_refusal, partly, quoted
+from volstore.core.state import State
+from volstore.core.store.tables import AT_MOST_LATER
+
+MOST_REFUSED = 50
+"""The most allocations of one report that can be refused while the others are stored. With more, the whole report is
+refused: outcomes are remembered, so they must stay small."""
+
+
+class StoreAllocations(Command, frozen=True, tag="store-allocations"):
+    """Store `allocations` as reported (computed fields empty). One that is malformed or contradicts its claims doesn't
+    refuse the others."""
+
+    allocations: tuple[Allocation, ...]
+
+
+class StoreAllocationsV2(StoreAllocations, frozen=True, tag="store-allocations-v2"):
+    """As StoreAllocations, also in namespaces that don't exist."""
+
+
+def check_store(state: State, command: StoreAllocations) -> Refusal | dict[str, Refusal]:
+    """The refusal of the whole report, or else `refused_parts_of`."""
+    refusal = _ids_refusal(command)
+    if refusal is not None:
+        return refusal
+    refused = refused_parts_of(state, command)
+    if len(refused) < min(len(command.allocations), MOST_REFUSED + 1):
+        return refused
+    first, more = next(iter(refused.values())), len(refused) - 1
+    return first._replace(text=f"{first.text}; {more} more are refused, and none was stored") if more else first
+
+
+def refused_parts_of(state: State, command: StoreAllocations) -> dict[str, Refusal]:
+    """The refusals of malformed or contradicting allocations, by ID, in the command's order."""
+    refused, anywhere = {}, isinstance(command, StoreAllocationsV2)
+    for allocation in command.allocations:
+        form = allocation_refusal(allocation) or (None if anywhere else _namespace_refusal(state, allocation))
+        refusal = contradiction_refusal(state, allocation) if form is None else Refusal(400, form)
+        if refusal is not None:
+            refused[allocation.id] = refusal
+    return refused
+
+
+def _ids_refusal(command: StoreAllocations) -> Refusal | None:
+    """Each allocation needs an ID, and each ID may come once: refusals are reported by ID."""
+    if not command.allocations:
+        return Refusal(400, "validation: missing allocation definition")
+    seen: set[str] = set()
+    for allocation in command.allocations:
+        if not allocation.id:
+            return Refusal(400, allocation_refusal(allocation) or "validation: missing allocation id")
+        refusal = id_refusal("allocation", allocation.id)
+        if refusal is not None:
+            return Refusal(400, refusal)
+        if allocation.id in seen:
+            return Refusal(400, f"validation: allocation id {quoted(allocation.id)} is given twice")
+        seen.add(allocation.id)
+    return None
+
+
+def allocation_refusal(allocation: Allocation) -> str | None:
+    """The refusal of an allocation that is malformed in any state."""
+    given = allocation.id, allocation.node_id, allocation.job_id, allocation.client_status, allocation.desired_status
+    if not all(given):
+        names = "allocation id", "node id", "job id", "client status", "desired status"
+        missing = [f"missing {name}" for name, value in zip(names, given, strict=True) if not value]
+        return "validation: " + ", ".join(missing)
+    refusal = id_refusal("allocation", allocation.id) or id_refusal("node", allocation.node_id)
+    if refusal is not None:
+        return refusal
+    for name, value, known in (
+        ("client", allocation.client_status, CLIENT_STATUSES),
+        ("desired", allocation.desired_status, DESIRED_STATUSES),
+    ):
+        if value not in known:
+            return f"validation: unknown {name} status {quoted(value)}, one of: {', '.join(known)}"
+    return None
+
+
+def contradiction_refusal(state: State, allocation: Allocation) -> Refusal | None:
+    """While an allocation has a claim, its node, job and namespace can't change: the claim has them, too."""
+    for volume in state.volumes_claimed_by(allocation.id):
+        for claim in claims_of(volume, allocation.id):
+            for name, held, new in (
+                ("node", claim.node_id, allocation.node_id),
+                ("job", claim.job_id, allocation.job_id),
+                ("namespace", claim.namespace, allocation.namespace),
+            ):
+                if held != new:
+                    return Refusal(
+                        409,
+                        f"allocation exists: {allocation.id}: its {name} cannot be updated from {quoted(held)} to "
+                        f"{quoted(new)} while it claims volume {volume.id}: claimed by "
+                        f"{holders(state, volume, (claim,))}",
+                    )
+    return None
+
+
+def _namespace_refusal(state: State, allocation: Allocation) -> str | None:
+    """A new allocation needs an existing namespace. A known one may outlive its namespace."""
+    known = state.allocation(allocation.id)
+    if state.namespace(allocation.namespace) is not None or (known and known.namespace == allocation.namespace):
+        return None
+    return (
+        f"validation: allocation {allocation.id} is in nonexistent namespace {quoted(allocation.namespace)}: make that "
+        "first, with volstore namespace apply"
+    )
+
+
+def _store_allocations(state: State, command: StoreAllocations) -> Refusal | None:
+    refused = check_store(state, command)
+    if isinstance(refused, Refusal):
+        return refused
+    stored = [allocation for allocation in command.allocations if allocation.id not in refused]
+    put_allocations(state, stored)
+    for allocation in stored:
+        host_volumes.follow_allocation(state, allocation)
+    return partly({id: why.text for id, why in refused.items()}) if refused else None
+
+
+def put_allocations(state: State, allocations: Iterable[Allocation]) -> None:
+    changes = ClaimChanges(state)
+    for allocation in allocations:
+        old = state.allocation(allocation.id)
+        state.put_allocation(
+            replace(
+                allocation,
+                create_index=old.create_index if old is not None else state.index,
+                modify_index=state.index,
+            )
+        )
+        _follow_allocation(state, allocation, changes)
+    changes.put()
+
+
+def _follow_allocation(state: State, allocation: Allocation, changes: ClaimChanges) -> None:
+    """Update the plugins that the allocation runs and the volumes that it claims: they show it. If it has ended, end
+    its claims."""
+    _move_plugins(state, allocation.id)
+    for volume in state.volumes_claimed_by(allocation.id):
+        if allocation.ended:
+            changes.release(volume, allocation.id)
+        else:
+            changes.show(volume, allocation.id)
+
+
+def _move_plugins(state: State, allocation_id: str) -> None:
+    """A plugin's own answer shows its instances' allocations; its volumes' answers don't."""
+    for plugin in state.plugins_run_by(allocation_id):
+        put_plugin(state, replace(plugin, modify_index=state.index))
+
+
+def may_report_allocations(state: State, rights: Rights, allocations: Iterable[Allocation]) -> bool:
+    """A node reports the status of allocations that were placed on it. Placing one by its secret alone would give it
+    the secrets of the namespace's volumes. So that needs a policy of the node itself that lets it mount volumes."""
+    if rights.acl.allows_area("node", "write"):
+        return True
+    nodes: set[str] = set()
+    for new in allocations:
+        old = state.allocation(new.id)
+        nodes |= {new.node_id} if old is None else {new.node_id, old.node_id}
+        if not _was_placed(old, new) and not state.access.acl_of_node(new.node_id).allows(MOUNT, new.namespace):
+            return False
+    return is_node_of_all(state, rights, nodes)
+
+
+def _was_placed(old: Allocation | None, new: Allocation) -> bool:
+    """Whether `new` is a report of an existing allocation with the same node, job and namespace, and doesn't revive an
+    ended one."""
+    if old is None or (old.ended and not new.ended):
+        return False
+    return (old.node_id, old.job_id, old.namespace) == (new.node_id, new.job_id, new.namespace)
+
+
+def _costs_of_claims(state: State, allocation_ids: Iterable[str]) -> Iterator[tuple[str, int]]:
+    """A report rewrites the volumes that its allocations claim. Yields each claim's allocation, with the cost of all
+    claims so far."""
+    seen, crowded, total = set[Key](), 0, 0
+    for id in allocation_ids:
+        for key in state.keys_claimed_by(id):
+            if key in seen:
+                total += LOOKED_AT
+            else:
+                seen.add(key)
+                row = state.volume(*key)
+                is_crowded = row is not None and counts.size(row) > counts.MANY
+                crowded += is_crowded
+                is_put_off = is_crowded and crowded <= AT_MOST_LATER
+                total += LEAST_REWRITTEN if is_put_off else max(volume_cost(state, *key), LEAST_REWRITTEN)
+            yield id, total
+
+
+def _allocations_cost(state: State, ids: list[str], most: int) -> int:
+    claims = 0
+    for _, claims in _costs_of_claims(state, ids):
+        if claims > most:
+            break
+    plugins = sum([len(state.plugins_run_by(id)) for id in ids])
+    return claims + plugins * LEAST_REWRITTEN + len(ids) * LEAST_REWRITTEN // 2
+
+
+def _store_quota(state: State, command: StoreAllocations, most_bytes: int) -> Refusal | None:
+    refusals = (allocation_room_refusal(most_bytes, state, one) for one in command.allocations)
+    return next(filter(None, refusals), None) or next(iter(too_much_claimed(state, command).values()), None)
+
+
+def too_much_claimed(state: State, command: StoreAllocations) -> dict[str, Refusal]:
+    """The allocations to leave out, so that the volumes of the others hold at most REWRITTEN_BYTES.
+
+    Those that end now come first, and the first of them passes with any volumes. So a repeated report ends them all,
+    whatever other tenants claim.
+    """
+
+    def ends(one: Allocation) -> bool:
+        return one.ended and not ((old := state.allocation(one.id)) is not None and old.ended)
+
+    def rank(one: Allocation) -> tuple[bool, int]:
+        volumes = len(state.keys_claimed_by(one.id))
+        return volumes > 0 and not ends(one), volumes
+
+    ordered = sorted(command.allocations, key=rank)
+    ids = [one.id for one in ordered]
+    first = next((id for id, total in _costs_of_claims(state, ids) if total > quota.REWRITTEN_BYTES), None)
+    if first is None:
+        return {}
+    place = ids.index(first)
+    is_alone = not place or not state.keys_claimed_by(ids[place - 1])
+    if is_alone and ends(ordered[place]):
+        place += 1
+    return dict.fromkeys(
+        ids[place:],
+        Refusal(
+            413,
+            f"validation: with this allocation's volumes, the request would change more than {quota.REWRITTEN_BYTES} "
+            "bytes: report fewer at once, or release some volumes",
+        ),
+    )
+
+
+def allocation_room_refusal(most_bytes: int, state: State, given: Allocation) -> Refusal | None:
+    old = state.allocation(given.id)
+    if state.host_volumes.claim_sizes.of(given.namespace) >= most_bytes and _may_claim_more(old, given):
+        return namespace_full(given.namespace, "task groups' claims", most_bytes)
+    if state.allocation_sizes.of(given.namespace) < most_bytes:
+        return None
+    if old is None or old.namespace != given.namespace or (old.ended and not given.ended):
+        return namespace_full(given.namespace, "allocations", most_bytes)
+    times = 2 if given.ended and not old.ended else 1
+    grows = len(encode(given.stub)) > max(times * len(encode(old.stub)), SMALL_STUB_BYTES)
+    return namespace_full(given.namespace, "allocations", most_bytes) if grows else None
+
+
+def _may_claim_more(old: Allocation | None, given: Allocation) -> bool:
+    """Whether a report may bind a task group to more host volumes than the last one did."""
+
+    def asked(one: Allocation) -> tuple[object, ...]:
+        return one.namespace, one.job_id, one.stub.get("TaskGroup"), one.stub.get("Job"), volume_ids(one)
+
+    return bool(volume_ids(given)) and (old is None or asked(old) != asked(given))
+
+
+Declaration(
+    StoreAllocations,
+    apply=_store_allocations,
+    level=3,
+    may=lambda state, rights, command: may_report_allocations(state, rights, command.allocations),
+    cause=ALLOCATION_ENDED,
+    cost=lambda state, command, most: _allocations_cost(state, [one.id for one in command.allocations], most),
+    quota=_store_quota,
+    names=lambda command: [in_namespace(one.namespace, one.id) for one in command.allocations],
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    StoreAllocationsV2,
+    apply=_store_allocations,
+    level=9,
+    may=lambda state, rights, command: may_report_allocations(state, rights, command.allocations),
+    cause=ALLOCATION_ENDED,
+    cost=lambda state, command, most: _allocations_cost(state, [one.id for one in command.allocations], most),
+    quota=_store_quota,
+    names=lambda command: [in_namespace(one.namespace, one.id) for one in command.allocations],
+    fresh_time=None,
+    fall_back=lambda command: StoreAllocations(command.allocations),
+)
+
+
+class DeleteAllocation(Command, frozen=True, tag="delete-allocation"):
+    """Remove an allocation. Its claims stay, like those of a vanished one."""
+
+    id: str
+
+
+def check_delete_allocation(state: State, command: DeleteAllocation) -> Refusal | None:
+    return Refusal(404, "alloc not found") if state.allocation(command.id) is None else None
+
+
+def _delete_allocation(state: State, command: DeleteAllocation) -> Refusal | None:
+    refusal = check_delete_allocation(state, command)
+    if refusal is not None:
+        return refusal
+    state.remove_allocation(command.id)
+    _move_plugins(state, command.id)
+    changes = ClaimChanges(state)
+    for volume in state.volumes_claimed_by(command.id):
+        changes.show(volume, command.id)
+    changes.put()
+    return None
+
+
+def _may_delete_allocation(state: State, rights: Rights, command: DeleteAllocation) -> bool:
+    if rights.acl.allows_area("node", "write"):
+        return True
+    known = state.allocation(command.id)
+    return known is not None and is_node_of_all(state, rights, {known.node_id})
+
+
+Declaration(
+    DeleteAllocation,
+    apply=_delete_allocation,
+    level=1,
+    may=_may_delete_allocation,
+    cause=REQUEST,
+    cost=lambda state, command, most: _allocations_cost(state, [command.id], most),
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)

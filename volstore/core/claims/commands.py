@@ -1,0 +1,421 @@
+"""The commands about claims: take, release, detach and sweep. Their rules are in rules.py and access_modes.py."""
+
+from __future__ import annotations
+
+from volstore.core import quota
+from volstore.core.acl.callers import Rights, is_node_of_all, may_mount
+from volstore.core.claims.access_modes import check_modes
+from volstore.core.claims.changes import ClaimChanges, carry_out, free_node
+from volstore.core.claims.holders import claims_of, claims_on, holders, is_alive
+from volstore.core.claims.rules import ClaimRequest, check_claim, claim_form_refusal, unknown_allocation
+from volstore.core.commands import Command, Declaration, in_namespace, management_only
+from volstore.core.history.changes import DETACHED, REQUEST, SWEPT
+from volstore.core.model import READ, RELEASE, TAKEN, Capability, Volume
+from volstore.core.quota import LEAST_REWRITTEN, WITH_CLAIMS, namespace_full, volume_cost
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
+from volstore.core.store.frozen import Frozen
+
+# Taking a claim.
+
+
+class TakeClaim(Command, frozen=True, tag="take-claim"):
+    """Claim a volume for an allocation of its own namespace. `mode` as in model.Claim: read or write. `node_id` empty:
+    the allocation's. `path`: where the node's agent also mounts it, besides its own target."""
+
+    namespace: str
+    id: str
+    allocation_id: str
+    mode: int
+    node_id: str = ""
+    path: str = ""
+
+
+class UseVolume(Command, frozen=True, tag="use-volume"):
+    """As TakeClaim, with a mode of use (access_modes.py). Empty `access_mode` and `attachment_mode`: any that fits."""
+
+    namespace: str
+    id: str
+    allocation_id: str
+    mode: int
+    node_id: str = ""
+    path: str = ""
+    access_mode: str = ""
+    attachment_mode: str = ""
+
+
+class UseVolumeV2(UseVolume, frozen=True, tag="use-volume-v2"):
+    """As UseVolume. `share`: a reader without an access mode prefers the one for readers on many nodes. `resume`: take
+    back the release of a claim that the node's agent still holds.
+
+    A volume with modes of its own is used in these alone. `as_stored`: the proposer saw such a volume. That only
+    chooses the command of an earlier level (its fall-back).
+    """
+
+    share: bool = False
+    resume: bool = False
+    as_stored: bool = False
+
+
+def taking(command: TakeClaim | UseVolume) -> ClaimRequest:
+    return ClaimRequest(command.namespace, command.id, command.allocation_id, command.mode, TAKEN, command.node_id)
+
+
+def check_take(state: State, command: TakeClaim) -> Refusal | None:
+    """As check_claim, but the allocation must be in the volume's namespace: the caller's rights are for that one."""
+    asked = taking(command)
+    if command.mode == RELEASE:
+        return Refusal(400, "validation: a claim is taken to read (0) or to write (1)")
+    refusal = claim_form_refusal(asked)
+    if refusal is None and state.volume(command.namespace, command.id) is not None:
+        allocation = state.allocation(command.allocation_id)
+        if allocation is None or allocation.namespace != command.namespace:
+            refusal = unknown_allocation(asked)
+    return refusal or check_claim(state, asked, command.path)
+
+
+def _take_claim(state: State, command: TakeClaim) -> Refusal | None:
+    refusal = check_take(state, command)
+    if refusal is None:
+        carry_out(state, taking(command), path=command.path)
+    return refusal
+
+
+def check_use(state: State, command: UseVolume) -> Capability | Refusal:
+    """The volume's mode of use with this claim, or the refusal."""
+    share, resume = (command.share, command.resume) if isinstance(command, UseVolumeV2) else (False, False)
+    wanted, keeps_modes = Capability(command.access_mode, command.attachment_mode), isinstance(command, UseVolumeV2)
+    return check_modes(
+        state, taking(command), wanted, command.path, keeps_modes=keeps_modes, share=share, resume=resume
+    )
+
+
+def _use_volume(state: State, command: UseVolume) -> Refusal | None:
+    used = check_use(state, command)
+    if isinstance(used, Refusal):
+        return used
+    carry_out(state, taking(command), path=command.path, used=used, keeps_modes=isinstance(command, UseVolumeV2))
+    return None
+
+
+def may_claim(state: State, rights: Rights, command: ClaimRequest | TakeClaim | UseVolume | ReleaseClaim) -> bool:
+    if may_mount(rights, command.namespace):
+        return True
+    return is_node_of_all(state, rights, _nodes_of_claim(state, command))
+
+
+def _nodes_of_claim(state: State, command: ClaimRequest | TakeClaim | UseVolume | ReleaseClaim) -> set[str]:
+    """All nodes that the command concerns: a node's secret must be valid for each of them."""
+    found = {command.node_id} if command.node_id else set()
+    allocation = state.allocation(command.allocation_id)
+    if allocation is not None:
+        found.add(allocation.node_id)
+    volume = state.volume(command.namespace, command.id)
+    if volume is not None:
+        found |= {claim.node_id for claim in claims_of(volume, command.allocation_id)}
+    return found
+
+
+def _claim_cost(state: State, command: UseVolume | ReleaseClaim, most: int) -> int:
+    """A crowd claims one volume in turn, and its row is encoded once for all of them."""
+    is_cheap = state.volume_waits_for_encoding(command.namespace, command.id)
+    return LEAST_REWRITTEN if is_cheap else volume_cost(state, command.namespace, command.id)
+
+
+def _claim_quota(state: State, command: UseVolume, most_bytes: int) -> Refusal | None:
+    most_bytes *= WITH_CLAIMS
+    if state.volume_sizes.of(command.namespace) >= most_bytes:
+        refusal = namespace_full(command.namespace, "volumes and claims", most_bytes)
+    elif len(state.keys_claimed_by(command.allocation_id)) >= quota.VOLUMES_OF_ONE:
+        refusal = Refusal(
+            413, f"validation: an allocation may claim {quota.VOLUMES_OF_ONE} volumes: release some first"
+        )
+    else:
+        return None
+    row = state.volume(command.namespace, command.id)
+    return None if row is None or is_held(row, command) else refusal
+
+
+def is_held(volume: Volume, command: UseVolume) -> bool:
+    """Whether the claim is taken, and not one that is being released."""
+    held = volume.read_claims if command.mode == READ else volume.write_claims
+    claim = held.get(command.allocation_id)
+    return claim is not None and claim.state == TAKEN
+
+
+def _claim_names(command: TakeClaim | UseVolume | ReleaseClaim) -> list[str]:
+    return [in_namespace(command.namespace, id) for id in (command.id, command.allocation_id) if id]
+
+
+def _use_at_level_8(command: UseVolumeV2) -> Command:
+    claim = command.namespace, command.id, command.allocation_id, command.mode, command.node_id, command.path
+    if command.as_stored:
+        return TakeClaim(*claim)  # it leaves the row's modes as they are
+    return UseVolume(*claim, command.access_mode, command.attachment_mode)
+
+
+Declaration(
+    TakeClaim,
+    apply=_take_claim,
+    level=2,
+    may=may_claim,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=_claim_names,
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    UseVolume,
+    apply=_use_volume,
+    level=3,
+    may=may_claim,
+    cause=REQUEST,
+    cost=_claim_cost,
+    quota=_claim_quota,
+    names=_claim_names,
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    UseVolumeV2,
+    apply=_use_volume,
+    level=9,
+    may=may_claim,
+    cause=REQUEST,
+    cost=_claim_cost,
+    quota=_claim_quota,
+    names=_claim_names,
+    fresh_time=None,
+    fall_back=_use_at_level_8,
+)
+
+# Releasing and detaching.
+
+
+class ReleaseClaim(Command, frozen=True, tag="release-claim"):
+    """Release a claim, or record the progress of its unmounting (`state` as in model.Claim). `node_id` empty: the
+    claim's. `force`: the node's agent unmounts it even without the plugin."""
+
+    namespace: str
+    id: str
+    allocation_id: str
+    state: int
+    node_id: str = ""
+    force: bool = False
+
+
+def releasing(command: ReleaseClaim) -> ClaimRequest:
+    return ClaimRequest(command.namespace, command.id, command.allocation_id, RELEASE, command.state, command.node_id)
+
+
+def check_release(state: State, command: ReleaseClaim) -> Refusal | None:
+    """As check_claim, but there must be a claim to release."""
+    refusal = check_claim(state, releasing(command))
+    if refusal is not None:
+        return refusal
+    volume = state.volume(command.namespace, command.id)
+    if volume is None or not claims_of(volume, command.allocation_id):
+        return _nothing_to_release(command)
+    return None
+
+
+def _nothing_to_release(command: ReleaseClaim) -> Refusal:
+    return Refusal(
+        404, f"nothing to release: allocation {short(command.allocation_id)} has no claim on volume {short(command.id)}"
+    )
+
+
+def foreseen_refusal(state: State, command: Command) -> Refusal | None:
+    """The refusal of a claim or release that the rules of level 2 would certainly refuse. Checked when the request
+    arrives, since a member of level 1 would accept it.
+    """
+    if not isinstance(command, UseVolume | ReleaseClaim):
+        return None
+    volume = state.volume(command.namespace, command.id)
+    if volume is None:
+        return None
+    if isinstance(command, ReleaseClaim):
+        return check_release(state, command) if not claims_of(volume, command.allocation_id) else None
+    allocation = state.allocation(command.allocation_id)
+    elsewhere = allocation is not None and allocation.namespace != command.namespace
+    return unknown_allocation(taking(command)) if elsewhere else None
+
+
+def _release_claim(state: State, command: ReleaseClaim) -> Refusal | None:
+    refusal = check_release(state, command)
+    if refusal is None:
+        carry_out(state, releasing(command), force=command.force)
+    return refusal
+
+
+Declaration(
+    ReleaseClaim,
+    apply=_release_claim,
+    level=2,
+    may=may_claim,
+    cause=REQUEST,
+    cost=_claim_cost,
+    quota=None,
+    names=_claim_names,
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class DetachVolume(Command, frozen=True, tag="detach-volume"):
+    """Release a volume's claims on a node where no claimant runs any more."""
+
+    namespace: str
+    id: str
+    node_id: str
+
+
+def nothing_to_detach(state: State, command: Command) -> Refusal | None:
+    """The refusal if a detach would free nothing: it was done before, or is meant for another node."""
+    if not isinstance(command, DetachVolume):
+        return None
+    volume = state.volume(command.namespace, command.id)
+    if volume is None or command.node_id in state.claimed_nodes(volume):
+        return None
+    return Refusal(
+        404, f"nothing to detach: nothing on node {short(command.node_id)} has a claim on volume {short(command.id)}"
+    )
+
+
+def check_detach(state: State, command: DetachVolume) -> Refusal | None:
+    """A detach is refused while a holder of the volume runs on the node, unless the node is down or gone."""
+    if not command.id:
+        return Refusal(400, "missing volume ID")
+    if not command.node_id:
+        return Refusal(400, "detach requires node ID")
+    volume = state.volume(command.namespace, command.id)
+    if volume is None:
+        return Refusal(404, f"volume not found: {short(command.id)}")
+    node = state.node(command.node_id)
+    if node is None or node.status == "down":
+        return None
+    alive = [claim for claim in claims_on(volume, command.node_id) if is_alive(state, claim)]
+    if not alive:
+        return None
+    return Refusal(
+        409,
+        f"volume in use: {volume.id}: node {node.id} is {node.status}, and what runs there can't be detached: "
+        f"claimed by {holders(state, volume, alive)}",
+    )
+
+
+def _detach_volume(state: State, command: DetachVolume) -> Refusal | None:
+    refusal = check_detach(state, command)
+    volume = state.volume(command.namespace, command.id)
+    if refusal is not None or volume is None:
+        return refusal
+    changes = ClaimChanges(state)
+    free_node(changes, volume, command.node_id)
+    changes.put()
+    return None
+
+
+def _may_detach(state: State, rights: Rights, command: DetachVolume) -> bool:
+    return may_mount(rights, command.namespace) or is_node_of_all(state, rights, {command.node_id})
+
+
+Declaration(
+    DetachVolume,
+    apply=_detach_volume,
+    level=1,
+    may=_may_detach,
+    cause=DETACHED,
+    cost=lambda state, command, most: volume_cost(state, command.namespace, command.id),
+    quota=None,
+    names=lambda command: [in_namespace(command.namespace, command.id), command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# Sweeping abandoned claims.
+
+
+class ClaimKey(Frozen, frozen=True):
+    """One allocation's claims on one volume, and the node where they were found."""
+
+    namespace: str
+    volume_id: str
+    allocation_id: str
+    node_id: str
+
+
+class SweepClaims(Command, frozen=True, tag="sweep-claims"):
+    """Release those of `claims` whose node is gone and whose allocation has ended or is gone."""
+
+    claims: tuple[ClaimKey, ...]
+
+
+def _sweep_claims(state: State, command: SweepClaims) -> Refusal | None:
+    """Check each claim again, because it may have changed since it was found abandoned. Changed claims stay, without a
+    refusal."""
+    changes = ClaimChanges(state)
+    for key in command.claims:
+        volume = state.volume(key.namespace, key.volume_id)
+        if volume is None or state.node(key.node_id) is not None:
+            continue
+        if any(
+            claim.node_id == key.node_id and not is_alive(state, claim)
+            for claim in claims_of(volume, key.allocation_id)
+        ):
+            changes.release(volume, key.allocation_id, key.node_id)
+    changes.put()
+    return None
+
+
+Declaration(
+    SweepClaims,
+    apply=_sweep_claims,
+    level=1,
+    may=management_only,
+    cause=SWEPT,
+    cost=None,
+    quota=None,
+    names=lambda command: [in_namespace(key.namespace, key.volume_id) for key in command.claims],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class FreeClaims(Command, frozen=True, tag="free-claims"):
+    """As SweepClaims, and also claims whose allocation is gone while their node exists."""
+
+    claims: tuple[ClaimKey, ...]
+
+
+def _free_claims(state: State, command: FreeClaims) -> Refusal | None:
+    """Check each claim again, as in _sweep_claims."""
+    changes = ClaimChanges(state)
+    for key in command.claims:
+        volume = state.volume(key.namespace, key.volume_id)
+        if volume is None:
+            continue
+        gone = state.node(key.node_id) is None
+        if any(
+            claim.node_id == key.node_id
+            and (state.allocation(claim.allocation_id) is None or (gone and not is_alive(state, claim)))
+            for claim in claims_of(volume, key.allocation_id)
+        ):
+            changes.release(volume, key.allocation_id, key.node_id)
+    changes.put()
+    return None
+
+
+Declaration(
+    FreeClaims,
+    apply=_free_claims,
+    level=3,
+    may=management_only,
+    cause=SWEPT,
+    cost=None,
+    quota=None,
+    names=lambda command: [in_namespace(key.namespace, key.volume_id) for key in command.claims],
+    fresh_time=None,
+    fall_back=None,
+)

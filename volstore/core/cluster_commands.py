@@ -1,0 +1,95 @@
+"""The commands with which the cluster keeps house: log time, the feature level, and who leads."""
+
+from __future__ import annotations
+
+from volstore.core.attachments import operations
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.events import LeaderNoted
+from volstore.core.history.changes import REQUEST
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+from volstore.core.store.logtime import FORGOTTEN_BY_A_MOVE, MAX_STEP
+
+
+class AdvanceTime(Command, frozen=True, tag="advance-time"):
+    """Move log time by `elapsed` nanoseconds, measured since it was `base` (logtime.py). The first one moves nothing
+    and begins the measured time. `wall`: the leader's wall clock, in nanoseconds since 1970.
+    """
+
+    base: int
+    elapsed: int
+    wall: int = 0
+
+
+def _advance_time(state: State, command: AdvanceTime) -> Refusal | None:
+    if not state.timers.measured:
+        state.timers.begin(state.log_time, command.wall)
+        return None
+    if command.base == state.log_time:
+        state.log_time += min(max(command.elapsed, 0), MAX_STEP)
+    state.outcomes.forget_expired(state.log_time, FORGOTTEN_BY_A_MOVE)
+    state.access.remove_expired(state.log_time, state.index, FORGOTTEN_BY_A_MOVE)
+    state.staging.forget_expired(state.log_time)
+    operations.follow_time(state)
+    return None
+
+
+Declaration(
+    AdvanceTime,
+    apply=_advance_time,
+    level=2,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: (),
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class NoteLeader(Command, frozen=True, tag="note-leader"):
+    """Announce the leader since `term`, and the members. It is only an event: the state keeps nothing of it."""
+
+    name: str
+    term: int
+    members: tuple[str, ...]
+
+
+def _note_leader(state: State, command: NoteLeader) -> Refusal | None:
+    state.note(LeaderNoted(command.name, command.term, command.members))
+    return None
+
+
+Declaration(
+    NoteLeader,
+    apply=_note_leader,
+    level=4,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class AdoptLevel(Command, frozen=True, tag="adopt-level"):
+    """Every member has `level`. The command itself needs that level, so it raises the state's and does nothing else."""
+
+    level: int
+
+
+Declaration(
+    AdoptLevel,
+    apply=lambda state, command: None,
+    level=lambda command: max(9, command.level),
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: (),
+    fresh_time=None,
+    fall_back=None,
+)

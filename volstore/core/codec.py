@@ -1,0 +1,74 @@
+"""The encoding of commands in the log: one byte with the feature level that the command needs, then msgpack.
+
+A server must stop at a higher level than its own, or at an unknown kind (`UnknownCommand`). Skipping the command would
+make its state differ from the others'.
+"""
+
+from __future__ import annotations
+
+from functools import reduce
+from operator import or_
+from typing import TYPE_CHECKING
+
+import msgspec
+
+# Each of these modules declares commands. A new resource adds its own here.
+import volstore.core.acl.commands
+import volstore.core.acl.methods
+import volstore.core.acl.namespaces
+import volstore.core.attachments.commands
+import volstore.core.backups.commands
+import volstore.core.claims.allocation_commands
+import volstore.core.claims.commands
+import volstore.core.cluster_commands
+import volstore.core.history.commands
+import volstore.core.host_volumes.commands
+import volstore.core.legacy.commands
+import volstore.core.nodes.commands
+import volstore.core.volumes.commands  # noqa: F401
+from volstore.core.acl.rows import Caller
+from volstore.core.commands import DECLARATIONS, Command, level_of
+from volstore.core.log_format import Idempotency
+from volstore.core.store.frozen import Frozen
+from volstore.core.store.levels import LEVEL
+
+if TYPE_CHECKING:
+    AnyCommand = Command
+else:
+    AnyCommand = reduce(or_, DECLARATIONS)  # the union of all kinds, in which the decoder looks for a tag
+
+
+class UnknownCommand(Exception):
+    """A command from a newer version. The server must stop, as it would diverge."""
+
+
+class Stamped(Frozen, frozen=True):
+    """A command with the proposer's wall clock (nanoseconds since 1970) and the caller. The time is only for dates that
+    users see (`State.stamp`). It moves log time only before the measured time began.
+    """
+
+    time: int
+    command: AnyCommand
+    idempotency: Idempotency | None = None
+    caller: Caller | None = None
+
+
+_encoder = msgspec.msgpack.Encoder()
+_decoder = msgspec.msgpack.Decoder(Stamped)
+
+
+def encode(stamped: Stamped) -> bytes:
+    return bytes((level_of(stamped.command),)) + _encoder.encode(stamped)
+
+
+def decode(data: bytes) -> Stamped:
+    """Raises UnknownCommand for a higher level, an unknown kind, or invalid bytes."""
+    if not data or not 1 <= data[0] <= LEVEL:
+        raise UnknownCommand(
+            f"a command of the log needs feature level {data[0] if data else 'none'}, and this version of volstore "
+            f"is at {LEVEL}: a newer member wrote it; upgrade this node"
+        )
+    try:
+        return _decoder.decode(memoryview(data)[1:])
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise UnknownCommand(f"a command of the log can't be read by this version of volstore: {error}") from None

@@ -1,0 +1,1 @@
+"""What only old logs need. Only the decoder (codec.py) imports it."""

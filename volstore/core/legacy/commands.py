@@ -1,0 +1,498 @@
+"""Retired commands: nothing proposes them, but old logs have them, so each keeps its exact effect.
+
+Where one shares code with a current command, its applier passes the flags that give the old behaviour.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from volstore.core.acl.callers import WRITE_VOLUME, Rights, is_node_of_all
+from volstore.core.acl.commands import EXPIRED_REMOVED_AT_ONCE, LATEST_DATE, LONGEST_TOKEN_NAME, errors_refusal
+from volstore.core.acl.namespaces import put_namespace
+from volstore.core.acl.rows import CLIENT_TYPE, MANAGEMENT_TYPE, TOKEN_TYPES, AclToken
+from volstore.core.attachments import fences, operations, reports
+from volstore.core.attachments.commands import lags_a_second, may_report_attachments, may_report_outcome
+from volstore.core.attachments.rows import AttemptResult, NodeReport
+from volstore.core.backups import recovery
+from volstore.core.backups.commands import Recovering, Restoring, may_upload, replace_state
+from volstore.core.claims.allocation_commands import (
+    allocation_refusal,
+    contradiction_refusal,
+    may_report_allocations,
+    put_allocations,
+)
+from volstore.core.claims.changes import carry_out
+from volstore.core.claims.commands import may_claim
+from volstore.core.claims.holders import holders
+from volstore.core.claims.rules import ClaimRequest, check_claim
+from volstore.core.commands import C, Command, Declaration, management_only
+from volstore.core.history.changes import ALLOCATION_ENDED, NODE_DRAINED, NODE_FENCED, NODE_REPORTED, REQUEST
+from volstore.core.model import ACCESS_MODES, NOTHING, Allocation, Node, Volume
+from volstore.core.nodes.commands import manage, may_report_node, put_node, report_node
+from volstore.core.nodes.rows import ReportedNode
+from volstore.core.rules import Refusal, quoted, short
+from volstore.core.state import State
+from volstore.core.volumes.commands import bytes_refusal, modes_and_capabilities, shape_refusal
+
+
+def _retire(
+    kind: type[C],
+    apply: Callable[[State, C], Refusal | None],
+    *,
+    level: int,
+    may: Callable[[State, Rights, C], bool],
+    cause: int,
+    fresh_time: Callable[[C, int], bool] | None = None,
+) -> None:
+    """Declare a command that no request leads to."""
+    Declaration(
+        kind,
+        apply=apply,
+        level=level,
+        may=may,
+        cause=cause,
+        cost=None,
+        quota=None,
+        names=lambda command: (),
+        fresh_time=fresh_time,
+        fall_back=None,
+    )
+
+
+# Volumes.
+
+
+class RegisterVolumes(Command, frozen=True, tag="register-volumes"):
+    """Register all of `volumes` (unchecked, computed fields empty) in `namespace`, or none."""
+
+    namespace: str
+    volumes: tuple[Volume, ...]
+
+
+def check_register(state: State, command: RegisterVolumes) -> Refusal | None:
+    """Check first each volume's form and plugin, then each volume against the existing one. Returns the first
+    refusal."""
+    if not command.volumes:
+        return Refusal(400, "missing volume definition")
+    seen: set[str] = set()
+    for volume in command.volumes:
+        form = form_refusal(volume)
+        if form is not None:
+            return Refusal(400, form)
+        if volume.id in seen:
+            return Refusal(400, f"validation: volume id {quoted(volume.id)} is given twice")
+        seen.add(volume.id)
+        if state.plugin(volume.plugin_id) is None:
+            # Repeating may help here: plugins appear when nodes start.
+            return Refusal(400, f"no CSI plugin named: {short(volume.plugin_id)} could be found")
+    for volume in command.volumes:
+        if state.namespace(command.namespace) is None:
+            return Refusal(
+                400,
+                f"volume {volume.id} is in nonexistent namespace {short(command.namespace)}: "
+                "validation: a volume is registered in a namespace that exists",
+            )
+        existing = state.volume(command.namespace, volume.id)
+        change = None if existing is None else _change_refusal(state, existing, volume)
+        if change is not None:
+            return Refusal(409, f"volume exists: {volume.id}: {change}")
+    return None
+
+
+def form_refusal(volume: Volume) -> str | None:
+    """The refusal of a volume that is malformed in any state (without its namespace and computed fields)."""
+    return shape_refusal(volume, ACCESS_MODES) or _capacity_refusal(volume)
+
+
+def _capacity_refusal(volume: Volume) -> str | None:
+    """A maximum of 0 means none."""
+    low, high = volume.requested_capacity_min, volume.requested_capacity_max
+    if low == high == volume.capacity == 0:
+        return None
+    refusal = bytes_refusal(volume)
+    if refusal is not None:
+        return refusal
+    if high and low > high:
+        return f"validation: RequestedCapacityMin {low} is greater than RequestedCapacityMax {high}"
+    return None
+
+
+def _change_refusal(state: State, existing: Volume, volume: Volume) -> str | None:
+    """The refusal of a change to a registered volume."""
+    if existing.in_use:
+        return f"cannot be updated while in use by {holders(state, existing)}"
+    plugin = state.plugin(volume.plugin_id)
+    changes = (
+        ("external ID", existing.external_id, volume.external_id),
+        ("plugin", existing.plugin_id, volume.plugin_id),
+        ("provider", existing.provider, plugin.provider if plugin is not None else ""),
+    )
+    for name, old, new in changes:
+        if old != new:
+            return f"its {name} cannot be updated from {quoted(old)} to {quoted(new)}; deregister the volume first"
+    return None
+
+
+def _register_volumes(state: State, command: RegisterVolumes) -> Refusal | None:
+    refusal = check_register(state, command)
+    if refusal is not None:
+        return refusal
+    for volume in command.volumes:
+        state.put_volume(_registered(state, command.namespace, volume))
+        for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):
+            state.attachments.touch(row.node_id, state.index)  # its secrets may have changed
+    return None
+
+
+def _registered(state: State, namespace: str, volume: Volume) -> Volume:
+    """The row of a valid volume: only the fields that a client may set are taken from it."""
+    existing = state.volume(namespace, volume.id)
+    plugin = state.plugin(volume.plugin_id)
+    if plugin is None:
+        raise ValueError("a volume is registered only with a plugin that is there")
+    access_mode, attachment_mode, capabilities = modes_and_capabilities(volume)
+    return replace(
+        volume,
+        namespace=namespace,
+        access_mode=access_mode,
+        attachment_mode=attachment_mode,
+        requested_capabilities=capabilities,
+        provider=plugin.provider,
+        provider_version=plugin.version,
+        secrets=volume.secrets or NOTHING,
+        parameters=volume.parameters or NOTHING,
+        context=volume.context or NOTHING,
+        read_claims=NOTHING,
+        write_claims=NOTHING,
+        past_claims=existing.past_claims if existing is not None else NOTHING,
+        create_index=existing.create_index if existing is not None else state.index,
+        modify_index=state.index,
+        touch_index=state.index,
+    )
+
+
+def _may_register_in_one(state: State, rights: Rights, command: RegisterVolumes) -> bool:
+    return rights.acl.allows(WRITE_VOLUME, command.namespace) and rights.acl.allows_area("plugin", "read")
+
+
+_retire(RegisterVolumes, _register_volumes, level=1, may=_may_register_in_one, cause=REQUEST)
+
+# Nodes.
+
+
+class PutNode(Command, frozen=True, tag="put-node"):
+    """Replace a node's earlier report by `node` (computed fields empty)."""
+
+    node: Node
+
+
+class PutManagedNode(Command, frozen=True, tag="put-managed-node"):
+    """As PutNode, from a node whose agent manages its volumes: from now on until the node is deleted."""
+
+    node: Node
+
+
+class ReportNode(Command, frozen=True, tag="report-node"):
+    """Replace a node's earlier report by `node` (computed fields empty). `manages`: its agent manages its volumes from
+    now on, until the node is deleted."""
+
+    node: ReportedNode
+    manages: bool = False
+
+
+def _put_managed_node(state: State, command: PutManagedNode) -> Refusal | None:
+    refusal = put_node(state, command.node)
+    if refusal is None:
+        manage(state, command.node.id)
+    return refusal
+
+
+def _may_put_node(state: State, rights: Rights, command: PutNode | PutManagedNode | ReportNode) -> bool:
+    return may_report_node(state, rights, command.node)
+
+
+def _report_node(state: State, command: ReportNode) -> Refusal | None:
+    return report_node(state, command.node, manages=command.manages, trusted=True, weighs=False)
+
+
+_retire(PutNode, lambda state, command: put_node(state, command.node), level=1, may=_may_put_node, cause=REQUEST)
+_retire(PutManagedNode, _put_managed_node, level=2, may=_may_put_node, cause=REQUEST)
+_retire(ReportNode, _report_node, level=3, may=_may_put_node, cause=REQUEST)
+
+# Allocations and claims.
+
+
+class PutAllocations(Command, frozen=True, tag="put-allocations"):
+    """Store all of `allocations` as reported (computed fields empty), or none."""
+
+    allocations: tuple[Allocation, ...]
+
+
+class ReportAllocations(Command, frozen=True, tag="report-allocations"):
+    """As PutAllocations; a node's secret reports only those that were placed on that node before."""
+
+    allocations: tuple[Allocation, ...]
+
+
+def _put_allocations(state: State, command: PutAllocations | ReportAllocations) -> Refusal | None:
+    contradictions = (contradiction_refusal(state, allocation) for allocation in command.allocations)
+    refusal = _forms_refusal(command) or next(filter(None, contradictions), None)
+    if refusal is None:
+        put_allocations(state, command.allocations)
+    return refusal
+
+
+def _forms_refusal(command: PutAllocations | ReportAllocations) -> Refusal | None:
+    if not command.allocations:
+        return Refusal(400, "validation: missing allocation definition")
+    seen: set[str] = set()
+    for allocation in command.allocations:
+        form = allocation_refusal(allocation)
+        if form is not None:
+            return Refusal(400, form)
+        if allocation.id in seen:
+            return Refusal(400, f"validation: allocation id {quoted(allocation.id)} is given twice")
+        seen.add(allocation.id)
+    return None
+
+
+def _may_put_allocations(state: State, rights: Rights, command: PutAllocations) -> bool:
+    """A node reports its own allocations. It can't take over another node's."""
+    if rights.acl.allows_area("node", "write"):
+        return True
+    known = (state.allocation(allocation.id) for allocation in command.allocations)
+    nodes = {allocation.node_id for allocation in (*command.allocations, *known) if allocation is not None}
+    return is_node_of_all(state, rights, nodes)
+
+
+_retire(PutAllocations, _put_allocations, level=1, may=_may_put_allocations, cause=ALLOCATION_ENDED)
+_retire(
+    ReportAllocations,
+    _put_allocations,
+    level=2,
+    may=lambda state, rights, command: may_report_allocations(state, rights, command.allocations),
+    cause=ALLOCATION_ENDED,
+)
+
+
+class ClaimVolume(ClaimRequest, Command, frozen=True, tag="claim-volume"):
+    """Take or release a claim, for an allocation of any namespace."""
+
+
+def _claim_volume(state: State, command: ClaimVolume) -> Refusal | None:
+    refusal = check_claim(state, command)
+    if refusal is None:
+        carry_out(state, command)
+    return refusal
+
+
+_retire(ClaimVolume, _claim_volume, level=1, may=may_claim, cause=REQUEST)
+
+# Attachments.
+
+
+class ReportAttachments(NodeReport, Command, frozen=True, tag="report-attachments"):
+    """Take a node agent's report, and revoke nothing."""
+
+
+_retire(ReportAttachments, reports.take_report, level=2, may=may_report_attachments, cause=NODE_REPORTED)
+
+
+class FenceNode(Command, frozen=True, tag="fence-node"):
+    """Fence a node, or end its fence. It takes only the volumes that the registry lists there."""
+
+    node_id: str
+    on: bool
+    reason: str = ""
+    force: bool = False
+
+
+class DrainNode(Command, frozen=True, tag="drain-node"):
+    """Release all claims on a node and refuse new ones (`on`), or accept them again."""
+
+    node_id: str
+    on: bool
+
+
+def _fence(state: State, command: FenceNode) -> Refusal | None:
+    return fences.fence(state, command.node_id, on=command.on, reason=command.reason, force=command.force)
+
+
+def _drain(state: State, command: DrainNode) -> Refusal | None:
+    return fences.drain(state, command.node_id, on=command.on)
+
+
+_retire(FenceNode, _fence, level=2, may=management_only, cause=NODE_FENCED)
+_retire(DrainNode, _drain, level=2, may=management_only, cause=NODE_DRAINED)
+
+
+class ReportOutcome(AttemptResult, Command, frozen=True, tag="report-outcome"):
+    """Take the result of an operation's attempt. One that arrives twice confirms a detach in doubt."""
+
+
+class SettleAttempt(AttemptResult, Command, frozen=True, tag="settle-attempt"):
+    """As ReportOutcome, but a result that arrives twice counts once."""
+
+
+class EndAttempt(AttemptResult, Command, frozen=True, tag="end-attempt"):
+    """As SettleAttempt. `unanswered`: the driver gave no result and may still execute the call."""
+
+    unanswered: bool = False
+
+
+def _report_outcome(state: State, command: ReportOutcome | SettleAttempt) -> Refusal | None:
+    once = isinstance(command, SettleAttempt)
+    return operations.take_outcome(
+        state, command, unanswered=True, strict=False, counts_once=once, watches=False, asks_own_node=False
+    )
+
+
+def _end_attempt(state: State, command: EndAttempt) -> Refusal | None:
+    return operations.take_outcome(state, command, unanswered=command.unanswered, strict=False, asks_own_node=False)
+
+
+_retire(ReportOutcome, _report_outcome, level=2, may=may_report_outcome, cause=NODE_REPORTED, fresh_time=lags_a_second)
+_retire(SettleAttempt, _report_outcome, level=3, may=may_report_outcome, cause=REQUEST, fresh_time=lags_a_second)
+_retire(EndAttempt, _end_attempt, level=6, may=may_report_outcome, cause=REQUEST, fresh_time=lags_a_second)
+
+# Backups.
+
+
+class CommitRestore(Restoring, frozen=True, tag="commit-restore"):
+    """Replace the whole state by the backup, with its fences."""
+
+
+class AdoptRestore(Restoring, frozen=True, tag="adopt-restore"):
+    """As CommitRestore, for management tokens only."""
+
+
+class ReplaceState(Restoring, frozen=True, tag="replace-state"):
+    """As AdoptRestore, but the present fences stay, and the backup's are ignored."""
+
+
+class ReplaceRegistry(Restoring, frozen=True, tag="replace-registry"):
+    """As ReplaceState, but access control stays the same."""
+
+
+class NoteRecovery(Recovering, frozen=True, tag="note-recovery"):
+    """Note a recovery. The index leaps only if there are node agents."""
+
+
+def _commit_restore(state: State, command: Restoring) -> Refusal | None:
+    return replace_state(state, command.id, keep_fences=False)
+
+
+_retire(CommitRestore, _commit_restore, level=1, may=may_upload, cause=REQUEST)
+_retire(AdoptRestore, _commit_restore, level=2, may=management_only, cause=REQUEST)
+_retire(
+    ReplaceState, lambda state, command: replace_state(state, command.id), level=4, may=management_only, cause=REQUEST
+)
+_retire(
+    ReplaceRegistry,
+    lambda state, command: replace_state(state, command.id, keep_access=True),
+    level=5,
+    may=management_only,
+    cause=REQUEST,
+)
+_retire(
+    NoteRecovery, lambda state, command: recovery.note(state, leaps=False), level=8, may=management_only, cause=REQUEST
+)
+
+# Access control.
+
+
+class PutAclToken(Command, frozen=True, tag="put-acl-token"):
+    """`kind` is the token's type. With `secret_hash` it makes a new token; otherwise it changes the token of
+    `accessor_id`.
+
+    `ttl`: nanoseconds of log time from now until it expires, 0 for never; for a new token only.
+    """
+
+    accessor_id: str
+    secret_hash: bytes = b""
+    name: str = ""
+    kind: str = ""
+    policies: tuple[str, ...] = ()
+    global_: bool = False
+    ttl: int = 0
+
+
+def token_refusal(command: PutAclToken) -> Refusal | None:
+    """The refusal of a token that is invalid in any state."""
+    errors = ["token name too long"] if len(command.name.encode()) > LONGEST_TOKEN_NAME else []
+    if command.kind not in TOKEN_TYPES:
+        errors.append("token type must be client or management")
+    elif command.kind == CLIENT_TYPE and not command.policies:
+        errors.append("client token missing policies")
+    elif command.kind == MANAGEMENT_TYPE and command.policies:
+        errors.append("management token cannot be associated with policies")
+    return errors_refusal("token 0 invalid", errors)
+
+
+def _put_token(state: State, command: PutAclToken) -> Refusal | None:
+    refusal = token_refusal(command)
+    if refusal is not None:
+        return refusal
+    old = state.access.token(command.accessor_id, state.log_time)
+    refusal = _token_change_refusal(old, command)
+    if refusal is not None:
+        return refusal
+    state.access.remove_expired(state.log_time, state.index, EXPIRED_REMOVED_AT_ONCE)
+    made = old or AclToken(
+        accessor_id=command.accessor_id,
+        secret_hash=command.secret_hash,
+        create_time=state.stamp,
+        expiration_time=min(max(state.stamp + command.ttl, 1), LATEST_DATE) if command.ttl else 0,
+        create_index=state.index,
+    )
+    state.access.put_token(
+        replace(
+            made,
+            name=command.name,
+            type=command.kind,
+            policies=command.policies,
+            global_=command.global_,
+            modify_index=state.index,
+        ),
+        expires=None if old is not None else state.log_time + command.ttl if command.ttl else 0,
+    )
+    return None
+
+
+def _token_change_refusal(old: AclToken | None, command: PutAclToken) -> Refusal | None:
+    if command.secret_hash:
+        return Refusal(409, f"token {command.accessor_id} already exists") if old is not None else None
+    if old is None:
+        return Refusal(404, f"cannot find token {short(command.accessor_id)}")
+    if old.global_ != command.global_:
+        return Refusal(400, f"cannot toggle global mode of {old.accessor_id}")
+    if command.ttl:
+        return Refusal(400, f"cannot change the expiration time of {old.accessor_id}: make a new token instead")
+    return None
+
+
+_retire(
+    PutAclToken,
+    _put_token,
+    level=1,
+    may=management_only,
+    cause=REQUEST,
+    fresh_time=lambda command, lag: bool(command.ttl),
+)
+
+
+class PutNamespace(Command, frozen=True, tag="put-namespace"):
+    name: str
+    description: str = ""
+
+
+_retire(
+    PutNamespace,
+    lambda state, command: put_namespace(state, command.name, command.description),
+    level=1,
+    may=management_only,
+    cause=REQUEST,
+)
