@@ -143,7 +143,7 @@ def series() -> set[str]:
     """The names of a node's metrics."""
     figures = Figures(RequestFigures(), certificate_expires=1.0)
     figures.requests.answered(None, "GET", 200, 0.1)
-    text = as_text(families(replace(ONE_NODE.node(), last_backup=1.0), State(), 0, figures)).decode()
+    text = as_text(families(replace(ONE_NODE.status(), last_backup=1.0), State(), 0, figures)).decode()
     text += as_text(health.families(fleet().state, health.Flapping())).decode()
     return set(re.findall(r"^(?:# TYPE )?(volstore_[a-z_]+)", text, re.MULTILINE))
 

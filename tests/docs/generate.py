@@ -9,7 +9,7 @@ import click
 
 from tests.core.attachments.test_attachments import fleet
 from volstore.api.attachments import health
-from volstore.api.operator.cluster_admin import NodeView, PeerView
+from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.cli import volstore
 from volstore.common.settings import Setting
 from volstore.http.limits.admission import Admission
@@ -121,7 +121,9 @@ def _settings(settings: Iterable[Setting]) -> str:
 def _metrics() -> list[Metric]:
     """Those of a leader with TLS, a backup, a follower, a node agent and requests, so that each one has a series."""
     follower = PeerView(ServerView("s2", "", "", "", "", False, True, "alive"), lag=0, last_contact=0.0)
-    leader = NodeView("s1", "", "", "leader", 1, "s1", 1, 1, 1, 1, 0, 1, "", 0, 0, 0, "", (follower,), last_backup=0)
+    leader = ServerStatus(
+        "s1", "", "", "leader", 1, "s1", 1, 1, 1, 1, 0, 1, "", 0, 0, 0, "", (follower,), last_backup=0
+    )
     requests, admission, state = RequestFigures(), Admission(1, None), fleet().state
     requests.answered(None, "GET", 404, 0.0)
     admission.refused[400] += 1

@@ -80,7 +80,7 @@ def test_every_field_of_the_summary_is_explained() -> None:
 
 
 def test_the_metrics_that_it_sends_one_to_are_there() -> None:
-    known = {family.name for family in families(ONE_NODE.node(), State(), 0, Figures(RequestFigures()))}
+    known = {family.name for family in families(ONE_NODE.status(), State(), 0, Figures(RequestFigures()))}
     named = set(re.findall(r"`(volstore_\w+)`", GUIDE))
     assert named <= known
     assert named

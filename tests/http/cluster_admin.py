@@ -6,10 +6,10 @@ import time
 from dataclasses import replace
 
 from tests.http.registry import SERVER
-from volstore.api.operator.cluster_admin import LeadershipMoved, NewPeer, NodeView, Past, PeerView, Reach
+from volstore.api.operator.cluster_admin import LeadershipMoved, NewPeer, Past, PeerView, Reach, ServerStatus
 from volstore.core.store.errors import ApiError
 
-NODE = NodeView(
+NODE = ServerStatus(
     name="server1",
     cluster_id="c0ffee",
     version="0.1.0",
@@ -34,13 +34,13 @@ NODE = NodeView(
 class OneNode:
     """`done` lists the requested changes. `moves`: another node leads when a change is requested."""
 
-    def __init__(self, node: NodeView = NODE) -> None:
+    def __init__(self, node: ServerStatus = NODE) -> None:
         self.view = node
         self.moves = False
         self.failure = ""
         self.done: list[tuple[str, object]] = []
 
-    def node(self) -> NodeView:
+    def status(self) -> ServerStatus:
         return self.view
 
     removes_the_dead = False
@@ -76,7 +76,7 @@ class OneNode:
 ONE_NODE = OneNode()
 
 
-def cut_off(node: NodeView = NODE) -> NodeView:
+def cut_off(node: ServerStatus = NODE) -> ServerStatus:
     """As `node` sees itself without a leader."""
     alone = tuple(replace(peer, server=replace(peer.server, leader=False)) for peer in node.peers)
     return replace(node, role="candidate", leader="", peers=alone)

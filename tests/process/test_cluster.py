@@ -166,7 +166,7 @@ async def test_stale_reads_need_no_leader_and_say_how_old_they_are(tmp_path: Pat
         assert (await get(session, f"{alone.url}/v1/agent/health/live"))[0] == 200
         async with session.get(f"{alone.url}/v1/operator/health") as response:
             words = " ".join((await response.json())["Problems"])
-        assert "no node leads: 1 of 3 voters can be asked, 2 are needed" in words
+        assert "no server leads: 1 of 3 voters can be asked, 2 are needed" in words
 
 
 async def _stale_has(session: aiohttp.ClientSession, node: Agent, name: str) -> bool:

@@ -62,7 +62,7 @@ async def test_a_disk_that_went_back_is_refused_by_name_and_an_empty_one_repairs
                 # Without a connection between them, they ask each other by HTTP.
                 _status, health = await get(session, f"{node.url}/v1/operator/health")
                 assert f"{back.name} acknowledges nothing: {reason}" in health["Problems"], health
-                assert not [one for one in health["Problems"] if "does not answer" in one or "no node leads" in one]
+                assert not [one for one in health["Problems"] if "does not answer" in one or "no server leads" in one]
             _status, metrics = await get(session, f"{back.url}/v1/metrics?format=prometheus")
             assert "\nvolstore_raft_fault 1" in metrics
             await until(lambda: "disk_went_back" in back.output())

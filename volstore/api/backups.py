@@ -18,7 +18,7 @@ from volstore.api.acl.views import go_time
 from volstore.api.common.parameters import AS_OF
 from volstore.api.common.views import View, encode
 from volstore.api.history import past_moment
-from volstore.api.operator.cluster_admin import ClusterAdmin, NodeView
+from volstore.api.operator.cluster_admin import ClusterAdmin, ServerStatus
 from volstore.backup import archive as backup
 from volstore.backup.archive import BackupMeta, BadBackup
 from volstore.backup.differences import ADDED, RELEASED, REMOVED, of_restore
@@ -53,11 +53,11 @@ _OF_RESTORE = (
     Parameter("keep_tokens", "Keep the present access control.", BOOLEAN),
     Parameter("replace_tokens", "Take the backup's tokens even if nobody could manage them.", BOOLEAN),
     Parameter("allow_unsealed", "Accept an unencrypted backup where backups are encrypted.", BOOLEAN),
-    Parameter("hosts_checked", "Each host that the backup lacks is off or reports here.", BOOLEAN),
+    Parameter("hosts_checked", "Each node that the backup lacks is off or reports here.", BOOLEAN),
 )
 
 UNAPPLIED = "X-Volstore-Unapplied"
-"""Header of a backup made without a leader: the number of log entries of this node that it lacks."""
+"""Header of a backup made without a leader: the number of log entries of this server that it lacks."""
 
 WRONG_DATE = "X-Volstore-Wrong-Date"
 """Header of a backup of an earlier moment: why it may lack writes from before that moment."""
@@ -71,7 +71,7 @@ def _may_save(call: Call, state: State, rights: Rights) -> bool:
 
 
 class ReachView(View):
-    """The earliest moment of which a node can save a backup. Without a time: since the cluster began."""
+    """The earliest moment of which a server can save a backup. Without a time: since the cluster began."""
 
     from_index: int
     from_time: str
@@ -110,7 +110,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
         contact = await registry.barrier(stale=call.query.stale, deadline=deadline)
         # Check again: the backup contains everything, and the token may have been removed meanwhile.
         authorize(call, endpoints[0], registry.state)
-        node = admin.node()
+        status = admin.status()
         chunks: Iterable[bytes]
         doubt = ""
         if moment:
@@ -119,7 +119,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
             chunks, index, nanoseconds, doubt = (past.state,), past.index, past.time, past.doubt
         else:
             chunks, index, nanoseconds = registry.state.capture().chunks(), registry.state.index, time.time_ns()
-        meta = _meta(node, registry.state, index, nanoseconds)
+        meta = _meta(status, registry.state, index, nanoseconds)
         call.audited.concerns((meta.id,))
         content, digest = await asyncio.to_thread(_packed, meta, chunks, keys, layout)
         if not moment and not transient:
@@ -135,7 +135,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
         if doubt:
             headers[WRONG_DATE] = doubt
         if not contact.known_leader:
-            headers[UNAPPLIED] = str(node.last_index - node.applied_index)
+            headers[UNAPPLIED] = str(status.last_index - status.applied_index)
         return Reply(content=content, headers=headers)
 
     async def reach(call: Call) -> Reply:
@@ -144,20 +144,20 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
             from_index=found.index,
             from_time=go_time(found.time),
             kept_bytes=found.kept_bytes,
-            node=admin.node().name,
-            to_index=admin.node().fsm_index,
+            node=admin.status().name,
+            to_index=admin.status().fsm_index,
         )
         return Reply(json=Json(encode(view)))
 
     async def restore(call: Call) -> Reply:
         if restoring.locked():
-            raise ApiError(409, "a restore is under way through this node: wait for its end")
+            raise ApiError(409, "a restore is under way through this server: wait for its end")
         async with restoring:
             return await _restore(call, admin, keys)
 
     async def preview(call: Call) -> Reply:
         if restoring.locked():
-            raise ApiError(409, "a restore is under way through this node: wait for its end")
+            raise ApiError(409, "a restore is under way through this server: wait for its end")
         async with restoring:
             _, data, command = await _admitted(call, admin, keys)
             present = call.service.registry.state.capture().chunks()
@@ -175,7 +175,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
                 STALE,
                 AS_OF,
                 Parameter("transient", "The caller won't keep it: it doesn't count as the last backup.", BOOLEAN),
-                Parameter("from_log", "First replay all of this node's log that is known to be committed.", BOOLEAN),
+                Parameter("from_log", "First replay all of this server's log that is known to be committed.", BOOLEAN),
             ),
             statuses=(410, 503),
             reply=save,
@@ -195,7 +195,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
             name="readSnapshotReach",
             need=_may_save,
             denial='operator { capabilities = ["snapshot-save"] }',
-            summary="The earliest moment of which this node can save a backup",
+            summary="The earliest moment of which this server can save a backup",
             answer=ReachView,
             statuses=(503,),
             reply=reach,
@@ -220,21 +220,21 @@ async def make_backup(registry: Registry, admin: ClusterAdmin, keys: BackupKeys)
     """The file of a backup that includes every write acknowledged so far. Raises ApiError."""
     await registry.barrier(stale=False, deadline=asyncio.get_running_loop().time() + STEP_DEADLINE)
     state = registry.state
-    meta = _meta(admin.node(), state, state.index, time.time_ns())
+    meta = _meta(admin.status(), state, state.index, time.time_ns())
     content, _ = await asyncio.to_thread(_packed, meta, state.capture().chunks(), keys)
     return content
 
 
-def _meta(node: NodeView, present: State, index: int, nanoseconds: int) -> BackupMeta:
+def _meta(status: ServerStatus, present: State, index: int, nanoseconds: int) -> BackupMeta:
     """Of a state that isn't packed yet."""
     return BackupMeta(
-        id=f"{node.term}-{index}-{nanoseconds // 1_000_000}",
+        id=f"{status.term}-{index}-{nanoseconds // 1_000_000}",
         index=index,
-        term=node.term,
+        term=status.term,
         size=0,
-        cluster_id=node.cluster_id,
+        cluster_id=status.cluster_id,
         time=go_time(nanoseconds)[:19] + "Z",
-        build=node.version,
+        build=status.version,
         origin=present.timers.origin,
     )
 
@@ -288,7 +288,7 @@ async def _admitted(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[
         )
     registry = call.service.registry
     await call.barrier()
-    own = meta.cluster_id == admin.node().cluster_id and meta.index <= registry.state.index
+    own = meta.cluster_id == admin.status().cluster_id and meta.index <= registry.state.index
     own, checked = own and is_own(registry.state, lineage), call.query.flag("hosts_checked")
     if not own and (why := unknown_hosts(registry.state, lineage, checked=checked)):
         raise ApiError(409, why)

@@ -15,7 +15,7 @@ from cluster.log import ReplicatedLog
 from cluster.storage import identity
 from cluster.storage.disk import RealDisk, Room
 from cluster.storage.sealing import Keyring
-from volstore.api.operator.cluster_admin import LeadershipMoved, NewPeer, NodeView, Past, PeerView, Reach
+from volstore.api.operator.cluster_admin import LeadershipMoved, NewPeer, Past, PeerView, Reach, ServerStatus
 from volstore.api.operator.endpoints import Compacted
 from volstore.common.quorum import majority
 from volstore.core.store.errors import ApiError
@@ -109,7 +109,7 @@ class LogAdmin:
         self._joining = joining.Obstacles()
         self._tasks: list[asyncio.Task[None]] = []
 
-    def node(self) -> NodeView:
+    def status(self) -> ServerStatus:
         status = self._log.status()
         fsm_index, digest = self._state_of()
         data_key, backup_key = (ring.name(ring.current) if ring.current else "" for ring in self._keys)
@@ -118,7 +118,7 @@ class LogAdmin:
             room = self._disk.room()
         except OSError as error:
             fault = f"the data directory can't be looked at: {error}"
-        return NodeView(
+        return ServerStatus(
             name=status.name,
             cluster_id=status.cluster_id,
             version=self._version,

@@ -190,7 +190,7 @@ def _reload(agent: RunningServer, reload: Reload) -> None:
         _log.error("reload_failed", reason=str(error), exc_info=error)
         return
     logs.set_level(config.log_level)
-    node = agent.admin.node()
+    node = agent.admin.status()
     _log.info(
         "reloaded",
         log_level=config.log_level,

@@ -297,7 +297,7 @@ class RunningServer:
 
     def _families(self) -> Iterable[Metric]:
         self._figures.certificate_expires = self._tls.expires.timestamp() if self._tls is not None else None
-        cluster = families(self.admin.node(), self.state, len(self.watch), self._figures)
+        cluster = families(self.admin.status(), self.state, len(self.watch), self._figures)
         return chain(cluster, health.families(self.state, self._flapping))
 
     # Life cycle.

@@ -252,7 +252,7 @@ async def test_with_access_control_off_its_routes_say_so_and_change_nothing() ->
             if route.path.startswith("/v1/acl"):
                 for method in route.endpoints if route.path != "/v1/acl/token/self" else ():
                     status, _, text = await api.do(method, route.path.replace("{id}", "x"), json={})
-                    assert (status, text) == (400, "ACL support disabled: start the agents with --acl-enabled")
+                    assert (status, text) == (400, "ACL support disabled: start the servers with --acl-enabled")
         assert api.registry.state.index == 1
         status, _, token = await api.get("/v1/acl/token/self")
         assert (status, token["AccessorID"], token["Type"]) == (200, "acls-disabled", "management")

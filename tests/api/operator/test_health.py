@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from volstore.api.operator.cluster_admin import NodeView, PeerView
+from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.health import ClusterHealth, Report, judge
 from volstore.http.server.registry import ServerView
 
@@ -22,8 +22,8 @@ def server(name: str, **changes: Any) -> ServerView:
 PEERS = tuple(PeerView(server(name), 9, 0, 0.01) for name in NAMES)
 
 
-def node(name: str, **changes: Any) -> NodeView:
-    plain = NodeView(
+def status(name: str, **changes: Any) -> ServerStatus:
+    plain = ServerStatus(
         name=name,
         cluster_id="c",
         version="0.1.0",
@@ -46,47 +46,47 @@ def node(name: str, **changes: Any) -> NodeView:
     return replace(plain, **changes)
 
 
-def judged(*nodes: NodeView | str, asked: int = 0) -> ClusterHealth:
+def judged(*servers: ServerStatus | str, asked: int = 0) -> ClusterHealth:
     """Of these; a name stands for a member that doesn't answer."""
-    reports = [Report(one, None, "no answer") if isinstance(one, str) else Report(one.name, one) for one in nodes]
-    first = reports[asked].node
+    reports = [Report(one, None, "no answer") if isinstance(one, str) else Report(one.name, one) for one in servers]
+    first = reports[asked].status
     assert first is not None
     return judge(first, reports)
 
 
 def test_a_whole_cluster_is_well_and_may_lose_one() -> None:
-    assert judged(node("s1"), node("s2"), node("s3")) == ClusterHealth(True, 1, ())
+    assert judged(status("s1"), status("s2"), status("s3")) == ClusterHealth(True, 1, ())
 
 
-def test_a_single_node_is_well_and_may_lose_none() -> None:
-    assert judged(node("s1", peers=PEERS[:1])) == ClusterHealth(True, 0, ())
+def test_a_single_server_is_well_and_may_lose_none() -> None:
+    assert judged(status("s1", peers=PEERS[:1])) == ClusterHealth(True, 0, ())
 
 
 def test_a_member_that_does_not_answer_leaves_no_room() -> None:
-    assert judged(node("s1"), node("s2"), "s3").problems == (
+    assert judged(status("s1"), status("s2"), "s3").problems == (
         "s3 does not answer: no answer",
         "no other voter may be lost: 2 of 3 can be asked, 2 are needed",
     )
 
 
 def test_without_a_leader_the_missing_majority_is_named() -> None:
-    alone = node("s2", role="candidate", leader="")
+    alone = status("s2", role="candidate", leader="")
     found = judged("s1", alone, "s3", asked=1)
-    assert found.problems[0] == "no node leads: 1 of 3 voters can be asked, 2 are needed"
+    assert found.problems[0] == "no server leads: 1 of 3 voters can be asked, 2 are needed"
     assert (found.healthy, found.tolerance) == (False, 0)
 
 
-def changed(name: str, **changes: Any) -> list[NodeView | str]:
-    return [node(one, **changes) if one == name else node(one) for one in NAMES]
+def changed(name: str, **changes: Any) -> list[ServerStatus | str]:
+    return [status(one, **changes) if one == name else status(one) for one in NAMES]
 
 
-def with_peer(**changes: Any) -> list[NodeView | str]:
+def with_peer(**changes: Any) -> list[ServerStatus | str]:
     """As the leader sees its last peer."""
     return changed("s1", peers=(*PEERS[:2], replace(PEERS[2], **changes)))
 
 
 @pytest.mark.parametrize(
-    ("nodes", "text"),
+    ("servers", "text"),
     [
         (changed("s2", fault="the disk is full"), "s2 acknowledges nothing: the disk is full"),
         (changed("s2", certificate_days=-1.0), "the certificate of s2 has expired: renew it"),
@@ -106,8 +106,8 @@ def with_peer(**changes: Any) -> list[NodeView | str]:
         ),
         (changed("s3", has_reserve=False), "s3 has no room in reserve for its log: make room on its disk"),
         (changed("s3", digest="bb"), "the state at index 7 of s1 and s2 from s3 differs"),
-        (changed("s3", version="0.2.0"), "the nodes run different versions: 0.1.0, 0.2.0"),
-        (changed("s3", cluster_id="d"), "the nodes say that they belong to different clusters: c, d"),
+        (changed("s3", version="0.2.0"), "the servers run different versions: 0.1.0, 0.2.0"),
+        (changed("s3", cluster_id="d"), "the servers say that they belong to different clusters: c, d"),
         (changed("s3", snapshot_fault="no room"), "s3 couldn't write its last snapshot: no room"),
         (changed("s3", commit_index=2009), "s3 has 2000 committed entries still to apply"),
         (changed("s3", advertised="new:1"), "s3 advertises new:1, and the log has s3:4647 for it"),
@@ -118,8 +118,8 @@ def with_peer(**changes: Any) -> list[NodeView | str]:
         (with_peer(server=server("s3", voter=False), lag=12), "s3 has no vote yet: it lacks 12 entries"),
     ],
 )
-def test_each_trouble_has_its_words(nodes: list[NodeView | str], text: str) -> None:
-    found = judged(*nodes)
+def test_each_problem_has_its_words(servers: list[ServerStatus | str], text: str) -> None:
+    found = judged(*servers)
     assert not found.healthy
     assert any(problem.startswith(text) for problem in found.problems), found.problems
 
@@ -135,7 +135,7 @@ def test_states_at_different_indexes_say_nothing_of_each_other() -> None:
 
 def test_a_member_that_answers_without_a_connection_to_the_leader_is_named_and_counts_as_away() -> None:
     cut_off = PeerView(server("s3", status="failed"), 3, 6, 20.0)
-    found = judged(node("s1", peers=(*PEERS[:2], cut_off)), node("s2"), node("s3", leader=""))
+    found = judged(status("s1", peers=(*PEERS[:2], cut_off)), status("s2"), status("s3", leader=""))
     assert found.problems == (
         "s3 answers, but has no connection to the leader s1, which looks for it at s3:4647",
         "no other voter may be lost: 2 of 3 can be asked, 2 are needed",
@@ -145,11 +145,11 @@ def test_a_member_that_answers_without_a_connection_to_the_leader_is_named_and_c
 
 def test_a_member_that_is_cut_off_at_another_address_gets_the_command_that_moves_it() -> None:
     cut_off = PeerView(server("s3", status="failed"), 3, 6, 20.0)
-    found = judged(node("s1", peers=(*PEERS[:2], cut_off)), node("s2"), node("s3", leader="", advertised="new:1"))
+    found = judged(status("s1", peers=(*PEERS[:2], cut_off)), status("s2"), status("s3", leader="", advertised="new:1"))
     assert found.problems[0].endswith("run `volstore operator move-peer -- s3 new:1`")
 
 
 def test_a_member_that_listens_elsewhere_than_it_advertises_is_told_so() -> None:
     leader, second, _ = with_peer(server=server("s3", status="failed"))
-    found = judged(leader, second, node("s3", leader="", advertised="s3:4647", listens="new:1"))
+    found = judged(leader, second, status("s3", leader="", advertised="s3:4647", listens="new:1"))
     assert found.problems[0].endswith("it listens at new:1; if it has moved, set its raft_advertise")

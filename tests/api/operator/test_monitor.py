@@ -50,8 +50,8 @@ async def test_lines_come_as_they_are_written(api: Api) -> None:
     ("query", "text"),
     [
         ("log_level=loud", 'Unknown log level: "loud"'),
-        ("log_level=debug", "this node logs from level info on"),
-        ("log_json=true", "this node logs text"),
+        ("log_level=debug", "this server logs from level info on"),
+        ("log_json=true", "this server logs text"),
         ("log_include_location=true", "lines of this log don't say where"),
         ("node_id=n1", "client nodes keep their logs themselves"),
         ("server_id=server2", 'this is server1: ask "server2" itself'),

@@ -1,4 +1,4 @@
-"""The operator's routes: refusals, forwarding to the leader, and a node's own figures."""
+"""The operator's routes: refusals, forwarding to the leader, and a server's own figures."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ NEW_PEER = {"Name": "s4", "Address": "127.0.0.1:4677", "Incarnation": "00ff"}
 
 
 class Registry(InProcessRegistry):
-    """`leads`: whose HTTP address the leader has; None: this node leads."""
+    """`leads`: whose HTTP address the leader has; None: this server leads."""
 
     leads: str | None = None
 
@@ -59,7 +59,7 @@ class Node:
 async def serving(backup_keys: BackupKeys | None = None, *, acl_enabled: bool = False) -> AsyncIterator[Node]:
     registry, operations = Registry(), OneNode()
     figures: list[Figures] = []
-    metrics = metrics_route(lambda: families(operations.node(), registry.state, len(registry.watch), figures[0]))
+    metrics = metrics_route(lambda: families(operations.status(), registry.state, len(registry.watch), figures[0]))
     server = HttpServer(
         registry,
         HttpSettings(deadline=0.3, acl_enabled=acl_enabled),
@@ -178,7 +178,7 @@ async def test_health_checks_tell_alive_from_ready_from_leading(node: Node) -> N
     assert await codes() == [200, 200, 200]
     node.operations.view = replace(NODE, role="follower", leader="server2")
     assert await codes() == [200, 200, 503]
-    assert (await node.do("GET", "/v1/agent/health/leader"))[1] == "this node doesn't lead; server2 does"
+    assert (await node.do("GET", "/v1/agent/health/leader"))[1] == "this server doesn't lead; server2 does"
     node.operations.view = cut_off()
     assert await codes() == [200, 503, 503]
     assert (await node.do("GET", "/v1/agent/health/ready"))[1] == "No cluster leader"
@@ -191,10 +191,10 @@ async def test_health_checks_tell_alive_from_ready_from_leading(node: Node) -> N
             f"No cluster leader: the members look for {NODE.name} at {known}, and it is at 10.0.0.7:4647; run "
             f"`volstore operator move-peer -- {NODE.name} 10.0.0.7:4647` at another member",
         ),
-        (replace(NODE, role="learner"), "this node has no vote: it is learner"),
+        (replace(NODE, role="learner"), "this server has no vote: it is learner"),
         (
             replace(NODE, caught_up=False),
-            f"this node catches up: it has applied the log up to index {NODE.applied_index}",
+            f"this server catches up: it has applied the log up to index {NODE.applied_index}",
         ),
     ):
         node.operations.view = view

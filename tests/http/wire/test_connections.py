@@ -251,7 +251,7 @@ async def test_refusals_and_connections_are_figures(strict: Api) -> None:
         await answer(one, GET)
     await all_of(await connect(strict), GET)
     figures = Figures(strict.server.requests, admission=strict.server.admission)
-    told = as_text(families(ONE_NODE.node(), strict.registry.state, 0, figures)).decode()
+    told = as_text(families(ONE_NODE.status(), strict.registry.state, 0, figures)).decode()
     for status in (400, 408, 414, 429):
         assert f'volstore_http_refused_total{{code="{status}"}} 1.0\n' in told
     assert "volstore_http_connections 3.0\n" in told

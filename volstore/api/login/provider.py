@@ -40,7 +40,7 @@ class ProviderError(Exception):
 
 
 class Providers:
-    """One node's view of all identity providers."""
+    """One server's view of all identity providers."""
 
     def __init__(self) -> None:
         self._answers: dict[tuple[str, str], tuple[float, Any]] = {}

@@ -1,4 +1,4 @@
-"""Endpoints about this node and its cluster: leader, peers, members, health, regions."""
+"""Endpoints about this server and its cluster: leader, peers, members, health, regions."""
 
 from __future__ import annotations
 
@@ -196,7 +196,7 @@ HEALTH = Local(
     route="GET /v1/agent/health",
     name="health",
     need=nothing,
-    summary="Whether this node can serve",
+    summary="Whether this server can serve",
     answer=HealthView,
     parameters=(TYPE,),
     statuses=(503,),
@@ -231,7 +231,7 @@ REGIONS = Local(
 )
 
 
-# Facts about this node's host, as Nomad's agents give them: `/v1/agent/host` and `/v1/client/stats`.
+# Facts about this server's host, as Nomad's agents give them: `/v1/agent/host` and `/v1/client/stats`.
 
 
 _KIB, _MIB = 1 << 10, 1 << 20
@@ -322,7 +322,7 @@ HOST = Local(
     route="GET /v1/agent/host",
     name="agentHost",
     need=Need(area=("agent", "read")),
-    summary="This node's host: its system, and the disk of its data",
+    summary="This server's host: its system, and the disk of its data",
     answer=dict[str, Any],
     parameters=(NODE_ID, SERVER_ID),
     reply=_host,
@@ -331,7 +331,7 @@ STATS = Local(
     route="GET /v1/client/stats",
     name="clientStats",
     need=Need(area=("node", "read")),
-    summary="Size and use of the host's memory, and of the disk with this node's data",
+    summary="Size and use of the host's memory, and of the disk with this server's data",
     answer=dict[str, Any],
     parameters=(NODE_ID,),
     statuses=(404,),

@@ -1,4 +1,4 @@
-"""The interface for administration of a cluster: its members, a node's figures, and changes of members and leader."""
+"""The interface for administration of a cluster: its members, a server's figures, and changes of members and leader."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ class PeerView:
     """A member and its progress. Only the leader knows the progress; elsewhere those fields are None.
 
     `last_contact` is in seconds; `lag` counts log entries that the member has not confirmed; `snapshot_progress` runs
-    from 0 to 1 while a snapshot is sent to it. `refused`: why this node refuses its connections, "" if it accepts them.
-    `obstacle`: why this node can't connect to it, or can't send it a snapshot.
+    from 0 to 1 while a snapshot is sent to it. `refused`: why this server refuses its connections, "" if it accepts
+    them. `obstacle`: why this server can't connect to it, or can't send it a snapshot.
     """
 
     server: ServerView
@@ -44,14 +44,14 @@ class BackupSchedule:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeView:
-    """This node's view of itself. Indexes are log indexes, except `fsm_index`; times are in seconds.
+class ServerStatus:
+    """This server's view of itself. Indexes are log indexes, except `fsm_index`; times are in seconds.
 
     `digest` is the digest of the state at `fsm_index`, in hexadecimal: it differs between members only if their states
-    do. `fault`: why this node acknowledges nothing, "" if it does. `log_fault`: why it can't write its log to stderr,
-    or couldn't recently; `log_dropped`: the number of dropped lines. `caught_up`: the node has caught up with the
+    do. `fault`: why this server acknowledges nothing, "" if it does. `log_fault`: why it can't write its log to stderr,
+    or couldn't recently; `log_dropped`: the number of dropped lines. `caught_up`: the server has caught up with the
     leader since it started, and isn't receiving a snapshot. `disk_bytes` and `disk_inodes` are the file system's
-    totals, 0 if unknown. `has_reserve`: the log has a reserve of disk space. (An older node has none of these.)
+    totals, 0 if unknown. `has_reserve`: the log has a reserve of disk space. (An older server has none of these.)
     `certificate_days`: how long its certificate and all its authorities are still valid, None without TLS.
     `expiring_authority`: the authority that ends then, "" if all last longer. `revoked_callers`: the names in
     revoked certificates that it refused in the last hour. `data_key` and `backup_key`: the names of the keys that
@@ -104,7 +104,7 @@ class NodeView:
 
 @dataclass(frozen=True, slots=True)
 class NewPeer:
-    """A node that asks to be added. `address` is its raft "HOST:PORT", `incarnation` that of its disk.
+    """A server that asks to be added. `address` is its raft "HOST:PORT", `incarnation` that of its disk.
 
     `level` is the feature level of its build (1 if it gives none).
     """
@@ -128,7 +128,7 @@ class Past:
 
 @dataclass(frozen=True, slots=True)
 class Reach:
-    """The earliest moment that a node can rebuild. `time` as in Past; 0: since the cluster began."""
+    """The earliest moment that a server can rebuild. `time` as in Past; 0: since the cluster began."""
 
     index: int
     time: int
@@ -136,19 +136,19 @@ class Reach:
 
 
 class LeadershipMoved(Exception):
-    """This node doesn't lead, or no longer: ask the leader."""
+    """This server doesn't lead, or no longer: ask the leader."""
 
 
 class ClusterAdmin(Protocol):
-    """The administration of a running node's cluster.
+    """The administration of a running server's cluster.
 
     Only the leader makes changes. Deadlines are loop time, in seconds.
     """
 
-    def node(self) -> NodeView: ...
+    def status(self) -> ServerStatus: ...
 
     def backup_made(self) -> None:
-        """Note that this node made a backup of the current state now."""
+        """Note that this server made a backup of the current state now."""
         ...
 
     @property
@@ -158,16 +158,16 @@ class ClusterAdmin(Protocol):
 
     @property
     def failure(self) -> str:
-        """Why this node has failed, so that its process is about to end; "" if it hasn't."""
+        """Why this server has failed, so that its process is about to end; "" if it hasn't."""
         ...
 
     async def replayed(self) -> None:
-        """Wait until this node has applied every entry that it knows to be committed. Raises ApiError."""
+        """Wait until this server has applied every entry that it knows to be committed. Raises ApiError."""
         ...
 
     async def as_of(self, index: int | None, time: int | None) -> Past:
         """The registry after the last change up to an FSM index, or up to a time in nanoseconds since 1970. Raises
-        ApiError, with 410 if this node no longer has the data."""
+        ApiError, with 410 if this server no longer has the data."""
         ...
 
     async def reach(self) -> Reach:

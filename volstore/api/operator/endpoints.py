@@ -12,7 +12,7 @@ import msgspec
 from volstore.api.attachments.problems import problem_view
 from volstore.api.backups import backup_endpoints
 from volstore.api.common.views import ZERO_TIME, View, encode
-from volstore.api.operator.cluster_admin import ClusterAdmin, NewPeer, NodeView, PeerView
+from volstore.api.operator.cluster_admin import ClusterAdmin, NewPeer, PeerView, ServerStatus
 from volstore.api.operator.health import Report, judge, waiting
 from volstore.api.volumes.restore import restore_volume
 from volstore.backup.sealed import BackupKeys
@@ -148,7 +148,7 @@ _AUTOPILOT_BODY: Object[dict[str, Any]] = Object(
 def operator_routes(
     admin: ClusterAdmin, backup_keys: BackupKeys | None = None, more_problems: MoreProblems = list
 ) -> tuple[Route, ...]:
-    """The operators' routes of a node. `backup_keys` encrypt and decrypt its backups. `more_problems`: further
+    """The operators' routes of a server. `backup_keys` encrypt and decrypt its backups. `more_problems`: further
     problems, besides those of the members."""
     on = _On(admin, more_problems)
     backups = backup_endpoints(admin, backup_keys or BackupKeys())
@@ -226,13 +226,13 @@ class _On:
             reply=self._autopilot_health,
             on_leader=True,
         )
-        self.node = Local(
+        self.status = Local(
             route="GET /v1/operator/node",
             name="operatorNode",
             need=Need(area=("operator", "read")),
-            summary="This node's own figures",
+            summary="This server's own figures",
             answer=dict[str, Any],
-            reply=self._node,
+            reply=self._status,
         )
         self.health = Admin(
             route="GET /v1/operator/health",
@@ -251,12 +251,12 @@ class _On:
         self.ready = _probe(
             "GET /v1/agent/health/ready", "ready", "Whether requests should be sent here", self._unready
         )
-        self.leads = _probe("GET /v1/agent/health/leader", "leads", "Whether this node leads", self._not_leading)
+        self.leads = _probe("GET /v1/agent/health/leader", "leads", "Whether this server leads", self._not_leading)
 
     # Reads.
 
     def _configuration(self, call: Call) -> Reply:
-        node = self._admin.node()
+        status = self._admin.status()
         servers = [
             {
                 "Address": peer.server.raft_address,
@@ -267,9 +267,9 @@ class _On:
                 "RaftProtocol": "3",
                 "Voter": peer.server.voter,
             }
-            for peer in node.peers
+            for peer in status.peers
         ]
-        return _json({"ClusterID": node.cluster_id, "Index": 0, "Servers": servers})
+        return _json({"ClusterID": status.cluster_id, "Index": 0, "Servers": servers})
 
     def _autopilot(self) -> dict[str, Any]:
         return {**_AUTOPILOT, "CleanupDeadServers": self._admin.removes_the_dead}
@@ -286,28 +286,28 @@ class _On:
                 )
         return _json(True)
 
-    def _node(self, call: Call) -> Reply:
-        return _json(msgspec.to_builtins(self._admin.node()))
+    def _status(self, call: Call) -> Reply:
+        return _json(msgspec.to_builtins(self._admin.status()))
 
     def _unready(self) -> str:
-        node = self._admin.node()
-        if node.fault:
-            return node.fault
-        if not node.peers:
-            return f"this node {waiting(node)}"
-        if node.role in ("learner", "removed"):
-            return f"this node has no vote: it is {node.role}"
-        if not node.leader:
-            return "No cluster leader" + _moved(node)
-        if not node.caught_up:
-            return f"this node catches up: it has applied the log up to index {node.applied_index}"
+        status = self._admin.status()
+        if status.fault:
+            return status.fault
+        if not status.peers:
+            return f"this server {waiting(status)}"
+        if status.role in ("learner", "removed"):
+            return f"this server has no vote: it is {status.role}"
+        if not status.leader:
+            return "No cluster leader" + _moved(status)
+        if not status.caught_up:
+            return f"this server catches up: it has applied the log up to index {status.applied_index}"
         return ""
 
     def _not_leading(self) -> str:
-        node = self._admin.node()
-        if node.fault:
-            return node.fault
-        return "" if node.role == "leader" else f"this node doesn't lead; {node.leader or 'no node'} does"
+        status = self._admin.status()
+        if status.fault:
+            return status.fault
+        return "" if status.role == "leader" else f"this server doesn't lead; {status.leader or 'no server'} does"
 
     # Changes.
 
@@ -348,7 +348,7 @@ class _On:
         id, address = call.query.text("id"), call.query.text("address")
         if not id and not address:
             return None
-        for peer in self._admin.node().peers:
+        for peer in self._admin.status().peers:
             server = peer.server
             if (id and id in (server.incarnation, server.name)) or (address and address == server.raft_address):
                 return server
@@ -358,8 +358,8 @@ class _On:
     # Health.
 
     async def _autopilot_health(self, call: Call) -> Reply:
-        node = self._admin.node()
-        servers = [_server_health(call, node, peer) for peer in node.peers]
+        status = self._admin.status()
+        servers = [_server_health(call, status, peer) for peer in status.peers]
         voters = [one for one in servers if one["Voter"]]
         tolerance = sum(one["Healthy"] for one in voters) - majority(len(voters))
         healthy = all(one["Healthy"] for one in servers)
@@ -374,24 +374,24 @@ class _On:
         return _json(body) if healthy else Reply(status=429, text=encode(body).decode())
 
     async def _health(self, call: Call) -> Reply:
-        asked = self._admin.node()
+        asked = self._admin.status()
         reports = await asyncio.gather(*(self._ask(call, asked, peer.server) for peer in asked.peers))
         found, more = judge(asked, reports), self._more_problems()
         problems = [Problem(SERVER, one) if isinstance(one, str) else one for one in (*found.problems, *more)]
-        nodes = [{"Name": report.name, "Node": report.node, "Why": report.why} for report in reports]
+        servers = [{"Name": report.name, "Node": report.status, "Why": report.why} for report in reports]
         return _json(
             msgspec.to_builtins(
                 {
                     "Details": [problem_view(one) for one in problems],
                     "FailureTolerance": found.tolerance,
                     "Healthy": found.healthy and not more,
-                    "Nodes": nodes,
+                    "Nodes": servers,
                     "Problems": [one.text for one in problems],
                 }
             )
         )
 
-    async def _ask(self, call: Call, asked: NodeView, server: ServerView) -> Report:
+    async def _ask(self, call: Call, asked: ServerStatus, server: ServerView) -> Report:
         if server.name == asked.name:
             return Report(server.name, asked)
         if not server.http_address:
@@ -403,22 +403,22 @@ class _On:
             )
             if answer.status != 200:
                 return Report(server.name, None, f"it answered {answer.status}")
-            node = msgspec.json.decode(answer.body, type=NodeView)
-            if node.name != server.name:
-                return Report(server.name, None, f"{node.name} answers at its last address, {server.http_address}")
-            return Report(server.name, node)
+            status = msgspec.json.decode(answer.body, type=ServerStatus)
+            if status.name != server.name:
+                return Report(server.name, None, f"{status.name} answers at its last address, {server.http_address}")
+            return Report(server.name, status)
         except (MemberUnreachable, msgspec.MsgspecError) as error:
             return Report(server.name, None, f"{server.http_address}: {error}")
 
 
-def _moved(node: NodeView) -> str:
-    """Advice for a node that the other members dial at another address; "" if they don't."""
-    known = next((peer.server.raft_address for peer in node.peers if peer.server.name == node.name), "")
-    if not node.advertised or known in ("", node.advertised):
+def _moved(status: ServerStatus) -> str:
+    """Advice for a server that the other members dial at another address; "" if they don't."""
+    known = next((peer.server.raft_address for peer in status.peers if peer.server.name == status.name), "")
+    if not status.advertised or known in ("", status.advertised):
         return ""
     return (
-        f": the members look for {node.name} at {known}, and it is at {node.advertised}; run "
-        f"`{command_line('operator move-peer', node.name, node.advertised)}` at another member"
+        f": the members look for {status.name} at {known}, and it is at {status.advertised}; run "
+        f"`{command_line('operator move-peer', status.name, status.advertised)}` at another member"
     )
 
 
@@ -461,7 +461,7 @@ def _json(body: Any) -> Reply:
     return Reply(json=Json(encode(body)))
 
 
-def _server_health(call: Call, node: NodeView, peer: PeerView) -> dict[str, Any]:
+def _server_health(call: Call, status: ServerStatus, peer: PeerView) -> dict[str, Any]:
     server = peer.server
     contact = peer.last_contact or 0.0
     return {
@@ -470,7 +470,7 @@ def _server_health(call: Call, node: NodeView, peer: PeerView) -> dict[str, Any]
         "ID": server.incarnation or server.name,
         "LastContact": f"{contact * 1000:.3f}ms" if contact else "0s",
         "LastIndex": peer.match_index or 0,
-        "LastTerm": node.term,
+        "LastTerm": status.term,
         "Leader": server.leader,
         "Name": f"{server.name}.{call.service.settings.region}",
         "SerfStatus": server.status,
@@ -480,7 +480,7 @@ def _server_health(call: Call, node: NodeView, peer: PeerView) -> dict[str, Any]
     }
 
 
-# `PUT /v1/operator/compact`: a node removes old data from its disk now, without waiting for its log to grow.
+# `PUT /v1/operator/compact`: a server removes old data from its disk now, without waiting for its log to grow.
 
 
 class Compacted(View):
@@ -502,7 +502,7 @@ def compact_route(compact: Callable[[bool], Awaitable[Compacted]]) -> Route:
         route="PUT /v1/operator/compact",
         name="compactNode",
         need=management,
-        summary="Write a new snapshot and log on this node, and remove older data",
+        summary="Write a new snapshot and log on this server, and remove older data",
         parameters=(Parameter("forget_past", "Also remove the data for backups of earlier moments.", BOOLEAN),),
         answer=Compacted,
         statuses=(503,),

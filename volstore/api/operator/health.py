@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from volstore.api.operator.cluster_admin import NodeView, PeerView
+from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.common.quorum import majority
 from volstore.common.text import command_line
 from volstore.common.units import format_duration
@@ -28,7 +28,7 @@ class Report(Struct, frozen=True):
     """The answer of one member, or the reason why there is none."""
 
     name: str
-    node: NodeView | None
+    status: ServerStatus | None
     why: str = ""
 
 
@@ -40,26 +40,27 @@ class ClusterHealth(Struct, frozen=True):
     problems: tuple[str, ...]
 
 
-def judge(asked: NodeView, reports: Sequence[Report]) -> ClusterHealth:
-    """`asked` is the node that got the request. `reports` has one for each member, also for those without an answer."""
+def judge(asked: ServerStatus, reports: Sequence[Report]) -> ClusterHealth:
+    """`asked` is the server that got the request. `reports` has one for each member, also for those without an
+    answer."""
     if not asked.peers:
-        return ClusterHealth(False, 0, (f"{asked.name} {waiting(asked)}", *_of_node(asked)))
+        return ClusterHealth(False, 0, (f"{asked.name} {waiting(asked)}", *_of_server(asked)))
     problems: list[str] = []
     voters = [peer.server for peer in asked.peers if peer.server.voter]
-    said = {report.name: report.node for report in reports if report.node is not None}
+    said = {report.name: report.status for report in reports if report.status is not None}
     quorum = majority(len(voters))
-    leader = next((node for node in said.values() if node.role == "leader"), None)
+    leader = next((server for server in said.values() if server.role == "leader"), None)
     cut_off = {peer.server.name for peer in leader.peers if peer.server.status != "alive"} if leader else set()
     able = [name for name in (server.name for server in voters) if name in said and not said[name].fault]
     able = [name for name in able if name not in cut_off]
     tolerance = len(able) - quorum
     if leader is None:
-        problems.append(f"no node leads: {len(able)} of {len(voters)} voters can be asked, {quorum} are needed")
+        problems.append(f"no server leads: {len(able)} of {len(voters)} voters can be asked, {quorum} are needed")
     for report in reports:
-        if report.node is None:
+        if report.status is None:
             problems.append(f"{report.name} does not answer: {report.why}")
         else:
-            problems += _of_node(report.node)
+            problems += _of_server(report.status)
     if leader is not None:
         for peer in leader.peers:
             problems += _of_peer(peer)
@@ -72,90 +73,92 @@ def judge(asked: NodeView, reports: Sequence[Report]) -> ClusterHealth:
     return ClusterHealth(not problems, max(tolerance, 0), tuple(problems))
 
 
-def waiting(node: NodeView) -> str:
-    """The state of a node without members, as a sentence without its subject."""
-    return "waits to be added to the cluster" + (f": {node.join_waits}" if node.join_waits else "")
+def waiting(server: ServerStatus) -> str:
+    """The state of a server without members, as a sentence without its subject."""
+    return "waits to be added to the cluster" + (f": {server.join_waits}" if server.join_waits else "")
 
 
-def _of_address(node: NodeView, leader: str, peer: PeerView) -> list[str]:
-    """`peer` is `node` as the leader sees it."""
+def _of_address(server: ServerStatus, leader: str, peer: PeerView) -> list[str]:
+    """`peer` is `server` as the leader sees it."""
     address, connected = peer.server.raft_address, peer.server.status == "alive"
-    text = f"{node.name} answers, but has no connection to the leader {leader}, which looks for it at {address}"
-    if node.advertised not in ("", address):
+    text = f"{server.name} answers, but has no connection to the leader {leader}, which looks for it at {address}"
+    if server.advertised not in ("", address):
         if connected:
-            text = f"{node.name} advertises {node.advertised}, and the log has {address} for it"
-        move = command_line("operator move-peer", node.name, node.advertised)
+            text = f"{server.name} advertises {server.advertised}, and the log has {address} for it"
+        move = command_line("operator move-peer", server.name, server.advertised)
         return [f"{text}: if its raft_advertise is right, run `{move}`"]
     if connected:
         return []
-    if node.listens not in ("", address):
-        text += f": it listens at {node.listens}; if it has moved, set its raft_advertise"
+    if server.listens not in ("", address):
+        text += f": it listens at {server.listens}; if it has moved, set its raft_advertise"
     return [text]
 
 
-def _of_links(said: Mapping[str, NodeView], leader: NodeView | None) -> list[str]:
-    """Why connections are missing. While a node leads, those between two other members that answer don't count."""
+def _of_links(said: Mapping[str, ServerStatus], leader: ServerStatus | None) -> list[str]:
+    """Why connections are missing. While a server leads, those between two other members that answer don't count."""
     refused = {peer.server.name for peer in leader.peers if peer.refused} if leader else set()
     found: dict[tuple[str, str], list[str]] = {}
-    for node in said.values():
-        for peer in node.peers:
-            ends = {node.name, peer.server.name}
+    for server in said.values():
+        for peer in server.peers:
+            ends = {server.name, peer.server.name}
             counts = leader is None or (not ends & refused and (leader.name in ends or peer.server.name not in said))
             if counts and peer.server.status != "alive" and (reason := peer.refused or peer.obstacle):
-                found.setdefault((peer.server.name, reason), []).append(node.name)
+                found.setdefault((peer.server.name, reason), []).append(server.name)
     return [f"no connection from {' and '.join(names)} to {to}: {reason}" for (to, reason), names in found.items()]
 
 
-def _of_node(node: NodeView) -> list[str]:
+def _of_server(server: ServerStatus) -> list[str]:
     found = []
-    if node.fault:
-        found.append(f"{node.name} acknowledges nothing: {node.fault}")
-    if node.snapshot_fault:
-        found.append(f"{node.name} couldn't write its last snapshot: {node.snapshot_fault}")
-    if (unapplied := node.commit_index - node.applied_index) > LAG:
-        found.append(f"{node.name} has {unapplied} committed entries still to apply")
-    if node.log_fault:
-        found.append(f"the log of {node.name} can't be written to stderr as it comes: {node.log_fault}")
-    if node.last_sync_seconds > SLOW_SYNC and node.last_sync_age < SLOW_SYNC_COUNTS:
-        found.append(f"the disk of {node.name} is slow: its last sync took {format_duration(node.last_sync_seconds)}")
-    if node.certificate_days is not None and node.certificate_days < CERTIFICATE_DAYS:
-        found.append(_of_certificate(node, node.certificate_days))
-    if node.revoked_callers:
+    if server.fault:
+        found.append(f"{server.name} acknowledges nothing: {server.fault}")
+    if server.snapshot_fault:
+        found.append(f"{server.name} couldn't write its last snapshot: {server.snapshot_fault}")
+    if (unapplied := server.commit_index - server.applied_index) > LAG:
+        found.append(f"{server.name} has {unapplied} committed entries still to apply")
+    if server.log_fault:
+        found.append(f"the log of {server.name} can't be written to stderr as it comes: {server.log_fault}")
+    if server.last_sync_seconds > SLOW_SYNC and server.last_sync_age < SLOW_SYNC_COUNTS:
         found.append(
-            f"{node.name} refused revoked certificates in the last hour, those of {', '.join(node.revoked_callers)}: "
-            "find out who uses them"
+            f"the disk of {server.name} is slow: its last sync took {format_duration(server.last_sync_seconds)}"
         )
-    if node.schedule is not None and node.schedule.fault:
-        found.append(f"{node.name} can't save or remove backups as its settings say: {node.schedule.fault}")
-    if node.schedule is not None:
-        found += [f"in {node.schedule.to}, {problem}" for problem in node.schedule.problems]
-    found += _of_disk(node)
+    if server.certificate_days is not None and server.certificate_days < CERTIFICATE_DAYS:
+        found.append(_of_certificate(server, server.certificate_days))
+    if server.revoked_callers:
+        found.append(
+            f"{server.name} refused revoked certificates in the last hour, those of "
+            f"{', '.join(server.revoked_callers)}: find out who uses them"
+        )
+    if server.schedule is not None and server.schedule.fault:
+        found.append(f"{server.name} can't save or remove backups as its settings say: {server.schedule.fault}")
+    if server.schedule is not None:
+        found += [f"in {server.schedule.to}, {problem}" for problem in server.schedule.problems]
+    found += _of_disk(server)
     return found
 
 
-def _of_certificate(node: NodeView, days: float) -> str:
+def _of_certificate(server: ServerStatus, days: float) -> str:
     left = f"is valid for {days:.0f} more days" if days > 0 else "has expired"
-    if node.expiring_authority:
+    if server.expiring_authority:
         return (
-            f"the authority {node.expiring_authority}, on which the certificate of {node.name} depends, {left}: "
+            f"the authority {server.expiring_authority}, on which the certificate of {server.name} depends, {left}: "
             "renew or replace that authority"
         )
-    return f"the certificate of {node.name} {left}: renew it"
+    return f"the certificate of {server.name} {left}: renew it"
 
 
-def _of_disk(node: NodeView) -> list[str]:
+def _of_disk(server: ServerStatus) -> list[str]:
     found = []
-    free, share = node.disk_free_bytes, LEAST_FREE_SHARE
-    if free < LEAST_FREE or free < share * node.disk_bytes:
-        of = f" of {node.disk_bytes >> 20}" if node.disk_bytes else ""
-        found.append(f"the disk of {node.name} is nearly full: {free >> 20}{of} MiB are free")
-    if node.disk_free_inodes < share * node.disk_inodes:
+    free, share = server.disk_free_bytes, LEAST_FREE_SHARE
+    if free < LEAST_FREE or free < share * server.disk_bytes:
+        of = f" of {server.disk_bytes >> 20}" if server.disk_bytes else ""
+        found.append(f"the disk of {server.name} is nearly full: {free >> 20}{of} MiB are free")
+    if server.disk_free_inodes < share * server.disk_inodes:
         found.append(
-            f"the disk of {node.name} can have few more files: {node.disk_free_inodes} of {node.disk_inodes} inodes "
-            "are free"
+            f"the disk of {server.name} can have few more files: {server.disk_free_inodes} of "
+            f"{server.disk_inodes} inodes are free"
         )
-    if not node.has_reserve:
-        found.append(f"{node.name} has no room in reserve for its log: make room on its disk")
+    if not server.has_reserve:
+        found.append(f"{server.name} has no room in reserve for its log: make room on its disk")
     return found
 
 
@@ -174,19 +177,19 @@ def _of_peer(peer: PeerView) -> list[str]:
     return []
 
 
-def _differences(said: Mapping[str, NodeView]) -> list[str]:
+def _differences(said: Mapping[str, ServerStatus]) -> list[str]:
     found = []
     by_index: dict[int, dict[str, list[str]]] = {}
-    for node in said.values():
-        by_index.setdefault(node.fsm_index, {}).setdefault(node.digest, []).append(node.name)
+    for server in said.values():
+        by_index.setdefault(server.fsm_index, {}).setdefault(server.digest, []).append(server.name)
     for index, digests in by_index.items():
         if len(digests) > 1:
             sides = " from ".join(" and ".join(sorted(names)) for names in digests.values())
             found.append(f"the state at index {index} of {sides} differs: stop the one that is alone, and replace it")
-    versions = sorted({node.version for node in said.values()})
+    versions = sorted({server.version for server in said.values()})
     if len(versions) > 1:
-        found.append(f"the nodes run different versions: {', '.join(versions)}")
-    clusters = sorted({node.cluster_id for node in said.values()})
+        found.append(f"the servers run different versions: {', '.join(versions)}")
+    clusters = sorted({server.cluster_id for server in said.values()})
     if len(clusters) > 1:
-        found.append(f"the nodes say that they belong to different clusters: {', '.join(clusters)}")
+        found.append(f"the servers say that they belong to different clusters: {', '.join(clusters)}")
     return found

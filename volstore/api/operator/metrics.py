@@ -1,4 +1,4 @@
-"""`GET /v1/metrics`: a node's metrics, as Nomad's JSON or as Prometheus' text."""
+"""`GET /v1/metrics`: a server's metrics, as Nomad's JSON or as Prometheus' text."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def metrics_route(families: Callable[[], Iterable[Metric]]) -> Route:
         name="metrics",
         need=_may_read,
         denial='agent { policy = "read" }',
-        summary="This node's figures since it started",
+        summary="This server's figures since it started",
         answer=dict[str, Any],
         parameters=(Parameter("format", "prometheus, or absent for JSON."),),
         reply=reply,

@@ -1,4 +1,4 @@
-"""`GET /v1/agent/monitor`: this node's log, line by line as it is written."""
+"""`GET /v1/agent/monitor`: this server's log, line by line as it is written."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class _WhileAllowed:
 
 
 def monitor_route(open_tail: OpenTail, written: Callable[[], tuple[str, str]]) -> Route:
-    """`written`: the lowest level that the node logs, and its format (console or json)."""
+    """`written`: the lowest level that the server logs, and its format (console or json)."""
 
     def open_(call: Call) -> Reply:
         query, (least, format_) = call.query, written()
@@ -65,10 +65,10 @@ def monitor_route(open_tail: OpenTail, written: Callable[[], tuple[str, str]]) -
             raise ApiError(400, f'Unknown log level: "{printable(asked, 32)}"; expected one of {", ".join(_ORDER)}')
         if level in _ORDER and _ORDER.index(level) < _ORDER.index(least):
             raise ApiError(
-                400, f"this node logs from level {least} on (log_level; SIGHUP has it read its settings again)"
+                400, f"this server logs from level {least} on (log_level; SIGHUP has it read its settings again)"
             )
         if query.flag("log_json") and format_ != "json":
-            raise ApiError(400, 'this node logs text; log_format = "json" changes that, and takes a restart')
+            raise ApiError(400, 'this server logs text; log_format = "json" changes that, and takes a restart')
         if query.flag("log_include_location"):
             raise ApiError(400, "lines of this log don't say where in the program they are from")
         check_asked_here(call, "its log", "client nodes keep their logs themselves: look at theirs on their hosts")
@@ -84,10 +84,10 @@ def monitor_route(open_tail: OpenTail, written: Callable[[], tuple[str, str]]) -
         route="GET /v1/agent/monitor",
         name="monitor",
         need=Need(area=("agent", "read")),
-        summary="Follow this node's log, in frames or (plain) as text",
+        summary="Follow this server's log, in frames or (plain) as text",
         parameters=(
             Parameter("log_level", "Lines of this level and above: debug, info, warn, error."),
-            Parameter("log_json", "Lines as JSON, where the node logs so.", BOOLEAN),
+            Parameter("log_json", "Lines as JSON, where the server logs so.", BOOLEAN),
             Parameter("log_include_location", "There are none.", BOOLEAN),
             Parameter("plain", "Lines as they are, not in frames.", BOOLEAN),
             NODE_ID,

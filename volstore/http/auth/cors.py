@@ -1,6 +1,6 @@
 """Lets the console of one member send requests to another one, so that it works after the first is down.
 
-A browser gives a page another node's answers only with that node's permission (CORS, Fetch standard §3.2). Pages of
+A browser gives a page another server's answers only with that server's permission (CORS, Fetch standard §3.2). Pages of
 other sites get no permission; without access control their requests are refused (`csrf.py`).
 """
 

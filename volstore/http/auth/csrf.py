@@ -1,9 +1,9 @@
 """Refuses requests without a token that a page of another site makes a browser send.
 
 Without access control, every client may do everything. With it, every client may still bootstrap it, and use the policy
-`anonymous`. A browser can reach the same nodes as its user, and any page may send requests to them. The browser then
+`anonymous`. A browser can reach the same servers as its user, and any page may send requests to them. The browser then
 names the page in `Origin` and `Sec-Fetch-Site`, which no page can forge. Or the page's own name is changed to point to
-the node (DNS rebinding). Then the browser sees one origin, but `Host` has the page's name.
+the server (DNS rebinding). Then the browser sees one origin, but `Host` has the page's name.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from volstore.core.acl.tables import ANONYMOUS, Access
 from volstore.core.store.errors import ApiError
 
 _OWN = ("same-origin", "none")
-"""Values of `Sec-Fetch-Site` for this node's own pages, and for an address typed by the user."""
+"""Values of `Sec-Fetch-Site` for this server's own pages, and for an address typed by the user."""
 
-_FOREIGN = "a page of another site may not use this node without a token"
+_FOREIGN = "a page of another site may not use this server without a token"
 _PLAIN = (
     "without access control, a browser's body of text/plain is refused, as any web page may send one: "
     "say Content-Type: application/json"
@@ -28,8 +28,8 @@ BOOTSTRAP = "/v1/acl/bootstrap"
 
 
 def refuse_strangers(headers: Mapping[str, str], names: frozenset[str], path: str, access: Access | None) -> None:
-    """Raises ApiError 403 for a request from another site's page, and for one to a name that isn't this node's. Call it
-    for requests without a token, and for each bootstrap, which ignores a made-up one. `names`: the node's names in
+    """Raises ApiError 403 for a request from another site's page, and for one to a name that isn't this server's. Call
+    it for requests without a token, and for each bootstrap, which ignores a made-up one. `names`: the server's names in
     lower case, besides its addresses. `access` is None without access control. Other names are refused only to
     browsers, and only where no token is needed. Links from other sites to the console are allowed, as its files have no
     secrets.
@@ -38,7 +38,7 @@ def refuse_strangers(headers: Mapping[str, str], names: frozenset[str], path: st
     if _is_foreign(host, names) and _needs_no_token(path, access) and _is_browser(headers):
         raise ApiError(
             403,
-            "this node isn't known by the name in Host: use its address, or add the name to http_names "
+            "this server isn't known by the name in Host: use its address, or add the name to http_names "
             "(without a token it answers a browser by no others)",
         )
     site = headers.get("Sec-Fetch-Site")
@@ -77,7 +77,7 @@ def _is_browser(headers: Mapping[str, str]) -> bool:
 
 @lru_cache(maxsize=256)
 def _is_foreign(host: str, names: frozenset[str]) -> bool:
-    """Whether a `Host` header has neither an address nor one of this node's names."""
+    """Whether a `Host` header has neither an address nor one of this server's names."""
     try:
         name = (urlsplit(f"//{host}").hostname or "").rstrip(".")
     except ValueError:

@@ -63,7 +63,7 @@ def speaks_for_nodes(call: Call, state: State, rights: Rights) -> bool:
 def must_be_on(call: Call) -> None:
     """Raises ApiError while access control is off: users would expect rules written then to have an effect."""
     if not call.service.settings.acl_enabled:
-        raise ApiError(400, "ACL support disabled: start the agents with --acl-enabled")
+        raise ApiError(400, "ACL support disabled: start the servers with --acl-enabled")
 
 
 def allows_somewhere(state: State, acl: Acl, capabilities: tuple[str, ...], namespace: str) -> bool:

@@ -12,7 +12,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
-from volstore.api.operator.cluster_admin import NodeView
+from volstore.api.operator.cluster_admin import ServerStatus
 from volstore.core.state import State
 from volstore.http.limits.capacity import Admission, Outgoing
 from volstore.http.server.request_metrics import BOUNDS, Histogram, RequestFigures
@@ -55,7 +55,7 @@ class _Durations(HistogramMetricFamily):
         return self
 
 
-def families(node: NodeView, state: State, waiters: int, figures: Figures) -> Iterator[Metric]:
+def families(node: ServerStatus, state: State, waiters: int, figures: Figures) -> Iterator[Metric]:
     """All metrics, as of now."""
     yield gauge("up", "1 while the server answers", 1, version=node.version)
     yield gauge("uptime_seconds", "Time since the server started", time.monotonic() - figures.started)
@@ -113,7 +113,7 @@ def counts(name: str, help: str, labels: tuple[str, ...], series: Series) -> Met
     return metric
 
 
-def _raft(node: NodeView) -> Iterator[Metric]:
+def _raft(node: ServerStatus) -> Iterator[Metric]:
     yield gauge("raft_term", "Raft's term", node.term)
     yield gauge("raft_is_leader", "1 on the leader", node.role == "leader")
     yield gauge("raft_has_leader", "1 while this server knows a leader", bool(node.leader))
@@ -137,7 +137,7 @@ def _raft(node: NodeView) -> Iterator[Metric]:
     yield gauge("raft_voters", "Members with a vote", sum(peer.server.voter for peer in node.peers))
 
 
-def _peers(node: NodeView) -> Iterator[Metric]:
+def _peers(node: ServerStatus) -> Iterator[Metric]:
     peers = [(peer, (peer.server.name,)) for peer in node.peers]
     yield gauges(
         "raft_peer_connected",
