@@ -20,8 +20,8 @@ from cluster.api import (
     Status,
     Unknown,
 )
+from cluster.member.intake import Pending
 from cluster.member.member import LocalMember
-from cluster.member.proposals import Pending
 from cluster.member.reads import Answer
 from cluster.net.rate_limit import Logger
 from cluster.options import Options

@@ -6,8 +6,7 @@ from collections.abc import Callable
 
 from cluster.api import LogError, Member
 from cluster.member.applier import Applier
-from cluster.member.conditions import Conditions
-from cluster.member.context import MemberContext
+from cluster.member.context import Conditions, MemberContext
 from cluster.member.intake import Intake
 from cluster.member.peers import Peers
 from cluster.raft.engine import CONFIGURATION

@@ -1,4 +1,4 @@
-"""The node's interface for its parts. Each part gets this, and the few other parts that it works with."""
+"""What the parts of a member share: the interface of the member itself, and waiting for conditions."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol
 
+from cluster.api import LogError
 from cluster.net.rate_limit import Logger, RateLimitedLog
 from cluster.options import Options
 from cluster.raft.engine import Engine
@@ -37,3 +38,51 @@ class MemberContext(Protocol):
     def fail(self, error: BaseException) -> None:
         """End the node."""
         ...
+
+
+# Conditions that change in a member's steps.
+
+
+class Conditions:
+    """Call `look` after each step while this is true, and `end` once when the node stops."""
+
+    def __init__(self) -> None:
+        self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
+        self._ended = False
+
+    def __bool__(self) -> bool:
+        return bool(self._waiting)
+
+    async def until(self, condition: Callable[[], bool], deadline: float, what: str) -> None:
+        """Wait until `condition` holds. Raises LogError past `deadline` (loop time), or when the node stops.
+
+        The condition still holds when this returns. If it held for a moment only, the wait goes on."""
+        try:
+            async with asyncio.timeout_at(deadline):
+                while not condition():
+                    if self._ended:
+                        raise LogError("this node stops")
+                    await self._next(condition)
+        except TimeoutError:
+            raise LogError(f"{what} before the deadline") from None
+
+    async def _next(self, condition: Callable[[], bool]) -> None:
+        waiting = (condition, asyncio.get_running_loop().create_future())
+        self._waiting.append(waiting)
+        try:
+            await waiting[1]
+        finally:
+            self._waiting.remove(waiting)
+
+    def look(self) -> None:
+        """Wake the coroutines whose condition holds now."""
+        for condition, future in self._waiting:
+            if not future.done() and condition():
+                future.set_result(None)
+
+    def end(self) -> None:
+        """Wake all coroutines, as the node has stopped."""
+        self._ended = True
+        for _condition, future in self._waiting:
+            if not future.done():
+                future.set_result(None)

@@ -16,17 +16,14 @@ from cluster.api import LogError, StateMachine
 from cluster.member.applier import Applier
 from cluster.member.boot import Booted, boot
 from cluster.member.changes import Changes
-from cluster.member.conditions import Conditions
-from cluster.member.follow_up import FollowUp
-from cluster.member.inbox import Inbox
+from cluster.member.context import Conditions, MemberContext
 from cluster.member.intake import Intake
 from cluster.member.lost_logs import Extent, HandshakeMeta
-from cluster.member.peers import Peers
+from cluster.member.peers import ECHOES, Peers
 from cluster.member.persistence import Persistence
-from cluster.member.reads import Answer, Freshness, LeaderQuestions, LinearizableReads
+from cluster.member.reads import Answer, Echoes, Freshness, LeaderQuestions, LinearizableReads
 from cluster.member.sessions import ReplicatedState
-from cluster.member.snapshot_transfer import Receiving
-from cluster.member.snapshots import LogStart, Snapshotting
+from cluster.member.snapshots import LogStart, Receiving, Snapshotting
 from cluster.net.rate_limit import Logger, RateLimitedLog
 from cluster.net.transport import Identity, Transport
 from cluster.options import Options
@@ -36,7 +33,285 @@ from cluster.raft.engine import Engine
 from cluster.raft.membership import Configurations
 from cluster.raft.messages import Frame
 from cluster.storage.identity import Refusal, note_refusal
-from cluster.storage.journal import JournalFailed
+from cluster.storage.journal import Journal, JournalFailed
+
+# The handler of each kind of message. `messages.KINDS` has the fields of their frames.
+
+
+class Inbox:
+    """Passes each message to the part of the node that handles it."""
+
+    def __init__(
+        self,
+        host: MemberContext,
+        *,
+        peers: Peers,
+        applier: Applier,
+        intake: Intake,
+        reads: LinearizableReads,
+        questions: LeaderQuestions,
+        snapshotting: Snapshotting,
+        receiving: Receiving,
+        freshness: Freshness,
+        has_this_term: Callable[[], bool],
+    ) -> None:
+        """`has_this_term`: whether an entry of the present term is applied here."""
+        self._host = host
+        self._peers = peers
+        self._applier = applier
+        self._questions = questions
+        self._receiving = receiving
+        self._freshness = freshness
+        self._echoes = Echoes(host, peers)
+        self._has_this_term = has_this_term
+        self._handlers: dict[str, Callable[[str, Frame], None]] = dict.fromkeys(messages.RAFT, self._on_raft) | {
+            "app": self._on_append,
+            "commit": self._on_commit,
+            "ack": self._on_ack,
+            "seen": self._on_seen,
+            "prop": lambda peer, frame: intake.take(peer, frame[1]),
+            "no": lambda _peer, frame: intake.refused(frame[1], frame[2]),
+            "read?": self._on_read,
+            "read": lambda _peer, frame: reads.answered(frame[1], frame[2]),
+            "ask": self._on_ask,
+            "told": lambda _peer, frame: questions.answered(frame[1], frame[2]),
+            "snap": self._on_piece,
+            "snapack": lambda peer, frame: snapshotting.acknowledged(peer, *frame[1:]),
+            "known?": lambda peer, frame: peers.outside.asked_about(peer, frame[1], frame[2]),
+            "known": lambda _peer, frame: peers.outside.told_of(frame[1], frame[2], frame[3]),
+            "gone": self._on_gone,
+        }
+
+    def take(self, peer: str, frame: Frame) -> None:
+        """Handle a frame that `messages.flaw` accepts. Call this in a step. LogError ends the node: it was removed."""
+        self._handlers[frame[0]](peer, frame)
+
+    def _on_raft(self, peer: str, frame: Frame) -> None:
+        self._host.engine.receive(self._host.loop.time(), peer, frame)
+
+    def _on_append(self, peer: str, frame: Frame) -> None:
+        if frame[7] is not None and frame[1] >= self._host.engine.term and peer in self._peers.inside:
+            self._applier.expect((frame[7][0], frame[7][1]))
+        self._on_raft(peer, frame)
+        if frame[1] == self._host.engine.term:
+            self._freshness.round_came(frame[2], self._host.loop.time())
+        self._heard(peer, frame[1], frame[5])
+
+    def _on_commit(self, peer: str, frame: Frame) -> None:
+        self._on_raft(peer, frame)
+        self._heard(peer, frame[1], frame[2])
+
+    def _heard(self, peer: str, term: int, commit_index: int) -> None:
+        """The leader of `term` has committed the log up to `commit_index`. If its version is older, only the arrival of
+        this message shows when that was."""
+        if term == self._host.engine.term and ECHOES not in self._peers.last_meta(peer):
+            now, applied = self._host.loop.time(), self._applier.index
+            self._freshness.heard(now, commit_index, applied, self._has_this_term())
+
+    def _on_ack(self, peer: str, frame: Frame) -> None:
+        self._on_raft(peer, frame)
+        self._echoes.answered(peer, frame[1], frame[2])
+
+    def _on_seen(self, peer: str, frame: Frame) -> None:
+        _kind, term, round_, commit_index = frame
+        if term == self._host.engine.term and peer == self._host.engine.leader:
+            self._freshness.seen(round_, commit_index, self._applier.index, self._has_this_term())
+
+    def _on_read(self, peer: str, frame: Frame) -> None:
+        def answer(index: int | None) -> None:
+            self._host.send(peer, ["read", frame[1], index])
+
+        self._host.engine.read(self._host.loop.time(), answer)
+
+    def _on_ask(self, peer: str, frame: Frame) -> None:
+        self._host.send(peer, ["told", frame[1], self._questions.answer_here(frame[2])])
+
+    def _on_piece(self, peer: str, frame: Frame) -> None:
+        if self._host.engine.heard_in_term(self._host.loop.time(), peer, frame[1]):
+            self._receiving.piece(peer, frame)
+
+    def _on_gone(self, peer: str, frame: Frame) -> None:
+        kind, term, index = frame
+        if self._peers.believes_removal(peer, term, index):
+            raise LogError(
+                f"this node was removed from the cluster at log index {index}, says {peer}; "
+                "its data directory is of no further use to it"
+            )
+        now = self._host.loop.time()
+        self._host.limited.warning(now, (peer, kind), "removal_not_believed", peer=peer, index=index)
+
+
+# The phases after each step of a node: send, lead, apply, wake. Their order matters.
+
+
+_TELL_AFTER = 0.005
+"""Seconds after which members learn of a commit if no entry has carried it. Only their clients with blocking queries
+can notice the delay. Sending it at once would cost as much as the write itself."""
+
+
+class FollowUp:
+    def __init__(
+        self,
+        host: MemberContext,
+        *,
+        journal: Journal,
+        applier: Applier,
+        persistence: Persistence,
+        intake: Intake,
+        peers: Peers,
+        reads: LinearizableReads,
+        questions: LeaderQuestions,
+        snapshotting: Snapshotting,
+        freshness: Freshness,
+        conditions: Conditions,
+        has_this_term: Callable[[], bool],
+        leadership_changed: Callable[[], None],
+    ) -> None:
+        """`has_this_term`: whether an entry of the present term is applied here. `leadership_changed` is called at each
+        change of term, leader or this node's role."""
+        self._host = host
+        self._journal = journal
+        self._applier = applier
+        self._persistence = persistence
+        self._intake = intake
+        self._peers = peers
+        self._reads = reads
+        self._questions = questions
+        self._snapshotting = snapshotting
+        self._freshness = freshness
+        self._conditions = conditions
+        self._has_this_term = has_this_term
+        self._leadership_changed = leadership_changed
+        self._seen: tuple[Any, ...] = ()
+        self._glance: tuple[Any, ...] = ()
+        self._open, self._looked_at = False, -1
+        """Whether this run's session was open, and the applied index at that time: only applied entries can change
+        it."""
+        self._sent_commit = 0
+        self._commit_timer: asyncio.TimerHandle | None = None
+        self._more_planned = False
+        self.put_off = False
+        """Whether applying waits for the next step."""
+
+    def run(self) -> None:
+        """Do, in this order:
+
+        1. Send the engine's messages. Hold those that depend on this disk, and begin a sync (`Persistence`).
+        2. Notice changes of leader, term, role or configuration. Proposals in flight are resent or refused before new
+           entries are made.
+        3. A leader makes and sends the next entry before it applies the last one: disks and followers then work while
+           this node applies.
+        4. If there was no next entry, a leader sends the commit index to the members that wait for it. They answer
+           their clients while this node applies.
+        5. Apply entries that are committed and on this disk. A follower postpones this once if step 1 began a sync: the
+           leader waits for its acknowledgement.
+        6. Update the age of the state, tell removed members, and wake operators' changes.
+        """
+        began_sync = self._persistence.send_out()
+        self._notice_changes()
+        engine = self._host.engine
+        leads, commit = engine.leads, engine.commit_index
+        if leads and not self._make_entry() and commit > self._sent_commit:
+            self._tell_waiting_members(commit)
+        # Applying would keep the interpreter lock from the disk's thread. The next step applies: at the latest, the end
+        # of the sync is one.
+        self.put_off = began_sync and not leads and not self.put_off
+        # Apply nothing that isn't on this disk: after a failed sync the journal is read again, and must contain all
+        # that the state contains.
+        safe = min(commit, self._journal.durable_index)
+        # A backlog gets one slice in each turn of the loop, not one for each of the messages that a turn reads.
+        if safe > self._applier.index and not self.put_off and not self._more_planned:
+            self._apply(safe, leads)
+        self._wake_waiting()
+
+    def stop(self) -> None:
+        if self._commit_timer is not None:
+            self._commit_timer.cancel()
+
+    def _make_entry(self) -> bool:
+        """Make the next entry if one is due. Returns whether it did."""
+        engine = self._host.engine
+        if engine.configuration.index == 0 and engine.takes_proposals:
+            self._peers.pin()
+            self._persistence.send_out()
+        if not self._intake.due():
+            return False
+        self._intake.make_entry()
+        self._persistence.send_out()
+        return True
+
+    def _tell_waiting_members(self, commit: int) -> None:
+        host = self._host
+        self._sent_commit = commit
+        if waiting := self._intake.take_waiting_members():
+            host.engine.tell_commit(host.loop.time(), waiting)
+            self._persistence.send_out()
+        if self._commit_timer is None:
+            self._commit_timer = host.loop.call_later(_TELL_AFTER, self._tell_commit)
+
+    def _tell_commit(self) -> None:
+        host = self._host
+        self._commit_timer = None
+        host.step(lambda: host.engine.tell_commit(host.loop.time()))
+
+    def _apply(self, safe: int, leads: bool) -> None:
+        if self._applier.advance(self._journal, safe):
+            self._more_planned = True
+            self._host.loop.call_soon(self._go_on)
+        self._snapshotting.consider()
+        if leads:
+            self._intake.plan_flush()
+
+    def _go_on(self) -> None:
+        self._more_planned = False
+        self._host.step(lambda: None)
+
+    def _wake_waiting(self) -> None:
+        applied = self._applier.index
+        if self._freshness.waits_for(applied):
+            self._freshness.applied(applied, self._has_this_term())
+        if self._peers.leaving:
+            self._peers.part()
+        if self._conditions:
+            self._conditions.look()
+
+    def _notice_changes(self) -> None:
+        engine, intake = self._host.engine, self._intake
+        changed = engine.configuration is not self._peers.adopted
+        if changed:
+            self._peers.adopt(engine.configuration)
+        # Compare the cheap values first: most steps change none of them.
+        if self._applier.index != self._looked_at:
+            self._open, self._looked_at = intake.open, self._applier.index
+        glance = (engine.raft.standing, engine.leads and intake.takes, self._open)
+        if glance == self._glance and not changed:
+            return
+        self._glance = glance
+        seen = (engine.term, engine.leader, engine.role, intake.takes, intake.open)
+        if seen == self._seen:
+            return
+        if seen[:3] != self._seen[:3]:
+            self._host.log.info("leadership", term=engine.term, leader=engine.leader, role=engine.role.value)
+            self._leadership_changed()
+        term_before = self._seen[0] if self._seen else 0
+        role_alone = bool(self._seen) and (seen[:2], seen[3:]) == (self._seen[:2], self._seen[3:])
+        self._seen = seen
+        if not engine.leads or engine.term != term_before:
+            self._sent_commit = 0
+            intake.leadership_ended()
+        self._peers.leader_changed()
+        if role_alone:
+            return  # For example, a learner got its vote: proposals and questions in flight are not affected.
+        self._freshness.leader_changed()
+        intake.lost()
+        intake.resend(self._host.loop.time())
+        self._reads.lost()
+        self._reads.repeat()
+        self._questions.lost()
+
+
+# The member itself.
+
 
 _AT_ONCE = frozenset(messages.RAFT) | {"read?", "read"}
 """Kinds of messages that somebody waits for and that arrive one at a time. Many messages of the other kinds may arrive

@@ -15,7 +15,7 @@ from cluster.api import NoLeader
 from cluster.member.context import MemberContext
 from cluster.member.peers import ECHOES, Peers
 from cluster.raft.messages import Frame
-from cluster.raft.rounds import RoundTimes
+from cluster.raft.progress import RoundTimes
 
 REPEAT_AFTER = 5.0
 """Seconds after which an unanswered question is sent again over the same connection: a full queue may have dropped it.

@@ -1,27 +1,392 @@
 """One member's Raft, as a machine without I/O: messages and time go in, messages and positions come out.
 
 pysyncobj (`pysyncobj_adapter.py`) keeps the role, the term, the follower's log and the commit rule. Where it errs,
-`election.py`, `leadership.py` and `log_matching.py` judge messages before it sees them, or replace it. The caller gives
+`Election`, `Leadership` and `verify_append` judge messages before it sees them, or replace it. The caller gives
 the time with every call, sends what `take_messages` returns, and calls `tick` often.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from cluster.api import Role
 from cluster.raft import pysyncobj_adapter as pysync
-from cluster.raft.election import Election
-from cluster.raft.leadership import Leadership
-from cluster.raft.log_matching import Rejected, SafetyViolation, verify_append
-from cluster.raft.membership import Configuration, Configurations
+from cluster.raft.membership import Configuration, Configurations, majority, majority_reached
 from cluster.raft.messages import Frame
-from cluster.raft.progress import Progress
+from cluster.raft.progress import Answer, Progress, ReadRounds, RoundTimes
 from cluster.raft.pysyncobj_adapter import Raft
-from cluster.raft.read_index import Answer
-from cluster.raft.storage import LogStorage
+from cluster.raft.storage import LogStorage, Rejected, SafetyViolation, verify_append
+
+# Decides when a node stands for election and for whom it votes: PreVote, stickiness, votes as a set of members.
+#
+# Raft §5.2, §5.4.1; dissertation §9.6 (PreVote), §4.2.3 (stickiness), §3.10 (transfer). pysyncobj counts the votes.
+
+
+TURN = 0.05
+"""Seconds between two members' turns to stand for election once their leader's process is gone."""
+_QUICK_TRIES = 8
+"""Pre-votes that a member asks for in quick succession then: the others may notice a moment later."""
+
+
+class Election:
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._deadline = 0.0
+        self._asked_term: int | None = None
+        self._would_vote: set[str] = set()
+        self._votes: set[str] = set()
+        self._on_transfer = False
+        self._quick_tries = 0
+        self.led_until = -math.inf
+        """When this node's last leadership ended."""
+
+    def tick(self) -> None:
+        """Start a pre-vote when the election time-out has passed without a leader."""
+        engine = self._engine
+        if engine.now >= self._deadline:
+            tries = self._quick_tries
+            self.restart_timer()
+            engine.raft.forget_leader()
+            if tries:
+                self._quick_tries, self._deadline = tries - 1, engine.now + TURN / 2
+            self._ask_first()
+
+    def leader_gone(self) -> None:
+        """The leader's process ended: don't wait for the time-out.
+
+        Only the time of the pre-vote changes. Members that still hear the leader refuse it, and after a few tries the
+        usual time-outs hold again. The members take turns, as two that stand at once split the votes.
+        """
+        engine, leader = self._engine, self._engine.leader
+        engine.raft.forget_leader()
+        if engine.now < self.led_until + engine.timing.election_min:
+            return
+        others = [name for name in engine.configuration.voters if name != leader]
+        if engine.name in others:
+            self._quick_tries = _QUICK_TRIES
+            self._deadline = engine.now + TURN * others.index(engine.name)
+            self.tick()
+
+    def restart_timer(self) -> None:
+        """Restart the election timer and discard outstanding pre-votes."""
+        engine = self._engine
+        self._quick_tries = 0
+        self._asked_term = None
+        span = engine.timing.election_max - engine.timing.election_min
+        self._deadline = engine.now + engine.timing.election_min + span * engine.draw()
+
+    def stepped_down(self) -> None:
+        """Leadership ended. Others can be elected before this node stands again: it waits a full time-out (hole 21)."""
+        self.restart_timer()
+
+    def due_now(self) -> None:
+        self._deadline = self._engine.now
+
+    # Requests of others.
+
+    def on_request(self, peer: str, term: int, last_index: int, last_term: int, pre: bool, on_transfer: bool) -> None:
+        engine = self._engine
+        # A forming cluster must fear an empty disk under an old name. A disk with entries isn't empty.
+        unformed = self._forming_incomplete() and engine.journal.last_index == 0 and not engine.recognised
+        barred = engine.unable or engine.votes_only_for not in (None, peer)
+        if barred or unformed or (self._leader_is_heard() and not on_transfer):
+            engine.send(peer, ["vote", engine.term, False, pre], after_sync=True)
+            return
+        if pre:
+            journal = engine.journal
+            granted = term > engine.term and (last_term, last_index) >= (journal.last_term, journal.last_index)
+            engine.send(peer, ["vote", term if granted else engine.term, granted, True], after_sync=True)
+            return
+        # pysyncobj ignores a repeated request, but its first answer may be lost: repeat it.
+        again = term == engine.term and engine.raft.voted_for == peer
+        before = engine.sent
+        engine.raft.deliver(
+            engine.now,
+            peer,
+            {"type": "request_vote", "term": term, "last_log_index": last_index, "last_log_term": last_term},
+        )
+        if engine.sent > before:
+            self.restart_timer()
+        else:
+            engine.send(peer, ["vote", engine.term, again, False], after_sync=True)
+
+    def _leader_is_heard(self) -> bool:
+        """Stickiness: a candidate that can't reach the leader must not depose it (hole 6)."""
+        engine = self._engine
+        fresh = engine.now < engine.last_contact + engine.timing.election_min
+        return engine.leads or (engine.leader is not None and fresh)
+
+    # This node's own candidacy.
+
+    def _may_stand(self) -> bool:
+        engine = self._engine
+        if engine.unable or engine.votes_only_for is not None or self._forming_incomplete():
+            return False
+        return engine.name in engine.configuration.voters
+
+    def _forming_incomplete(self) -> bool:
+        """Whether a new cluster still waits for some of its first members.
+
+        Until a configuration is in this node's log, it can't tell a member's first disk from an empty one under an old
+        name (hole 23). So a cluster forms with all its first members connected."""
+        engine = self._engine
+        if engine.configuration.index > 0 or engine.journal.base_index > 0:
+            return False
+        return not set(engine.configuration.voters) <= {engine.name, *engine.connected}
+
+    def _ask_first(self) -> None:
+        engine = self._engine
+        if not self._may_stand():
+            return
+        self._asked_term = engine.term + 1
+        self._would_vote = {engine.name}
+        for peer in engine.configuration.voters:
+            if peer != engine.name:
+                engine.send(peer, self.request(engine.term + 1, pre=True), after_sync=True)
+        self._count_would_votes()
+
+    def _count_would_votes(self) -> None:
+        if len(self._would_vote) >= majority(len(self._engine.configuration.voters)):
+            self._stand()
+
+    def _stand(self, *, on_transfer: bool = False) -> None:
+        engine = self._engine
+        self._asked_term = None
+        self._votes = {engine.name}
+        self._on_transfer = on_transfer
+        self.restart_timer()
+        engine.raft.campaign(engine.now)
+
+    def request(self, term: int, *, pre: bool) -> Frame:
+        journal = self._engine.journal
+        return ["vote?", term, journal.last_index, journal.last_term, pre, not pre and self._on_transfer]
+
+    def on_vote(self, peer: str, term: int, granted: bool, pre: bool) -> None:
+        engine = self._engine
+        if not granted:
+            if term > engine.term:
+                engine.learn_term(term)
+            return
+        if not self._counts(peer, pre):
+            return
+        if pre:
+            if term == self._asked_term:
+                self._would_vote.add(peer)
+                self._count_would_votes()
+        elif term == engine.term and engine.raft.role == pysync.CANDIDATE:
+            self._votes.add(peer)
+            engine.raft.deliver(engine.now, peer, {"type": "response_vote", "term": term})
+
+    def _counts(self, peer: str, pre: bool) -> bool:
+        """Votes are a set of voting members (hole 19)."""
+        return peer in self._engine.configuration.voters and (pre or peer not in self._votes)
+
+    def on_timeout_now(self, peer: str, term: int) -> None:
+        """The leader hands over: stand at once, without a pre-vote and without a time-out."""
+        engine = self._engine
+        if term == engine.term and peer == engine.leader and self._may_stand():
+            self._stand(on_transfer=True)
+
+
+# The leader: sends members the entries that they lack, notes their answers, serves reads, hands over.
+#
+# pysyncobj's sending isn't used: it has no window, walks the log and cuts entries in pieces (holes 11, 24, 25).
+# ReadIndex is the dissertation's §6.4, CheckQuorum §6.2, transfer §3.10. pysyncobj decides what is committed.
+
+
+MAX_MESSAGE_BYTES = 1 << 20
+WINDOW = 8
+"""Messages with entries in flight to one member: at most 8 MiB, or one command if that is larger."""
+
+
+class Leadership:
+    """While this node doesn't lead, only the names in `progress` are valid: the other members."""
+
+    def __init__(self, engine: Engine) -> None:
+        self.progress: dict[str, Progress] = {}
+        self.first_index = 0
+        """Log index of this leadership's no-op, 0 for none. Reads and proposals wait until it is committed."""
+        self.transfer_to: str | None = None
+        self._engine = engine
+        self._reads = ReadRounds()
+        self._round = 0
+        self._round_times = RoundTimes(engine.timing.heartbeat / 16)
+        self._next_heartbeat = 0.0
+        self._transfer_deadline = 0.0
+
+    # Beginning and end.
+
+    def begin(self) -> None:
+        """The election was won. pysyncobj appends the no-op next."""
+        start = self._engine.journal.last_index + 1
+        self.first_index = start
+        self.transfer_to = None
+        self._round_times.clear()
+        self.progress = {peer: Progress(start, self._engine.now) for peer in self.progress}
+
+    def end(self) -> None:
+        self._reads.end(None)
+        self.transfer_to = None
+        self.first_index = 0
+
+    def set_members(self, others: list[str]) -> None:
+        start = self._engine.journal.last_index + 1
+        self.progress = {peer: self.progress.get(peer) or Progress(start, self._engine.now) for peer in others}
+
+    # Sending.
+
+    def tick(self) -> None:
+        engine = self._engine
+        if self.transfer_to is not None and engine.now >= self._transfer_deadline:
+            self.transfer_to = None
+        engine.raft.tick(engine.now)
+        if engine.leads and engine.now >= self._next_heartbeat:
+            self.send_round()
+        self.advanced()
+
+    def send_round(self) -> None:
+        """Start a round: send append_entries to each member, with the entries that it lacks or as a heartbeat."""
+        engine = self._engine
+        if not engine.leads:
+            return
+        self._round += 1
+        self._round_times.sent(self._round, engine.now)
+        self._next_heartbeat = engine.now + engine.timing.heartbeat
+        made: dict[tuple[int, bool], Frame] = {}
+        for peer in self.progress:
+            self.send_to(peer, made)
+
+    def send_to(self, peer: str, made: dict[tuple[int, bool], Frame] | None = None) -> None:
+        """`made` holds the frames of this round: members with equal progress share one, which is encoded once."""
+        engine = self._engine
+        if peer not in engine.connected:
+            return
+        progress, journal = self.progress[peer], engine.journal
+        base, start = journal.base_index, progress.next
+        if start <= base:
+            progress.become_snapshot()
+        previous = base if progress.needs_snapshot else start - 1
+        lacks = start <= journal.last_index and progress.may_send_entries(WINDOW)
+        frame = made.get((previous, lacks)) if made is not None else None
+        if frame is None:
+            frame = self._append_entries(previous, lacks)
+            if made is not None:
+                made[previous, lacks] = frame
+        if lacks:
+            progress.sent(previous + len(frame[6]))
+        progress.commit_sent = engine.commit_index
+        engine.send(peer, frame, after_sync=False)
+
+    def _append_entries(self, previous: int, with_entries: bool) -> Frame:
+        engine, journal, entries = self._engine, self._engine.journal, []
+        if with_entries:
+            found = journal.slice(previous + 1, journal.last_index + 1, MAX_MESSAGE_BYTES)
+            entries = [(term, data) for data, _index, term in found]
+        previous_term = journal.term_at(previous)
+        assert previous_term is not None
+        return ["app", engine.term, self._round, previous, previous_term, engine.commit_index, entries, engine.mark()]
+
+    def tell_commit(self, peers: Collection[str] | None) -> None:
+        engine = self._engine
+        if not engine.leads:
+            return
+        commit = engine.commit_index
+        # Send in the order of the members: `peers` may be a set, and a simulated run must not depend on its order.
+        for peer, progress in self.progress.items():
+            if (peers is None or peer in peers) and progress.commit_sent < commit and peer in engine.connected:
+                progress.commit_sent = commit
+                engine.send(peer, ["commit", engine.term, commit], after_sync=False)
+
+    # Answers.
+
+    def on_ack(self, peer: str, term: int, round_: int, ok: bool, index: int) -> None:
+        engine = self._engine
+        if term != engine.term:
+            if term > engine.term:
+                engine.learn_term(term)
+            return
+        progress = self.progress.get(peer)
+        if not engine.leads or progress is None:
+            return
+        # An answer proves contact at the time when its round was sent, not when the answer arrives (hole 22).
+        sent_at = self._round_times.of(round_)
+        if round_ <= self._round:
+            progress.answered(round_, sent_at)
+        if ok:
+            match = engine.raft.acknowledged(engine.now, peer, index, progress.contact)
+            progress.acknowledged(match)
+            progress.matched(match)
+            engine.raft.count(engine.now)
+        else:
+            engine.raft.contacted(peer, progress.contact)
+            match = engine.match_index(peer)
+            if not progress.needs_snapshot:
+                progress.rejected(index, match)
+            if index <= match:
+                # A late answer, or a disk that lost what it acknowledged. Such a disk would refuse the same entries for
+                # ever. So leave it to the next heartbeat.
+                return
+        if engine.leads:
+            # Send entries only: a heartbeat after each answer would cause another answer, for ever.
+            if progress.next <= engine.journal.last_index and progress.may_send_entries(WINDOW):
+                self.send_to(peer)
+            self.advanced()
+
+    def snapshot_installed(self, peer: str, index: int) -> None:
+        engine = self._engine
+        if engine.leads and (progress := self.progress.get(peer)) is not None:
+            progress.restarted(engine.raft.acknowledged(engine.now, peer, index, progress.contact))
+            self.send_to(peer)
+
+    def reconnected(self, peer: str) -> None:
+        if (progress := self.progress.get(peer)) is not None:
+            progress.restarted(self._engine.match_index(peer))
+
+    def advanced(self) -> None:
+        """A match index, a round or the disk advanced: finish a transfer and answer reads if that is possible now."""
+        engine = self._engine
+        if not engine.leads:
+            return
+        if self.transfer_to is not None and engine.match_index(self.transfer_to) == engine.journal.last_index:
+            engine.send(self.transfer_to, ["now", engine.term], after_sync=True)
+        if self._reads.waited_for:
+            self._serve_reads()
+
+    def transfer(self, to: str) -> None:
+        self.transfer_to = to
+        self._transfer_deadline = self._engine.now + self._engine.timing.election_max
+        self.advanced()
+
+    # Reads.
+
+    def read(self, answer: Answer) -> None:
+        self._reads.ask(answer)
+        self._serve_reads()
+
+    def _serve_reads(self) -> None:
+        engine = self._engine
+        if not engine.leads:
+            self._reads.end(None)
+            return
+        if engine.commit_index < self.first_index:
+            return  # Until its no-op is committed, a leader may not know all that earlier leaders committed (§6.4).
+        voters = engine.configuration.voters
+        while True:
+            self._reads.confirm(majority_reached([self._round_of(voter) for voter in voters], len(voters)))
+            if not self._reads.wants_round:
+                return
+            self._reads.begin(self._round + 1, engine.commit_index)
+            self.send_round()
+
+    def _round_of(self, voter: str) -> int:
+        return self._round if voter == self._engine.name else self.progress[voter].round
+
+
+# The engine itself.
+
 
 NO_OP, BATCH, CONFIGURATION = 1, 3, 4
 """The first byte of an entry's data: pysyncobj's no-op, a batch of proposals, a configuration."""

@@ -1,4 +1,4 @@
-"""A leader's view of each other member: how far its log goes, and whether it may get entries.
+"""A leader's view of each other member: how far its log goes, whether it may get entries, and its rounds.
 
 A member is in one of three states, as in etcd's raft (tracker/progress.go):
 
@@ -15,7 +15,10 @@ A member is in one of three states, as in etcd's raft (tracker/progress.go):
 
 from __future__ import annotations
 
+import math
+from bisect import bisect_right
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum
 
@@ -113,3 +116,95 @@ class Progress:
         """It connected again, or installed a snapshot: messages in flight are lost or useless."""
         self.become_probe(match + 1)
         self.commit_sent = 0
+
+
+# ReadIndex: a linearizable read waits until its leader has proven that it still leads (Raft dissertation §6.4).
+
+
+Answer = Callable[[int | None], None]
+"""Called once, with the log index that the read must see applied; None if leadership ended."""
+
+
+class ReadRounds:
+    """Reads of one leader. At most one round is in flight; reads that come meanwhile share the next one."""
+
+    def __init__(self) -> None:
+        self._waiting: list[Answer] = []
+        self._asked: list[Answer] = []
+        self._round = 0
+        self._index = 0
+
+    def ask(self, answer: Answer) -> None:
+        self._waiting.append(answer)
+
+    @property
+    def waited_for(self) -> bool:
+        return bool(self._waiting or self._asked)
+
+    @property
+    def wants_round(self) -> bool:
+        return bool(self._waiting) and not self._asked
+
+    def begin(self, round_: int, commit_index: int) -> None:
+        """Round `round_` starts now, for all reads that wait. If it proves leadership, they read at `commit_index`."""
+        self._asked, self._waiting = self._waiting, []
+        self._round, self._index = round_, commit_index
+
+    def confirm(self, reached: int) -> None:
+        """A majority has answered round `reached`."""
+        if self._asked and reached >= self._round:
+            answers, self._asked = self._asked, []
+            for answer in answers:
+                answer(self._index)
+
+    def end(self, index: int | None) -> None:
+        """Leadership ended: answer all reads with `index` (None)."""
+        answers, self._asked, self._waiting = self._asked + self._waiting, [], []
+        for answer in answers:
+            answer(index)
+
+
+# When a leader sent its rounds: precise for recent rounds, coarse for old ones, known for all.
+#
+# Over a slow link, an answer may be tens of thousands of rounds late. Keeping the time of every round would need
+# unbounded memory. Without the old times, the leader would take a member that answers late for a silent one.
+
+
+MOST_ROUNDS = 1024
+"""Rounds whose time is kept. Past that, every other one is dropped: the older a round, the coarser its time."""
+
+
+class RoundTimes:
+    """Times of one leadership's rounds, which count up. `resolution`: least seconds between two that are kept."""
+
+    def __init__(self, resolution: float) -> None:
+        self._resolution = resolution
+        self._rounds: list[int] = []
+        self._times: list[float] = []
+        self._next = -math.inf
+
+    def clear(self) -> None:
+        """Another leadership begins."""
+        self._rounds.clear()
+        self._times.clear()
+        self._next = -math.inf
+
+    def sent(self, round_: int, now: float) -> None:
+        if now < self._next:
+            return
+        self._next = now + self._resolution
+        self._rounds.append(round_)
+        self._times.append(now)
+        if len(self._rounds) > MOST_ROUNDS:
+            # The first one stays, so that every round of this leadership has a time at or before it.
+            del self._rounds[1::2], self._times[1::2]
+
+    def of(self, round_: int) -> float:
+        """The time when `round_` was sent, or somewhat before; -inf for a round of another leadership.
+
+        Never later than the truth: a leader may step down too early, but never too late (hole 22)."""
+        rounds = self._rounds
+        if rounds and round_ >= rounds[-1]:
+            return self._times[-1]  # As nearly always.
+        position = bisect_right(rounds, round_)
+        return self._times[position - 1] if position else -math.inf

@@ -11,7 +11,7 @@ import pytest
 
 from tests.cli.conftest import Cli
 from volstore.cli import volstore
-from volstore.cli.common.unsupported import INSTEAD
+from volstore.cli.common.arguments import INSTEAD
 
 
 def commands(group: click.Group, context: click.Context) -> Iterator[tuple[str, click.Command, click.Context]]:

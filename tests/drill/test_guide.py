@@ -11,7 +11,7 @@ from tests.http.cluster_admin import ONE_NODE
 from volstore.core.state import State
 from volstore.drill.report import summary
 from volstore.drill.scenario import find, read, shipped
-from volstore.drill.targets import cluster_file
+from volstore.drill.targets import existing
 from volstore.drill.targets.target import FaultKind
 from volstore.http.server.metrics import Figures, families
 from volstore.http.server.request_metrics import RequestFigures
@@ -59,7 +59,7 @@ def test_the_example_of_a_cluster_is_one(tmp_path: Path) -> None:
     (tmp_path / "drill.token").write_text("c07ba3b6-2a4f-4b43-9b9f-1c3a5d8c0d5e\n")
     file = tmp_path / "cluster.toml"
     file.write_text(example("A game day"))
-    made = cluster_file.read(file, {})
+    made = existing.read_cluster_file(file, {})
     assert [node.name for node in made.nodes] == ["s1", "s2", "s3"]
 
 

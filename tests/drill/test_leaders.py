@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from tests.process.agents import until
 from volstore.drill.exchange import Exchange
-from volstore.drill.leaders import Leaders
+from volstore.drill.load import Leaders
 from volstore.drill.record import Event
 from volstore.drill.targets.target import Access, TargetNode
 

@@ -23,9 +23,9 @@ from volstore.drill.checks.final_state import read_finals
 from volstore.drill.checks.outage import outages
 from volstore.drill.checks.promises import judge
 from volstore.drill.exchange import Answer, Exchange
-from volstore.drill.health import wait_until_healthy
 from volstore.drill.load import FIRST_WRITES, WRITES_PER_SECOND, Load, LoadFailed
 from volstore.drill.record import Event, Kind, Outcome, Recording
+from volstore.drill.run import wait_until_healthy
 from volstore.drill.scenario import LoadSettings
 from volstore.drill.targets.target import Access, TargetNode
 from volstore.drill.volumes import NAMESPACE, prepare, remove_volumes, volume_body

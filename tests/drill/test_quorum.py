@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from volstore.api.operator.health import LAG
-from volstore.drill.selection import too_few
+from volstore.drill.scenario import too_few
 
 
 def health(count: int = 3, **changed: dict[str, Any]) -> dict[str, Any]:

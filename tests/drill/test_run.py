@@ -8,9 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from volstore.drill.checks.conclusion import Recovery, carried_out, healthy_again
 from volstore.drill.progress import Progress
-from volstore.drill.run import possible, rehearse
+from volstore.drill.run import Recovery, carried_out, healthy_again, possible, rehearse
 from volstore.drill.scenario import Gauntlet, LoadSettings, Objective, Scenario, Step
 from volstore.drill.targets.local import LocalTarget
 from volstore.drill.targets.target import Fault, FaultKind, TargetError

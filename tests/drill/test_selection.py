@@ -7,8 +7,17 @@ from random import Random
 import pytest
 
 from volstore.common.quorum import may_fail
-from volstore.drill.scenario import Gauntlet, LoadSettings, Objective, Scenario, Step
-from volstore.drill.selection import chosen, draw, fault_of, why_impossible
+from volstore.drill.scenario import (
+    Gauntlet,
+    LoadSettings,
+    Objective,
+    Scenario,
+    Step,
+    chosen,
+    draw,
+    fault_of,
+    why_impossible,
+)
 from volstore.drill.targets.target import FaultKind
 
 FIVE = ["s1", "s2", "s3", "s4", "s5"]

@@ -17,10 +17,10 @@ from tests.process.agents import PLUGIN, Agent, agents, formed, leader, ready, u
 from tests.process.builds import FIRST_RELEASE, release
 from tests.process.test_operations import measured
 from tests.process.test_removed_token import Client, bootstrapped
-from volstore.drill.faults import clock
+from volstore.drill.faults import injector
 
 pytestmark = [
-    pytest.mark.skipif(clock.library() is None, reason="there is no libfaketime"),
+    pytest.mark.skipif(injector.faketime_library() is None, reason="there is no libfaketime"),
 ]
 
 YEARS = 10 * 365 * 86_400
@@ -35,7 +35,7 @@ async def cluster(folder: Path, tree: Path | None = None) -> AsyncIterator[tuple
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=30)) as session:
             for node in nodes:
                 set_clock(node, 0)
-                node.preloaded = clock.environment(clock_file(node))
+                node.preloaded = injector.faketime_environment(clock_file(node))
                 node.environment = {_CLOCK: node.preloaded.pop(_CLOCK)}
                 node.tree = tree
                 node.start()

@@ -17,21 +17,17 @@ from cluster.member import boot
 from cluster.member.applier import Applier
 from cluster.member.changes import Changes
 from cluster.member.context import MemberContext
-from cluster.member.intake import Intake
+from cluster.member.intake import Intake, Pending, Proposals
 from cluster.member.member import LocalMember
 from cluster.member.peers import Peers
 from cluster.member.persistence import Persistence
-from cluster.member.proposals import Pending, Proposals
 from cluster.member.sessions import Answer, ReplicatedState
-from cluster.member.snapshot_transfer import Receiving
-from cluster.raft import engine, leadership
-from cluster.raft.election import Election
-from cluster.raft.engine import Engine
-from cluster.raft.leadership import Leadership
-from cluster.raft.log_matching import LogView, Verified
-from cluster.raft.progress import Progress
+from cluster.member.snapshots import Receiving
+from cluster.raft import engine
+from cluster.raft.engine import Election, Engine, Leadership
+from cluster.raft.progress import Progress, RoundTimes
 from cluster.raft.pysyncobj_adapter import Raft
-from cluster.raft.rounds import RoundTimes
+from cluster.raft.storage import LogView, Verified
 from cluster.storage.journal import Journal
 from cluster.storage.snapshots import Found, SnapshotMeta
 
@@ -293,7 +289,7 @@ def wait_for_ever(patch: Patch) -> None:
 
 def send_without_window(patch: Patch) -> None:
     """24: any number of messages with entries may be in flight to a member."""
-    patch.setattr(leadership, "WINDOW", sys.maxsize)
+    patch.setattr(engine, "WINDOW", sys.maxsize)
 
 
 def propose_while_handing_over(patch: Patch) -> None:

@@ -8,8 +8,7 @@ from zlib import crc32
 
 from cluster.api import Applied, NotApplied, Outcome
 from cluster.net.outsiders import ANSWERS, HEARD, claimed, is_disk_of
-from cluster.raft.engine import CONFIGURATION
-from cluster.raft.leadership import WINDOW
+from cluster.raft.engine import CONFIGURATION, WINDOW
 from cluster.raft.membership import Configuration
 from tests.simulation.ages import Ages
 from tests.simulation.holes import apply_again

@@ -10,10 +10,8 @@ import pytest
 from cluster.member.intake import Intake
 from cluster.member.lost_logs import LostLogs
 from cluster.member.sessions import Item, ReplicatedState
-from cluster.member.snapshot_transfer import Sending
-from cluster.member.snapshots import Snapshotting
-from cluster.raft.progress import Progress
-from cluster.raft.rounds import RoundTimes
+from cluster.member.snapshots import Sending, Snapshotting
+from cluster.raft.progress import Progress, RoundTimes
 from cluster.storage.journal import Journal
 
 Patch = pytest.MonkeyPatch

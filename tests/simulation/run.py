@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from cluster.member import applier
-from cluster.raft import leadership, rounds
+from cluster.raft import engine, progress
 from tests.simulation import operator
 from tests.simulation.faults import CLOCKS, CONNECTIONS, KINDS, MOVES, STAGED, Fault, draw_kinds, draw_schedule
 from tests.simulation.slow import Laggards
@@ -91,9 +91,9 @@ def draw_plan(
 def _small_sizes(settings: Settings) -> Iterator[None]:
     """Constants that are made for real networks and real days are made small, so that their edges are met."""
     small = (
-        (leadership, "MAX_MESSAGE_BYTES", settings.message_bytes),
+        (engine, "MAX_MESSAGE_BYTES", settings.message_bytes),
         (applier, "MARK_EVERY", settings.mark_every),
-        (rounds, "MOST", settings.rounds_kept),
+        (progress, "MOST_ROUNDS", settings.rounds_kept),
         # Longer than any client repeats a write.
         (idempotency, "KEPT_FOR", 20 * 10**9),
         (timekeeping, "TICK_EVERY", 10**9),

@@ -18,8 +18,17 @@ import click
 from volstore.backup.archive import LAYOUT, LAYOUT_HEADER, BackupMeta, BadBackup, digest_header, unpack
 from volstore.backup.destinations import DestinationError, StoredBackup, destination_at, located, new_name
 from volstore.backup.pruning import prune, survey
-from volstore.cli.common.arguments import Duration, Group, SingleDash, connected, output_options, polled, reading
-from volstore.cli.common.moment import MOMENT, read_moment
+from volstore.cli.common.arguments import (
+    MOMENT,
+    Duration,
+    Group,
+    SingleDash,
+    connected,
+    output_options,
+    polled,
+    read_moment,
+    reading,
+)
 from volstore.cli.common.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.common.terminal import progress

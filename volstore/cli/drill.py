@@ -92,8 +92,7 @@ def drill(
     2 wrong arguments, 130 interrupted (healed and stopped).
     """
     from volstore.drill.faults.packages import provide
-    from volstore.drill.scenario import ScenarioError, find
-    from volstore.drill.selection import why_impossible
+    from volstore.drill.scenario import ScenarioError, find, why_impossible
     from volstore.drill.targets.target import TargetError
 
     if listed:
@@ -156,8 +155,7 @@ def _target(scenario: Scenario, cluster: Path | None, folder: Path) -> Target:
 
 def _possible(scenario: Scenario, target: Target) -> Iterator[tuple[Step, list[Fault]]]:
     """Each step with all faults that it may inject, because the leader at that time is unknown."""
-    from volstore.drill.scenario import Step
-    from volstore.drill.selection import fault_of
+    from volstore.drill.scenario import Step, fault_of
 
     names = [node.name for node in target.nodes]
     drawn = [Step(kind, _DRAWN, None) for kind in scenario.gauntlet.kinds] if scenario.gauntlet else []

@@ -3,21 +3,152 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import platform
 import time
-from collections.abc import Callable, Coroutine, Iterator
-from dataclasses import replace
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from dataclasses import asdict, dataclass, replace
+from importlib.metadata import version
 from random import Random
 from typing import Any, Protocol, TypeVar
 
-from volstore.drill.checks.conclusion import Recovery, conclude
 from volstore.drill.checks.final_state import Final, read_finals
+from volstore.drill.checks.outage import outages
+from volstore.drill.checks.promises import judge
 from volstore.drill.exchange import Exchange
-from volstore.drill.health import wait_until_healthy
 from volstore.drill.load import Load
 from volstore.drill.record import Check, Event, Moment, Request, Result
-from volstore.drill.scenario import Gauntlet, Scenario, Step
-from volstore.drill.selection import chosen, draw, fault_of
-from volstore.drill.targets.target import Fault, FaultKind, Target, TargetError
+from volstore.drill.scenario import Gauntlet, Scenario, Step, chosen, draw, fault_of
+from volstore.drill.targets.target import Fault, FaultKind, Target, TargetError, TargetNode
+
+# Waits until a cluster is healthy after a fault: all nodes answer, are connected, agree, and have caught up.
+
+
+_LOOK_EVERY = 0.1
+_WITHIN = 2.0
+
+
+async def wait_until_healthy(exchange: Exchange, nodes: Sequence[TargetNode], seconds: float) -> str:
+    """Wait until all `nodes` are connected, agree on the leader, and have applied what is committed now.
+
+    Returns "", or what is still wrong after `seconds`.
+    """
+    loop = asyncio.get_running_loop()
+    end = loop.time() + seconds
+    least, names = 0, {node.name for node in nodes}
+    while True:
+        answers = await asyncio.gather(
+            *(exchange.ask("GET", node.url, "/v1/operator/node", within=_WITHIN) for node in nodes)
+        )
+        said = {node.name: answer.json() for node, answer in zip(nodes, answers, strict=True) if answer.status == 200}
+        least = least or max((one["commit_index"] for one in said.values()), default=0)
+        wrong = [f"{node.name} does not answer" for node in nodes if node.name not in said]
+        wrong += [line for name, one in said.items() for line in _wrong(name, one, least, names)]
+        leaders = {one["leader"] for one in said.values()}
+        if len(leaders) > 1:
+            wrong.append(
+                f"the nodes disagree on the leader: {' and '.join(sorted(name or 'nobody' for name in leaders))}"
+            )
+        if not wrong:
+            return ""
+        if loop.time() > end:
+            return "; ".join(wrong)
+        await asyncio.sleep(_LOOK_EVERY)
+
+
+def _wrong(name: str, said: dict[str, Any], least: int, names: set[str]) -> list[str]:
+    found = []
+    if said["fault"]:
+        found.append(f"{name} acknowledges nothing: {said['fault']}")
+    if said["role"] not in ("leader", "follower"):
+        found.append(f"{name} is {said['role']}")
+    if not said["leader"]:
+        found.append(f"{name} knows no leader")
+    peers = [peer["server"] for peer in said["peers"]]
+    if lost := [peer["name"] for peer in peers if peer["status"] != "alive" and peer["name"] in names]:
+        found.append(f"{name} has no connection to {' and '.join(lost)}")
+    if said["applied_index"] < least:
+        found.append(f"{name} has applied {said['applied_index']} of {least} log entries")
+    return found
+
+
+# Concludes a drill: checks the whole record, and makes the result for the reports.
+
+
+@dataclass(frozen=True, slots=True)
+class Recovery:
+    """The seconds from the healing of a fault until the cluster was healthy; `wrong` says what stayed wrong."""
+
+    fault: str
+    seconds: float
+    wrong: str = ""
+
+
+def conclude(
+    scenario: Scenario,
+    target: str,
+    nodes: Sequence[str],
+    seed: int,
+    started: float,
+    seconds: float,
+    load: Load,
+    finals: Sequence[Final],
+    events: list[Event],
+    recoveries: Sequence[Recovery],
+    ended_early: str,
+) -> Result:
+    """The result of a drill whose load has ended. `target` is a description of the cluster.
+
+    `ended_early` says why the drill ended early, "" if it didn't.
+    """
+    faults = [event for event in events if event.what == "fault"]
+    assert load.ended is not None
+    found = outages(load.requests, faults, load.absences, load.ended)
+    checks = judge(load.requests, finals, found, scenario.objective, load.absences)
+    return Result(
+        scenario=scenario.name,
+        about=scenario.about,
+        target=target,
+        seed=seed,
+        started=started,
+        seconds=seconds,
+        nodes=list(nodes),
+        configuration={
+            "objective": asdict(scenario.objective),
+            "load": asdict(scenario.load) | {"mix": {kind.value: n for kind, n in scenario.load.mix.items()}},
+            "settings of the nodes": dict(scenario.settings) or "the defaults",
+            "machine of the drill": f"{os.cpu_count()} cores, load average {os.getloadavg()[0]:.1f} at the end",
+        },
+        versions={
+            "volstore": version("volstore"),
+            "pysyncobj": version("pysyncobj"),
+            "Python": platform.python_version(),
+            "system": platform.platform(),
+        },
+        requests=load.requests,
+        events=events,
+        outages=found,
+        checks=[*checks, healthy_again(recoveries), carried_out(ended_early)],
+    )
+
+
+def healthy_again(recoveries: Sequence[Recovery]) -> Check:
+    """Check that the cluster became healthy after each healed fault."""
+    name = "The cluster becomes healthy again"
+    failed = [f"after {one.fault}: {one.wrong}" for one in recoveries if one.wrong]
+    if failed:
+        return Check(name, False, "; ".join(failed))
+    slowest = max((one.seconds for one in recoveries), default=0.0)
+    return Check(name, True, f"after each of {len(recoveries)} faults, at most {slowest:.1f} s later")
+
+
+def carried_out(ended_early: str) -> Check:
+    """Check that the drill carried out the whole scenario: steps that didn't run prove nothing."""
+    return Check("The drill was carried out", not ended_early, ended_early or "every step")
+
+
+# The run.
+
 
 LEADER_WITHIN = 30.0
 """Seconds to wait for a leader before the next fault."""

@@ -7,8 +7,8 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from volstore.cli.common import moment
-from volstore.cli.common.moment import read_moment
+from volstore.cli.common import arguments
+from volstore.cli.common.arguments import read_moment
 
 
 @pytest.mark.parametrize("text", ["7", "22", "1405", "123456", "2026-01-31T14:05:00Z", "14:05Z", "14:05+05:00", "noon"])
@@ -50,7 +50,7 @@ def test_a_time_of_the_day_has_the_offset_of_its_moment(now: str, text: str, the
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
             time.tzset()
-            patch.setattr(moment, "datetime", Stopped)
+            patch.setattr(arguments, "datetime", Stopped)
             assert read_moment(text) == then
     finally:
         time.tzset()

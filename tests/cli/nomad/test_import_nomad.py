@@ -15,8 +15,7 @@ from tests.cli.recorded import RecordedServer, steps
 from tests.core.machine import allocation
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
-from volstore.cli.nomad.copy import Copy
-from volstore.cli.nomad.source import Nomad
+from volstore.cli.nomad.copy import Copy, Nomad
 from volstore.client import Connection, HttpError, SyncClient
 from volstore.core.claims.commands import UseVolume
 from volstore.core.legacy.commands import PutAllocations

@@ -32,7 +32,7 @@ from volstore.api.operator.cluster_admin import BackupSchedule, Past
 from volstore.api.operator.endpoints import operator_routes
 from volstore.backup.archive import BackupMeta, pack
 from volstore.backup.sealed import BackupKeys
-from volstore.cli.operator.restart_plan import risk_of_restarting
+from volstore.cli.operator.health import risk_of_restarting
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.volumes.commands import MergeVolumes
 from volstore.http.server.server import HttpServer

@@ -12,9 +12,9 @@ import pytest
 from cluster.api import Member
 from cluster.member.lost_logs import WENT_BACK, Extent, HandshakeMeta, LostLogs, read
 from cluster.raft.engine import Engine
-from cluster.raft.log_matching import SafetyViolation
 from cluster.raft.membership import Configuration
 from cluster.raft.messages import Frame
+from cluster.raft.storage import SafetyViolation
 from cluster.storage import identity
 from tests.cluster.member.group import STEADY, Members, later, running
 from tests.cluster.raft.engines import TIMING, Conversation, entry

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.api import LogError, Member
-from cluster.member.address_changes import MOVES_TO, Moves
+from cluster.member.peers import MOVES_TO, Moves
 from cluster.raft.membership import Configuration
 
 FIRST = Configuration((Member("a", "a:1", b"a"), Member("b", "b:1", b"b")))

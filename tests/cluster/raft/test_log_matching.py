@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.raft.log_matching import Rejected, SafetyViolation, Verified, verify_append
+from cluster.raft.storage import Rejected, SafetyViolation, Verified, verify_append
 
 
 class Terms:

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.member.inbox import Inbox
+from cluster.member.member import Inbox
 from cluster.raft.messages import KINDS, RAFT, flaw
 from tests.cluster.raft.engines import lone_engine
 

@@ -8,7 +8,7 @@ import math
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.raft.rounds import MOST, RoundTimes
+from cluster.raft.progress import MOST_ROUNDS, RoundTimes
 
 
 @given(st.lists(st.floats(0.0001, 0.5), min_size=1, max_size=300), st.integers(1, 40))
@@ -20,7 +20,7 @@ def test_a_time_is_never_later_than_the_truth_and_never_missing(gaps: list[float
         times.sent(len(truth), now)
     for round_, sent in enumerate(truth, 1):
         assert truth[0] <= times.of(round_) <= sent
-    assert len(times._rounds) <= MOST
+    assert len(times._rounds) <= MOST_ROUNDS
 
 
 def test_the_time_of_a_recent_round_is_known_within_twice_the_resolution() -> None:

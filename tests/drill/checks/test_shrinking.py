@@ -8,8 +8,7 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from volstore.drill.checks.linearizability import Operation
-from volstore.drill.checks.shrinking import Known, explained, shrink
+from volstore.drill.checks.linearizability import Known, Operation, explained, shrink
 
 
 def simulated(seed: int, count: int) -> list[Known[int]]:

@@ -16,7 +16,7 @@ from typing import ClassVar
 
 import pytest
 
-from volstore.drill.faults import clock
+from volstore.drill.faults import injector
 from volstore.drill.faults.disk import LogDiskFull, SlowDisk, SmallDisk, no_strace
 from volstore.drill.faults.network import Flap, OneWay, Partition, SlowLink
 from volstore.drill.faults.operator import AddressChange, DiskWentBack, Operator
@@ -335,14 +335,14 @@ async def test_a_node_that_has_just_ended_can_be_killed(tmp_path: Path) -> None:
 def test_a_clock_jumps_without_the_monotonic_one(tmp_path: Path) -> None:
     if os.geteuid() == 0:
         provide([FaultKind.CLOCK_JUMP])
-    if clock.library() is None:
+    if injector.faketime_library() is None:
         pytest.skip("there is no libfaketime")
     file = tmp_path / "clock"
     file.write_text("+7200\n")
     before = time.monotonic()
     shown = subprocess.run(
         [sys.executable, "-c", "import time; print(time.time(), time.monotonic())"],
-        env={**os.environ, **clock.environment(file)},
+        env={**os.environ, **injector.faketime_environment(file)},
         capture_output=True,
         text=True,
         check=True,

@@ -15,9 +15,19 @@ from tests.drill.recorded import recorded
 from tests.drill.results import failed, nothing
 from volstore.drill.record import Event, Kind, Outage, Outcome, Request
 from volstore.drill.report import summary
-from volstore.drill.report.figures import Span, by_fault, faults, felt, leaderships, percentile, series, span
+from volstore.drill.report.figures import (
+    Span,
+    by_fault,
+    duration,
+    faults,
+    felt,
+    flat,
+    leaderships,
+    percentile,
+    series,
+    span,
+)
 from volstore.drill.report.markup import Scale, area, clock_ticks, columns, line, ticks
-from volstore.drill.report.wording import duration, flat
 
 
 def request(number: int, start: float, took: float, outcome: Outcome = Outcome.DONE) -> Request:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from volstore.drill.targets.cluster_file import ClusterFile, read
+from volstore.drill.targets.existing import ClusterFile, read_cluster_file
 from volstore.drill.targets.target import Fault, FaultKind, TargetError, TargetNode
 
 GOOD = """
@@ -47,7 +47,7 @@ def written(folder: Path, text: str) -> Path:
 
 @pytest.fixture
 def good(tmp_path: Path) -> ClusterFile:
-    return read(written(tmp_path, GOOD), {})
+    return read_cluster_file(written(tmp_path, GOOD), {})
 
 
 def test_nodes_and_time_out_are_as_written(good: ClusterFile) -> None:
@@ -129,24 +129,24 @@ NODE = '[[nodes]]\nname = "s1"\nurl = "http://10.0.0.1:4646"\n'
 def test_an_error_names_its_file(tmp_path: Path, text: str, why: str) -> None:
     path = written(tmp_path, text)
     with pytest.raises(TargetError) as raised:
-        read(path, {})
+        read_cluster_file(path, {})
     assert why in str(raised.value)
     assert str(path) in str(raised.value)
 
 
 def test_a_file_that_is_not_there_or_no_text_is_said_to_be_so(tmp_path: Path) -> None:
     with pytest.raises(TargetError, match=r"can't read .*: No such file"):
-        read(tmp_path / "nowhere.toml", {})
+        read_cluster_file(tmp_path / "nowhere.toml", {})
     (tmp_path / "bytes.toml").write_bytes(b"\xff")
     with pytest.raises(TargetError, match="is not UTF-8 text"):
-        read(tmp_path / "bytes.toml", {})
+        read_cluster_file(tmp_path / "bytes.toml", {})
 
 
 def test_the_token_comes_from_its_file_else_from_the_environment(tmp_path: Path) -> None:
     (tmp_path / "drill.token").write_text("abc\n")
     environment = {"VOLSTORE_TOKEN": "xyz", "NOMAD_TOKEN": "nomad"}
-    assert read(written(tmp_path, NODE), environment).access.token == "xyz"
-    assert read(written(tmp_path, NODE), {"NOMAD_TOKEN": "nomad"}).access.token == "nomad"
-    from_file = read(written(tmp_path, "token_file = 'drill.token'\n" + NODE), environment)
+    assert read_cluster_file(written(tmp_path, NODE), environment).access.token == "xyz"
+    assert read_cluster_file(written(tmp_path, NODE), {"NOMAD_TOKEN": "nomad"}).access.token == "nomad"
+    from_file = read_cluster_file(written(tmp_path, "token_file = 'drill.token'\n" + NODE), environment)
     assert from_file.access.token == "abc"
     assert "abc" not in repr(from_file)

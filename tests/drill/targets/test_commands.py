@@ -14,8 +14,7 @@ import pytest
 
 from tests.process.agents import until
 from volstore.drill.faults.watchdog import Watchdog
-from volstore.drill.targets.commands import run
-from volstore.drill.targets.target import TargetError
+from volstore.drill.targets.target import TargetError, run
 
 
 def gone(pid: int) -> bool:

@@ -17,9 +17,8 @@ import pytest
 from tests.drill.operated import Cluster, operated
 from tests.process.agents import until
 from volstore.drill.exchange import Exchange
-from volstore.drill.health import wait_until_healthy
 from volstore.drill.progress import Progress
-from volstore.drill.run import rehearse
+from volstore.drill.run import rehearse, wait_until_healthy
 from volstore.drill.scenario import LoadSettings, Objective, Scenario, Step
 from volstore.drill.targets.existing import ExistingTarget
 from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetNode

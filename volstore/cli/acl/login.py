@@ -14,7 +14,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import click
 
-from volstore.cli.acl.tokens import show_token
+from volstore.cli.acl.commands import show_token
 from volstore.cli.common.arguments import SingleDash, connected, output_options, read_file
 from volstore.cli.common.output import Failed, Form, complain, failing
 from volstore.client import SyncClient

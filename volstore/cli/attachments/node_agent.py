@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from volstore.cli.attachments.node_socket import answer, socket_option
+from volstore.cli.attachments.mount import answer, socket_option
 from volstore.cli.common.arguments import Duration, SingleDash, connected, output_options, reading
 from volstore.cli.common.output import Failed, Form, complain, echo, table
 from volstore.cli.common.paging import Paging, choice_options

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.attachments.node_socket import ask, socket_option
+from volstore.cli.attachments.mount import ask, socket_option
 from volstore.cli.common.arguments import SingleDash, connected
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.client import ClientError, SyncClient, segment

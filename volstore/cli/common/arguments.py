@@ -7,6 +7,7 @@ import importlib
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime, time, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -56,8 +57,6 @@ class SingleDash(click.Command):
         try:
             return super().parse_args(ctx, _double_dashes(args, short, switches))
         except click.NoSuchOption as error:
-            from volstore.cli.common.unsupported import INSTEAD_OF_FLAGS
-
             name, command = error.option_name, ctx.command_path.partition(" ")[2]
             if instead := INSTEAD_OF_FLAGS.get(name) or INSTEAD_OF_FLAGS.get(f"{command} {name}"):
                 raise click.UsageError(f"There is no {name}: {instead}") from None
@@ -123,8 +122,6 @@ class Commands(SingleDash, click.Group):
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError as error:
-            from volstore.cli.common.unsupported import INSTEAD
-
             above = ctx.command_path.split()[1:]
             instead = INSTEAD.get(" ".join((*above, args[0]))) or INSTEAD.get(" ".join((*above, *args[:2])))
             if instead:
@@ -339,3 +336,84 @@ key_file_option = click.option(
     help="The keys that encrypt its data. [none, or VOLSTORE_ENCRYPTION_KEYS]",
 )
 """For commands on a node's data directory."""
+
+
+# Nomad's commands and flags that volstore doesn't have, and alternatives.
+
+
+_SCHEDULED = "volstore runs nothing: a scheduler does, and reports its allocations (volstore node report)"
+
+INSTEAD_OF_FLAGS = {
+    "--ui": "volstore ui opens the console",
+    "monitor --log-include-location": "lines of this log don't say where in the program they are from",
+    "monitor --node-id": "node agents keep their logs on their hosts",
+    "node status --stats": "agents report the resources of their hosts, not their use",
+    "volume delete --secret": "volstore deletes no CSI volume at its provider; volstore volume deregister forgets one",
+}
+INSTEAD = {
+    "alloc": _SCHEDULED,
+    "deployment": _SCHEDULED,
+    "eval": _SCHEDULED,
+    "job": _SCHEDULED,
+    "node config": "the servers of a node agent are in its configuration: volstore node run -h",
+    "node meta": (
+        "a node's metadata is `meta` in the configuration of its agent; volstore node status -verbose shows it"
+    ),
+    "system gc": "it happens by itself every minute; to have it now: volstore operator api -X PUT /v1/system/gc",
+    "volume list": "volstore volume status lists them",
+    "volume snapshot": (
+        "volstore asks no storage provider for anything: make the snapshot with the provider's own tools; a volume "
+        "that was made from one is registered with its snapshot_id"
+    ),
+}
+
+
+# Moments as people write them: `2h` ago, `14:05`, a time as `volume history` shows it, or an index of the log.
+
+
+MOMENT = "AGE|TIME|INDEX"
+
+
+def read_moment(text: str) -> str:
+    """A moment for the API: an index, or a time with its zone. Invalid text is left to the API, which has a better
+    error.
+
+    An age counts back from now. Times without a zone are local. A time of the day is the last one: at 10:00, `14:05`
+    was yesterday.
+    """
+    if text.isdigit():
+        return text
+    from volstore.common.units import parse_duration  # imported here, as most commands need no `decimal`
+
+    now = datetime.now().astimezone()
+    try:
+        return (now - timedelta(seconds=parse_duration(text))).isoformat()
+    except ValueError:
+        pass
+    try:
+        clock = time.fromisoformat(text)
+    except ValueError:
+        return _local(text)
+    if ":" not in text or clock.tzinfo is not None:  # `fromisoformat` takes T22 as 22:00, too.
+        return text
+    return _last_shown(clock.replace(microsecond=0), now).isoformat()
+
+
+def _last_shown(clock: time, now: datetime) -> datetime:
+    """The last moment at which the local clock showed that time, with the offset that it had then. When summer time
+    changes, a day has one hour twice or not at all."""
+    shown = (
+        datetime.combine(now.date() - timedelta(days=days), clock).replace(fold=fold).astimezone()
+        for days in range(3)
+        for fold in (0, 1)
+    )
+    return max(then for then in shown if then <= now and then.time() == clock)
+
+
+def _local(text: str) -> str:
+    """A date and time, with the local zone if it has none."""
+    try:
+        then = datetime.fromisoformat(text)
+    except ValueError:
+        return text
+    return then.astimezone().isoformat() if then.tzinfo is None and ":" in text else text

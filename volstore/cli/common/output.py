@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
 import shutil
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -16,7 +18,7 @@ import click
 
 from volstore.client import ClientError
 from volstore.common.private_files import replace_private
-from volstore.common.text import json_text, printable
+from volstore.common.text import in_quotes, json_text, printable
 
 if TYPE_CHECKING:
     from volstore.cli.common.template import Template
@@ -192,8 +194,6 @@ class Form:
                 for item in value if isinstance(value, list) else [value]:
                     echo(json_text(item, separators=(",", ":"), sort_keys=True))
             case "yaml":
-                from volstore.cli.common.yaml import to_yaml
-
                 echo(to_yaml(value))
             case "template":
                 assert self.template is not None
@@ -293,3 +293,40 @@ def _height(text: str) -> int:
     """The number of lines on the terminal, with long ones wrapped."""
     columns = shutil.get_terminal_size().columns
     return sum(1 + max(0, len(click.unstyle(line)) - 1) // columns for line in text.splitlines())
+
+
+# Writes JSON's values as YAML, in the block style that people expect.
+
+
+_PLAIN = re.compile(r"[A-Za-z_/][\w./-]*( [\w./-]+)*", re.ASCII)
+_NO_STRINGS = frozenset(("true", "false", "yes", "no", "on", "off", "y", "n", "null"))
+"""Words that YAML 1.1 reads as other values, in capitals, too."""
+
+
+def to_yaml(value: Any) -> str:
+    return "\n".join(_lines(value))
+
+
+def _lines(value: Any) -> list[str]:
+    lines: list[str] = []
+    if isinstance(value, dict) and value:
+        for key in sorted(value):
+            first, *rest = _lines(value[key])
+            if value[key] and isinstance(value[key], dict | list):
+                lines += [f"{_scalar(key)}:", f"  {first}", *(f"  {line}" for line in rest)]
+            else:
+                lines.append(f"{_scalar(key)}: {first}")
+    elif isinstance(value, list) and value:
+        for item in value:
+            first, *rest = _lines(item)
+            lines += [f"- {first}", *(f"  {line}" for line in rest)]
+    else:
+        lines.append(_scalar(value))
+    return lines
+
+
+def _scalar(value: Any) -> str:
+    """As in JSON, but without quotes if a string can't be mistaken for another value."""
+    if isinstance(value, str) and _PLAIN.fullmatch(value) and value.lower() not in _NO_STRINGS:
+        return value
+    return in_quotes(value) if isinstance(value, str) else json.dumps(value)

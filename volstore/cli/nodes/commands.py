@@ -8,15 +8,15 @@ from typing import Any
 
 import click
 
+from volstore.cli.attachments.mount import own_node, own_node_id
 from volstore.cli.attachments.node_agent import COMMANDS, node_wait
-from volstore.cli.attachments.node_socket import own_node, own_node_id
 from volstore.cli.attachments.repairs import COMMANDS as REPAIRS
 from volstore.cli.common.arguments import Group, complete_ids, output_options, reading
 from volstore.cli.common.output import Form, echo, failing, fields, only_match, table
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.common.short_ids import matching_nodes
 from volstore.cli.nodes.drain import COMMANDS as DRAINS
-from volstore.cli.nodes.local_plugins import node_plugins
+from volstore.cli.nodes.plugins import node_plugins
 from volstore.cli.nodes.pools import pool
 from volstore.cli.volumes.views import show_allocations
 from volstore.client import SyncClient, segment

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from volstore.cli.attachments.node_socket import own_node, own_node_id
+from volstore.cli.attachments.mount import own_node, own_node_id
 from volstore.cli.common.arguments import Duration, SingleDash, connected
 from volstore.cli.common.output import Failed, echo, failing, only_match
 from volstore.cli.common.short_ids import matching_nodes

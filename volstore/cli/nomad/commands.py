@@ -85,8 +85,7 @@ def nomad(
     Nomad tells no secrets and mount flags; Nomad 1.1 no mount options either, and of a volume that isn't in use not how
     it may be used. Volume files contain all of these: name them with --secrets.
     """
-    from volstore.cli.nomad.copy import Copy, Follower
-    from volstore.cli.nomad.source import Nomad
+    from volstore.cli.nomad.copy import Copy, Follower, Nomad
 
     source = from_environment(_named("NOMAD_"), connection)
     ours, given = _named("VOLSTORE_"), {"address": into}

@@ -14,9 +14,7 @@ from volstore.cli.common.output import Failed, Form, complain, echo, failing, fi
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.common.terminal import progress
 from volstore.cli.operator.api import api
-from volstore.cli.operator.debug import debug
-from volstore.cli.operator.health import health
-from volstore.cli.operator.restart_plan import restart_plan
+from volstore.cli.operator.health import debug, health, restart_plan
 from volstore.client import HttpError, SyncClient
 
 # `volstore operator history`: the bounds of volumes' histories.

@@ -9,8 +9,7 @@ from heapq import heappop, heappush
 
 from volstore.drill.checks.final_state import Final, Held
 from volstore.drill.checks.history import Effect, Write, failed, line, lines, writes
-from volstore.drill.checks.linearizability import Operation, TooManyStates
-from volstore.drill.checks.shrinking import Known, explained, shrink
+from volstore.drill.checks.linearizability import Known, Operation, TooManyStates, explained, shrink
 from volstore.drill.record import Absence, Check, Kind, Outage, Outcome, Request
 from volstore.drill.scenario import Objective
 

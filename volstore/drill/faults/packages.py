@@ -8,7 +8,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterable, Mapping
 
-from volstore.drill.faults.clock import library
+from volstore.drill.faults.injector import faketime_library
 from volstore.drill.targets.target import FaultKind
 
 _NETWORK = (FaultKind.PARTITION, FaultKind.ONE_WAY, FaultKind.FLAP, FaultKind.SLOW_LINK)
@@ -17,7 +17,7 @@ _INSTALLED: Mapping[str, Callable[[], object]] = {
     "util-linux": lambda: shutil.which("nsenter"),
     "strace": lambda: shutil.which("strace"),
     "e2fsprogs": lambda: shutil.which("mkfs.ext4"),
-    "libfaketime": library,
+    "libfaketime": faketime_library,
 }
 _NEEDED: Mapping[FaultKind, tuple[str, ...]] = {
     **dict.fromkeys(_NETWORK, ("iproute2", "util-linux")),

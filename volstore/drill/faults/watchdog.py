@@ -16,8 +16,7 @@ import subprocess
 import sys
 from collections.abc import Sequence
 
-from volstore.drill.targets.commands import run
-from volstore.drill.targets.target import TargetError
+from volstore.drill.targets.target import TargetError, run
 
 _TRIES = 3
 

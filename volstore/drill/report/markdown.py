@@ -7,8 +7,7 @@ from collections.abc import Sequence
 
 from volstore.common.text import printable, shortened
 from volstore.drill.record import Check, Outage, Result
-from volstore.drill.report.figures import by_fault, longest, started
-from volstore.drill.report.wording import duration, headline, moment
+from volstore.drill.report.figures import by_fault, duration, headline, longest, moment, started
 
 _ROWS = 20
 _LINES = 25

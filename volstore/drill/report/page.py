@@ -10,11 +10,20 @@ from itertools import zip_longest
 from statistics import median
 
 from volstore.drill.record import Check, Outage, Outcome, Result
-from volstore.drill.report.figures import Span, by_fault, by_kind, by_node, faults, started
+from volstore.drill.report.figures import (
+    Span,
+    by_fault,
+    by_kind,
+    by_node,
+    duration,
+    faults,
+    flat,
+    headline,
+    moment,
+    started,
+)
 from volstore.drill.report.markup import Markup, both, join, key, pairs, table, tag
-from volstore.drill.report.outage_chart import outage_chart
-from volstore.drill.report.timeline import timeline
-from volstore.drill.report.wording import duration, flat, headline, moment
+from volstore.drill.report.timeline import outage_chart, timeline
 
 # The sections of the page about the drill: verdict, promises, timeline, course and settings.
 

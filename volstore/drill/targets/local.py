@@ -12,11 +12,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from volstore.drill.exchange import Answer, Exchange
-from volstore.drill.faults.clock import ClockJump
-from volstore.drill.faults.clock import environment as clock_environment
 from volstore.drill.faults.disk import DiskFull, LogDiskFull, SlowDisk, SmallDisk, can_mount, no_strace
 from volstore.drill.faults.herd import Herd
-from volstore.drill.faults.injector import Injector, Kill, Pause, Restart
+from volstore.drill.faults.injector import ClockJump, Injector, Kill, Pause, Restart, faketime_environment
 from volstore.drill.faults.network import Flap, OneWay, Partition, SlowLink
 from volstore.drill.faults.operator import AddressChange, Backup, DiskWentBack, Operator, Replace
 from volstore.drill.targets import namespaces
@@ -112,7 +110,7 @@ class LocalTarget:
                 self._logs / f"{name}.log",
                 self._settings_of(name, addresses),
                 prefix=self._network.inside(name) if self._network else (),
-                environment=clock_environment(self._clock(name)) if FaultKind.CLOCK_JUMP in self._faults else {},
+                environment=faketime_environment(self._clock(name)) if FaultKind.CLOCK_JUMP in self._faults else {},
                 started=place.note,
             )
         if self._network is not None:
