@@ -12,8 +12,8 @@ from volstore.api.attachments import health
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.cli import volstore
 from volstore.common.settings import Setting
-from volstore.http.limits.admission import Admission
-from volstore.http.limits.outgoing import Outgoing
+from volstore.http.limits.capacity import Admission, Outgoing
+from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.metrics import Figures, Metric, families
 from volstore.http.server.registry import ServerView
 from volstore.http.server.request_metrics import RequestFigures
@@ -128,7 +128,11 @@ def _metrics() -> list[Metric]:
     requests.answered(None, "GET", 404, 0.0)
     admission.refused[400] += 1
     figures = Figures(
-        requests, events={"leadership": 1}, certificate_expires=0.0, admission=admission, outgoing=Outgoing()
+        requests,
+        events={"leadership": 1},
+        certificate_expires=0.0,
+        admission=admission,
+        outgoing=Outgoing(Scheduler().send),
     )
     found = [*families(leader, state, 0, figures), *health.families(state, health.Flapping())]
     return sorted(found, key=lambda metric: metric.name)

@@ -40,13 +40,13 @@ from volstore.http.json.parameters import BLOCKING, BOOLEAN, LISTING, NAMESPACE,
 from volstore.http.json.reader import InvalidBody
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import path_text
-from volstore.http.limits.shares import has_quota
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits.scheduler import next_slice
 from volstore.http.server.call import Call, path_disagrees
 from volstore.http.server.commit import (
     Committed,
     Pieces,
     commit,
+    has_quota,
     repeats,
 )
 from volstore.http.server.declaration import NotFound, Query, Read, Write

@@ -18,12 +18,12 @@ from volstore.core.quota import REWRITTEN_BYTES
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader, Overloaded
+from volstore.core.store.idempotency import TOO_MANY_OF_ONE
 from volstore.core.wording import for_people
 from volstore.http.auth.audit import NOT_AUDITED
 from volstore.http.auth.caller import ANYBODY, Denied, permission_denied
 from volstore.http.auth.rights import prepare_rights
 from volstore.http.json.replies import Json, Reply
-from volstore.http.limits.shares import has_quota, is_repeated, key_of
 from volstore.http.limits.table import LIGHT_BODY
 from volstore.http.server.call import Call
 from volstore.http.server.registry import Contact, freshness
@@ -119,17 +119,17 @@ async def commit(
     leave = await _enter_lane(call, command) if caller.restricted and has_quota(call) else None
     try:
         for step in (quota if leave is not None and service.settings.namespace_bytes else None, prepare):
-            if step is None or is_repeated(registry.state, key):
+            if step is None or _is_repeated(registry.state, key):
                 continue
             try:
                 prepared = await step(call, command)
             except ApiError:
-                if is_repeated(registry.state, key):  # The step's barrier has brought the first request.
+                if _is_repeated(registry.state, key):  # The step's barrier has brought the first request.
                     break
                 raise
             if not isinstance(prepared, Unchanged):
                 command = prepared
-            elif not is_repeated(registry.state, key):
+            elif not _is_repeated(registry.state, key):
                 _check_rights(call, command)
                 return Committed(command, Outcome(registry.state.index), prepared.contact)
         deadline = asyncio.get_running_loop().time() + (seconds or service.settings.deadline)
@@ -161,14 +161,34 @@ def as_cluster(call: Call) -> Call:
     return replace(call, caller=ANYBODY)
 
 
+def has_quota(call: Call) -> bool:
+    """Schedulers and management have none, and no lane: they can make any number of nodes anyway."""
+    return not call.caller.rights(call.service.registry.state).acl.allows_area("node", "write")
+
+
 def repeats(call: Call) -> bool:
     """Whether this server has applied a request with the call's Idempotency-Key."""
-    return is_repeated(call.service.registry.state, _key(call))
+    return _is_repeated(call.service.registry.state, _key(call))
+
+
+def _is_repeated(state: State, key: Idempotency | None) -> bool:
+    return key is not None and state.outcomes.find(key, state.log_time) is not None
 
 
 def _key(call: Call) -> Idempotency | None:
-    key = call.idempotency
-    return key_of(call, key) if key is not None and call.caller.restricted else key
+    """The request's Idempotency-Key with its caller. Tokens that count as one caller have separate keys. Raises
+    ApiError if the caller is unknown or has too many keys."""
+    caller, state = call.caller, call.service.registry.state
+    if call.idempotency is None or not caller.restricted:
+        return call.idempotency
+    if caller.anonymous:
+        raise ApiError(400, "validation: an Idempotency-Key is kept for the token that sends it: send one, or no key")
+    key = replace(call.idempotency, caller=caller.name(state))
+    if caller.accessor_id and key.caller != f"token {caller.accessor_id}":
+        key = replace(key, key=f"{caller.accessor_id} {key.key}")
+    if state.outcomes.has_its_share(key.caller) and not _is_repeated(state, key):
+        raise ApiError(429, TOO_MANY_OF_ONE, retry_after=1)
+    return key
 
 
 async def _authorize(call: Call, command: Command) -> None:
