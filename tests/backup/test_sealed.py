@@ -72,7 +72,9 @@ def test_one_that_is_not_sealed_is_opened_with_and_without_keys() -> None:
 
 @pytest.mark.parametrize(("keys", "has"), [((), "none"), ((OTHER,), f"only {OTHER_NAME}")])
 def test_a_key_that_is_missing_is_named(keys: tuple[bytes, ...], has: str) -> None:
-    with pytest.raises(BadBackup, match=f"sealed under backup key {NAME}, and this node has {has}: put that key into"):
+    with pytest.raises(
+        BadBackup, match=f"sealed under backup key {NAME}, and this server has {has}: put that key into"
+    ):
         BackupKeys(Keyring(keys)).opened(NAMED, SEALED)
 
 

@@ -245,7 +245,7 @@ def test_two_agents_do_not_share_one_memory(fleet: Fleet) -> None:
     host.start_agent()
     assert host.agent is not None
     assert host.agent.wait(60) == 1
-    assert "another agent runs with" in host.text()
+    assert "another node agent runs with" in host.text()
     host.agent = first
 
 
@@ -258,7 +258,7 @@ def test_a_new_memory_beside_old_mounts_is_refused(fleet: Fleet) -> None:
     host.start_agent()
     assert host.agent is not None
     assert host.agent.wait(60) == 1
-    assert "another agent's volumes are still mounted here" in host.text()
+    assert "another node agent's volumes are still mounted here" in host.text()
     (host.root / "lost").rename(host.root / "state")
     host.start_agent()
     host.ready().unmount()

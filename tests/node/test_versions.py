@@ -14,16 +14,16 @@ RECORD = Record(plugin_id="p", external_id="e", block=False, boot_id="b")
 
 
 def test_a_record_names_its_version_and_a_newer_one_stops_the_agent(tmp_path):
-    with closing(RecordStore(tmp_path)) as journal:
-        journal.write(RECORD)
+    with closing(RecordStore(tmp_path)) as store:
+        store.write(RECORD)
         (file,) = tmp_path.iterdir()
         assert json.loads(file.read_text())["version"] == 1
-        assert journal.load() == {RECORD.key: RECORD}
+        assert store.load() == {RECORD.key: RECORD}
 
         file.write_text('{"version": 2, "layout": "another"}')
         (tmp_path / "0.json").write_text("{")
         with pytest.raises(RecordStoreError, match=r"version 2, .* a newer node agent wrote it"):
-            journal.load()
+            store.load()
     assert {one.name for one in tmp_path.iterdir()} == {file.name, "0.json"}
 
 

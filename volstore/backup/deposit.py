@@ -1,6 +1,7 @@
-"""Puts a server's backup into its place: a process of its own, started by the agent (`scheduled_backups.py`).
+"""Puts a server's backup into its destination: a process of its own, started by the server (`scheduled_backups.py`).
 
-    python -m volstore.backup.deposit PLACE [--cluster ID --origin N --index N] [--name NAME --size N --keep SECONDS]
+    python -m volstore.backup.deposit DESTINATION [--cluster ID --origin N --index N]
+        [--name NAME --size N --keep SECONDS]
 
 With a name, standard input is a backup of that size, to be written there; then the cluster's old ones go
 (`pruning.py`). Standard output gets lines of JSON: `newest` (the date of the cluster's newest backup in seconds since
@@ -24,7 +25,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m volstore.backup.deposit", description=(__doc__ or "").splitlines()[0]
     )
-    parser.add_argument("place")
+    parser.add_argument("destination")
     parser.add_argument("--name")
     parser.add_argument("--size", type=int, default=0)
     parser.add_argument("--keep", type=float, default=0.0)
@@ -34,12 +35,12 @@ def main() -> int:
     asked = parser.parse_args()
     owner = Owner(asked.cluster, asked.origin, asked.index)
     try:
-        where = destination_at(asked.place)
+        where = destination_at(asked.destination)
         if not asked.name:
             _look_after(where, owner)
             return 0
         content = sys.stdin.buffer.read()
-        if len(content) != asked.size:  # the agent was killed
+        if len(content) != asked.size:  # the server was killed
             raise DestinationError(f"{len(content)} bytes of a backup of {asked.size} came: nothing is written")
         where.write(asked.name, content)
     except DestinationError as error:

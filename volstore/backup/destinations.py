@@ -1,4 +1,4 @@
-"""Where backups lie: in a folder of this machine, or in a bucket of S3-compatible storage (`destinations.py`).
+"""Where backups lie: in a folder of this machine, or in a bucket of S3-compatible storage.
 
 An address of the latter is `s3://BUCKET/FOLDER`, or `s3://BUCKET/FOLDER/NAME.snap` for one backup.
 """
@@ -31,12 +31,12 @@ _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,62}", re.ASCII)
 
 
 class DestinationError(Exception):
-    """A place can't be reached, or refuses; the text says which one, and why."""
+    """A destination can't be reached, or refuses; the text says which one, and why."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredBackup:
-    """A backup in a place. `written` is the place's own time, in seconds since 1970."""
+    """A backup in a destination. `written` is the destination's own time, in seconds since 1970."""
 
     name: str
     address: str
@@ -59,7 +59,7 @@ class StoredBackup:
 
 
 class Destination(Protocol):
-    """All methods block, and raise PlaceError."""
+    """All methods block, and raise DestinationError."""
 
     def address(self, name: str) -> str:
         """That of a backup here."""
@@ -120,7 +120,8 @@ def newest_first(found: Sequence[StoredBackup]) -> list[StoredBackup]:
 
 
 def located(address: str) -> tuple[Destination, str]:
-    """The place that an address names, and the backup's name in it, "" if it names a place only. Raises PlaceError."""
+    """The destination that an address names, and the backup's name in it, "" if it names a destination only. Raises
+    DestinationError."""
     if not address.startswith(S3):
         path = Path(address)
         return (Folder(path), "") if path.is_dir() else (Folder(path.parent), path.name)
@@ -135,7 +136,7 @@ def located(address: str) -> tuple[Destination, str]:
 
 
 def destination_at(address: str) -> Destination:
-    """Raises PlaceError if the address is that of one backup."""
+    """Raises DestinationError if the address is that of one backup."""
     found, name = located(address)
     if name:
         raise DestinationError(f"{address} is no folder")
@@ -148,7 +149,7 @@ def new_name(now: datetime) -> str:
 
 def ours(where: Destination) -> list[StoredBackup]:
     """The backups there with a name that volstore gave, the newest first. Other files may be another program's, so they
-    are neither removed nor counted. Raises PlaceError."""
+    are neither removed nor counted. Raises DestinationError."""
     return [one for one in where.kept() if _OURS.fullmatch(one.name)]
 
 
@@ -183,10 +184,10 @@ def _check(answer: dict[str, Any], field: str) -> None:
 
 
 class Bucket:
-    """A `volstore.backup.destinations.Destination`."""
+    """A `Destination`."""
 
     def __init__(self, bucket: str, folder: str) -> None:
-        """Raises PlaceError if the library isn't installed. It is loaded when the storage is first asked."""
+        """Raises DestinationError if the library isn't installed. It is loaded when the storage is first asked."""
         if find_spec("botocore") is None:
             raise DestinationError(f"{S3} needs the library botocore: pip install 'volstore[s3]'")
         self._bucket = bucket

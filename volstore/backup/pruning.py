@@ -1,4 +1,4 @@
-"""Decides which backups in a place are a cluster's own, and removes the old ones among them.
+"""Decides which backups in a destination are a cluster's own, and removes the old ones among them.
 
 A cluster that is made again with the same settings has the same ID. So a backup also names its cluster's origin: the
 moment at which that cluster began. What can't be shown to be a cluster's own and old stays.
@@ -55,7 +55,7 @@ class Survey:
 
 
 def survey(where: Destination, now: float, owner: Owner | None = None) -> Survey:
-    """Sort the backups there. Without an `owner`, the cluster of the newest one is. Raises PlaceError."""
+    """Sort the backups there. Without an `owner`, the cluster of the newest one is. Raises DestinationError."""
     found = Survey()
     read: list[tuple[StoredBackup, BackupMeta]] = []
     for one in ours(where):
@@ -103,7 +103,7 @@ def _made(meta: BackupMeta) -> float:
 def prune(where: Destination, found: Survey, seconds: float, written: str = "") -> Iterator[StoredBackup]:
     """Remove the own backups that are more than `seconds` older than the newest one, and yield each when it is gone.
 
-    The newest few stay, and the one named `written`; without a name, the one that came last. Raises PlaceError.
+    The newest few stay, and the one named `written`; without a name, the one that came last. Raises DestinationError.
     """
     if not found.own:
         return

@@ -107,7 +107,7 @@ class BackupKeys:
         if keys is None or key_id is None:
             has = f"only {', '.join(names)}" if names else "none"
             raise BadBackup(
-                f"the backup is sealed under backup key {meta.key}, and this node has {has}: put that key into its "
+                f"the backup is sealed under backup key {meta.key}, and this server has {has}: put that key into its "
                 "backup_key_file and reload it (SIGHUP)"
             )
         if not state.startswith(_MAGIC):

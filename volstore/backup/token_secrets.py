@@ -16,7 +16,7 @@ _ID_BYTES = 8
 
 
 class SecretUnreadable(Exception):
-    """This node can't decrypt the copy; the text says why."""
+    """This server can't decrypt the copy; the text says why."""
 
 
 class SharedKeys(Protocol):
@@ -49,7 +49,7 @@ class TokenSecrets:
         except ValueError:
             raise SecretUnreadable("its copy isn't what was sealed for this token") from None
         raise SecretUnreadable(
-            f"it is sealed under key {keys.name(key_id)}, which this node doesn't have: put that key into its "
+            f"it is sealed under key {keys.name(key_id)}, which this server doesn't have: put that key into its "
             "backup_key_file, and send SIGHUP; if the members shared it, start one that has it, or add the key of a "
             "former one to encryption_key_file"
         )

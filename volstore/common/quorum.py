@@ -17,9 +17,9 @@ def may_fail(voters: int) -> int:
     return (voters - 1) // 2
 
 
-# The order in which all nodes of a cluster are restarted.
+# The order in which all servers of a cluster are restarted.
 
 
-def in_restart_order(nodes: Iterable[str], leader: str) -> list[str]:
-    """The followers as given, then the leader: so leadership moves once, to a node that was restarted already."""
-    return sorted(nodes, key=lambda name: name == leader)
+def in_restart_order(servers: Iterable[str], leader: str) -> list[str]:
+    """The followers as given, then the leader: so leadership moves once, to a server that was restarted already."""
+    return sorted(servers, key=lambda name: name == leader)

@@ -1,4 +1,4 @@
-"""Text for people: addresses, misspelt names, and safe output for terminals."""
+"""Text for people: addresses, misspelt names, failed connections, and safe output for terminals."""
 
 from __future__ import annotations
 
@@ -89,9 +89,6 @@ def with_commas(logger: Any, method: str, event: dict[str, Any]) -> dict[str, An
     """A structlog processor: people read `s1,s2`, not Python's `('s1', 's2')`."""
     lists = {key: value for key, value in event.items() if isinstance(value, tuple | list) and key != "exc_info"}
     return event | {key: ",".join(map(str, value)) for key, value in lists.items()}
-
-
-# Why a connection failed, for people.
 
 
 def reason_of(error: BaseException) -> str:

@@ -250,7 +250,7 @@ class Driver:
         except (OSError, StreamTerminatedError, ProtocolError) as error:
             code = "UNAVAILABLE" if sent else NOT_SENT
             raise CallFailed(name, code, shown(_in_words(error, self.path), secrets), answered=not sent) from None
-        except Exception as error:  # bytes that aren't HTTP/2 fail in many ways; none of them may end the agent
+        except Exception as error:  # bytes that aren't HTTP/2 fail in many ways; none of them may end the node agent
             if not sent:
                 raise
             text = shown(f"{type(error).__name__}: {error}", secrets)

@@ -1,4 +1,4 @@
-"""Runs system calls that may never return in a child process: a dead NFS server must not stop the agent."""
+"""Runs system calls that may never return in a child process: a dead NFS server must not stop the node agent."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ async def ask_child(call: Callable[[], bytes], *, timeout_seconds: float = TIMEO
 
 
 def _as_child(call: Callable[[], object], keep: Collection[int]) -> int:
-    """The exit code. A stuck child must not keep the agent's sockets open: the next agent couldn't start."""
+    """The exit code. A stuck child must not keep the node agent's sockets open: the next node agent couldn't start."""
     try:
         gc.disable()  # a collected file would close a number that is another file's by then
         for descriptor in map(int, os.listdir("/proc/self/fd")):  # noqa: PTH208  # names are enough
@@ -103,12 +103,12 @@ def _as_child(call: Callable[[], object], keep: Collection[int]) -> int:
         call()
     except OSError as error:
         return error.errno or 255
-    except BaseException:  # the parent raises for this code, and the child must not go on as a second agent
+    except BaseException:  # the parent raises for this code, and the child must not go on as a second node agent
         return 255
     return 0
 
 
-# Runs a program without using threads: this process forks (children.py), so it must have only one.
+# Running a program without threads: this process forks, so it must have only one.
 
 
 LARGEST_OUTPUT = 64 * 1024

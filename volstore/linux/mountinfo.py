@@ -161,7 +161,7 @@ def read() -> MountTable:
     raise OSError(f"mounts changed during {_TRIES} readings of /proc/self/mountinfo")
 
 
-# Detects changes of the host's mounts without polling: the kernel signals them on /proc/self/mountinfo (proc(5)).
+# Watching for changes of the host's mounts without polling: the kernel signals them on /proc/self/mountinfo (proc(5)).
 
 
 SETTLE_SECONDS = 0.05

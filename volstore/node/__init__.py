@@ -1,5 +1,6 @@
-"""The node agent: dials the CSI plugins of its host and mounts the volumes that the registry assigns to it.
+"""The node agent: dials the CSI plugins of its node and mounts the volumes that the registry assigns to it.
 
-It imports nothing of the servers' side. `steps` and `transitions` decide, without files, sockets or clocks. `worker`
-executes one step. `agent` compares the desired state (`work`) with the actual one (`journal`, `mountinfo`).
+It imports nothing of the servers' side. `daemon` connects the parts. `registry` fetches the desired state (`work`).
+`reconcile/` compares that with the records and the mounts, and takes the next step through `plugins/` and `host/`.
+`frontends/` serves the node's users.
 """

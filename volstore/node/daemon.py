@@ -1,5 +1,5 @@
-"""The agent as a service: connects identity, registry, plugins, agent and control socket, and runs until it is stopped.
-Mounted volumes stay mounted: the next start continues with them."""
+"""The node agent as a service: connects identity, registry, plugins, agent and control socket, and runs until it is
+stopped. Mounted volumes stay mounted: the next start continues with them."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ log = structlog.get_logger()
 
 
 class CannotRun(Exception):
-    """The agent can't run here; the text says why."""
+    """The node agent can't run here; the text says why."""
 
 
 async def run(settings: NodeSettings) -> None:
@@ -60,7 +60,7 @@ async def run(settings: NodeSettings) -> None:
         )
         identity = load_identity(settings.state_dir)
         locks.append(_lock(settings.state_dir, "state_dir"))
-        journal = RecordStore(settings.state_dir / "volumes")
+        store = RecordStore(settings.state_dir / "volumes")
         registry = Registry(settings.servers, identity, tls=_tls(settings), token_file=settings.token_file)
     except (UnfitLibrary, WrongStateDir, IdentityError, RecordStoreError, ValueError, OSError) as error:
         raise CannotRun(str(error)) from None
@@ -95,9 +95,11 @@ async def run(settings: NodeSettings) -> None:
     facts = attributes()
     await host_volumes.fingerprint()
     links = DeviceLinks(settings.device_dir, host.paths)
-    agent = Reconciler(host, journal, plugins, host_volumes, registry, boot_id=read_boot_id(), on_report=links.follow)
-    registration = Registration(registry, agent.plugins.all, about)
-    mounting = Mounting(agent, registry, lambda: registration.problem, settings.name)
+    reconciler = Reconciler(
+        host, store, plugins, host_volumes, registry, boot_id=read_boot_id(), on_report=links.follow
+    )
+    registration = Registration(registry, reconciler.plugins.all, about)
+    mounting = Mounting(reconciler, registry, lambda: registration.problem, settings.name)
     control = Control(
         settings.socket,
         mounting,
@@ -105,13 +107,13 @@ async def run(settings: NodeSettings) -> None:
             "NodeID": identity.id,
             "Registered": registration.registered.is_set() and not registration.problem,
             "Problem": registration.problem,
-            "Missing": [*_missing(agent), *host_volumes.missing()],
+            "Missing": [*_missing(reconciler), *host_volumes.missing()],
             "Servers": list(settings.servers),
             "Plugins": [
                 {"ID": plugin.id, "Healthy": not plugin.why_not, "Description": plugin.why_not}
-                for plugin in agent.plugins.all()
+                for plugin in reconciler.plugins.all()
             ],
-            **agent.status(),
+            **reconciler.status(),
         },
     )
     loop, stop = asyncio.get_running_loop(), asyncio.Event()
@@ -119,9 +121,15 @@ async def run(settings: NodeSettings) -> None:
         loop.add_signal_handler(number, stop.set)
     log.info("node_agent_starts", node=identity.id, servers=list(settings.servers), plugins=sorted(settings.plugins))
     async with registry:
-        running = [agent.run(), registration.run(), host_volumes.run(), mounting.run(), control.serve(_tell_systemd)]
+        running = [
+            reconciler.run(),
+            registration.run(),
+            host_volumes.run(),
+            mounting.run(),
+            control.serve(_tell_systemd),
+        ]
         if settings.plugin_dir is not None:
-            discovery = Discovery(settings.plugin_dir, agent.plugins)
+            discovery = Discovery(settings.plugin_dir, reconciler.plugins)
             discovery.look()  # before the first report, in which the plugins would seem to be gone
             running.append(discovery.run())
         tasks = [asyncio.create_task(work) for work in running]
@@ -137,19 +145,19 @@ async def run(settings: NodeSettings) -> None:
         _raise(task.exception())
 
 
-def _missing(agent: Reconciler) -> list[str]:
+def _missing(reconciler: Reconciler) -> list[str]:
     """Says which of the volumes that are claimed here can't be used yet."""
-    if agent.work is None or agent.seen is None:
+    if reconciler.work is None or reconciler.seen is None:
         return ["no server has said yet what is claimed here"]
     usable = {
         (VolumeKey(one.plugin_id, one.external_id), target.allocation_id)
-        for one in agent.seen.attachments
+        for one in reconciler.seen.attachments
         for target in one.targets
         if target.state == PUBLISHED and not target.error
     }
     found = []
-    for key, attachment in agent.wanted.items():
-        waits = agent.waits(key)
+    for key, attachment in reconciler.wanted.items():
+        waits = reconciler.waits(key)
         for claim in attachment.claims:
             if not claim.released and (key, claim.allocation_id) not in usable:
                 why = waits.get(claim.allocation_id) or waits.get(STAGING) or attachment.error or "it is being mounted"
@@ -171,7 +179,7 @@ def _check_system() -> None:
 
 
 def _lock(directory: Path, setting: str) -> int:
-    """Let only one agent use this directory: two would undo each other's work. Raises CannotRun."""
+    """Let only one node agent use this directory: two would undo each other's work. Raises CannotRun."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     descriptor = os.open(directory / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -179,7 +187,9 @@ def _lock(directory: Path, setting: str) -> int:
         fcntl.lockf(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except (BlockingIOError, PermissionError):
         os.close(descriptor)
-        raise CannotRun(f"another agent runs with {directory}: stop it, or give this one another {setting}") from None
+        raise CannotRun(
+            f"another node agent runs with {directory}: stop it, or give this one another {setting}"
+        ) from None
     return descriptor
 
 

@@ -20,7 +20,7 @@ from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
 
 FIRST_LOOK_SECONDS = 3.0
-"""Seconds for which a starting agent waits for its plugins' fingerprints: without them the plugins would seem to be
+"""Seconds for which a new node agent waits for its plugins' fingerprints: without them the plugins would seem to be
 gone."""
 _RETRY = Backoff(0.5, 15)
 _LONGEST_HEALTH = 1000

@@ -79,7 +79,7 @@ class _ResolverInChild(AbstractResolver):
 
 
 class Registry:
-    """`servers` are URLs. It is a `WorkSource` and the agent's `Reports`. Open it with `async with`."""
+    """`servers` are URLs. It is a `WorkSource` and the node agent's `Reports`. Open it with `async with`."""
 
     def __init__(
         self, servers: tuple[str, ...], identity: Identity, *, tls: ssl.SSLContext | None, token_file: Path | None
@@ -87,7 +87,7 @@ class Registry:
         self.identity = identity
         self._token_file = token_file
         self._transport = OverAiohttp(tls, resolver=_ResolverInChild())
-        # Without patience: the agent's loops have their own pauses, and say meanwhile why they wait.
+        # Without patience: the node agent's loops have their own pauses, and say meanwhile why they wait.
         self._members = Members(Connection(",".join(servers)), self._transport, patience=0)
         self._answering = servers[0]
         self._poll_limit: asyncio.Timeout | None = None
@@ -112,7 +112,7 @@ class Registry:
     ) -> Answer:
         """The answer of the first member that gives one; 5xx and 429 don't count. Raises RegistryUnavailable.
 
-        Each request of an agent says what is or shall be, so it may be executed twice.
+        Each request of a node agent says what is or shall be, so it may be executed twice.
         """
         caller = Connection(token=self.identity.secret if token is None else token)
         request = request_of(caller, method, path, (parameters or {}).items(), msgspec.to_builtins(body), seconds)
@@ -140,7 +140,7 @@ class Registry:
             raise Refused(answer.status, answer.text.strip()[:_TEXT])
         return answer
 
-    # The agent's ports.
+    # The node agent's ports.
 
     async def poll(self, index: int) -> Work:
         await self.known.wait()

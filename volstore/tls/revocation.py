@@ -140,7 +140,7 @@ def _serial(given: str, authority: x509.Certificate) -> int:
 
 
 REMEMBERED = 3600.0
-"""Seconds for which a refused certificate counts as a problem in this node's health."""
+"""Seconds for which a refused certificate counts as a problem in this server's health."""
 
 _REVOKED = 23
 """OpenSSL's X509_V_ERR_CERT_REVOKED."""

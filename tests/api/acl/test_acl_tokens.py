@@ -320,7 +320,7 @@ async def test_a_secret_that_cannot_be_opened_is_not_taken_for_none() -> None:
         api.registry.apply(GrantAclToken(ACCESSOR, hash_secret(CHOSEN), kind="management", sealed=sealed))
         assert (await api.get("/v1/acl/token/self", **with_token(CHOSEN)))[0] == 200
         status, _, text = await api.get(f"/v1/acl/token/{ACCESSOR}", **with_token(MANAGEMENT))
-        assert (status, "which this node doesn't have: put that key into its backup_key_file" in text) == (503, True)
+        assert (status, "which this server doesn't have: put that key into its backup_key_file" in text) == (503, True)
         moved = TokenSecrets(keys).seal(made["AccessorID"], CHOSEN)
         api.registry.apply(GrantAclToken(CHOSEN, b"i", kind="management", sealed=moved))
         status, _, text = await api.get(f"/v1/acl/token/{CHOSEN}", **with_token(MANAGEMENT))

@@ -305,7 +305,7 @@ async def test_a_backup_is_sealed_where_there_is_a_key_and_restored_where_there_
             status, text = await other.do("PUT", "/v1/operator/snapshot", data=sealed)
             assert status == 400
             assert text.startswith(
-                f"validation: the backup is sealed under backup key {name}, and this node has {known}"
+                f"validation: the backup is sealed under backup key {name}, and this server has {known}"
             )
             assert other.registry.state.index == before
             status, text = await other.do("PUT", "/v1/operator/snapshot", data=plain)

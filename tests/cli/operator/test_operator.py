@@ -214,7 +214,7 @@ async def test_a_sealed_backup_is_told_for_one_and_names_its_key(node: InProcess
     assert f"KeyID   = {meta.key}\n" in (await cli("operator", "snapshot", "inspect", "x.snap")).stdout
     refused = await cli("operator", "snapshot", "restore", "x.snap")
     assert (refused.code, refused.stdout) == (1, "")
-    assert f"validation: the backup is sealed under backup key {meta.key}, and this node has none" in refused.stderr
+    assert f"validation: the backup is sealed under backup key {meta.key}, and this server has none" in refused.stderr
 
 
 async def test_a_backup_that_is_named_by_nobody_is_named_by_the_time(node: InProcessRegistry, cli: Cli) -> None:

@@ -28,15 +28,15 @@ from volstore.formats.filter.schema import (
     UINT64,
     Nullable,
     Record,
+    Schema,
     Sequence,
-    Shape,
     Table,
 )
 
 VECTORS = [json.loads(line) for line in (Path(__file__).parent / "bexpr_vectors.jsonl").read_text().splitlines()]
 
 
-def record(**fields: Shape) -> Record:
+def record(**fields: Schema) -> Record:
     return Record({name: (shape, itemgetter(name)) for name, shape in fields.items()})
 
 

@@ -23,17 +23,17 @@ from volstore.formats.filter.schema import (
     Getter,
     Nullable,
     Record,
+    Schema,
     Sequence,
-    Shape,
     Table,
 )
 
 FIRST, *MEASURED = map(json.loads, (Path(__file__).parent / "measured.jsonl").read_text("utf-8").splitlines())
 
 
-def record(name: str, *strings: str, **others: Shape) -> Record:
-    shapes: dict[str, Shape] = {**dict.fromkeys(strings, STRING), **others}
-    fields: dict[str, tuple[Shape, Getter]] = {field: (shape, itemgetter(field)) for field, shape in shapes.items()}
+def record(name: str, *strings: str, **others: Schema) -> Record:
+    shapes: dict[str, Schema] = {**dict.fromkeys(strings, STRING), **others}
+    fields: dict[str, tuple[Schema, Getter]] = {field: (shape, itemgetter(field)) for field, shape in shapes.items()}
     return Record(fields, f"structs.{name}")
 
 

@@ -91,7 +91,7 @@ class Computer:
         self.boot = 1
         self.mounts: list[Mount] = []
         self.staged: set[VolumeKey] = set()
-        self.journal: dict[VolumeKey, bytes] = {}
+        self.record_files: dict[VolumeKey, bytes] = {}
         self.drivers = {plugin_id: Driver(self, plugin_id) for plugin_id in (ATTACHING, PLAIN)}
         self.loop: NodeLoop | None = None
         """The agent's, while it runs."""
@@ -339,7 +339,7 @@ class Memory:
     """As `volstore.node.reconcile.record_store.RecordStore`; it outlives the agent."""
 
     def __init__(self, computer: Computer) -> None:
-        self._files = computer.journal
+        self._files = computer.record_files
         self._rules = computer.world.rules
         self.damaged: list[str] = []
 

@@ -97,7 +97,7 @@ class Rules:
                     continue
                 if computer.has(key):
                     self._break("nothing is left", f"{key.external_id} is on {computer.name}")
-                if key in computer.journal:
+                if key in computer.record_files:
                     self._break("nothing is left", f"a record of {key.external_id} on {computer.name}")
                 if computer.name in world.storage.attached.get(key.external_id, ()):
                     self._break("nothing is left", f"{key.external_id} is attached to {computer.name}")

@@ -373,7 +373,7 @@ class World:
             case "kill":
                 self.kill_agent(computer)
                 if self._forgets:
-                    computer.journal.clear()
+                    computer.record_files.clear()
                 self.later(seconds, lambda: self.start_agent(computer))
             case "pause" if (loop := computer.loop) is not None:
                 self.note(computer.name, f"agent stops for {seconds} s")

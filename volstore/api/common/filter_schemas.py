@@ -24,8 +24,8 @@ from volstore.formats.filter.schema import (
     Getter,
     Nullable,
     Record,
+    Schema,
     Sequence,
-    Shape,
     Table,
 )
 
@@ -87,7 +87,7 @@ _PLUGINS = frozenset(
 
 
 def _volume_shape() -> Record:
-    fields: dict[str, tuple[Shape, Getter]] = {}
+    fields: dict[str, tuple[Schema, Getter]] = {}
     for view in (VolumeItem, VolumeView):
         shapes = shape_of(view).fields
         for field in msgspec.structs.fields(view):
@@ -119,7 +119,7 @@ _NODES_PLUGINS = {"csi_controller_plugins": "controller_plugins", "csi_node_plug
 
 def _node_shape() -> Record:
     names = {field.encode_name: field.name for field in msgspec.structs.fields(NodeView)}
-    fields: dict[str, tuple[Shape, Getter]] = {}
+    fields: dict[str, tuple[Schema, Getter]] = {}
     for name, (shape, of_view) in shape_of(NodeView).fields.items():
         get = attrgetter(names[name])
         if names[name] in _NODES:
@@ -166,7 +166,7 @@ def _allocation_shape() -> Record:
         "FollowupEvalID",
         "NextAllocation",
     )
-    fields: dict[str, tuple[Shape, Getter]] = {name: (STRING, _member(name, "")) for name in texts}
+    fields: dict[str, tuple[Schema, Getter]] = {name: (STRING, _member(name, "")) for name in texts}
     for name in ("JobVersion", "CreateIndex", "ModifyIndex"):
         fields[name] = UINT64, _member(name, 0)
     for name in ("CreateTime", "ModifyTime"):

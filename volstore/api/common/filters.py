@@ -31,7 +31,7 @@ from volstore.formats.filter.schema import (
     Getter,
     Nullable,
     Record,
-    Shape,
+    Schema,
 )
 from volstore.formats.filter.schema import Sequence as ListShape
 from volstore.formats.filter.schema import Table as MapShape
@@ -50,7 +50,7 @@ KEPT = 64
 HIDDEN = frozenset(("Secrets", "MountFlags", "Hash", "SecretID", "Allocations"))
 """Fields hidden from filters: the listed rows would reveal a secret, or an allocation that the caller may not read."""
 
-_BY_TYPE: dict[Any, Shape] = {
+_BY_TYPE: dict[Any, Schema] = {
     str: STRING,
     bool: BOOL,
     float: FLOAT64,
@@ -61,7 +61,7 @@ _BY_TYPE: dict[Any, Shape] = {
 
 TOPOLOGY = Record({"Segments": (MapShape(STRING), lambda seen: seen.get("Segments", seen))}, "structs.CSITopology")
 _TOPOLOGIES = ListShape(Nullable(TOPOLOGY))
-_BY_NAME: dict[str, Shape] = {
+_BY_NAME: dict[str, Schema] = {
     **dict.fromkeys(("Topologies", "Required", "Preferred"), _TOPOLOGIES),
     "AccessibleTopology": Nullable(TOPOLOGY),
 }
@@ -114,7 +114,7 @@ async def chosen(rows: Sequence[T], test: Callable[[T], bool], predicate: Predic
 
 def shape_of(view: type[msgspec.Struct], name: str = "") -> Record:
     """A view's fields with Go's types, without the hidden ones."""
-    fields: dict[str, tuple[Shape, Getter]] = {}
+    fields: dict[str, tuple[Schema, Getter]] = {}
     for field in msgspec.structs.fields(view):
         if field.encode_name not in HIDDEN:
             shape = _BY_NAME.get(field.encode_name) or _shape(field.type, field.encode_name)
@@ -129,7 +129,7 @@ def _getter(name: str, type_: Any) -> Getter:
     return lambda view: None if (found := get(view)) is UNSET else found
 
 
-def _shape(type_: Any, name: str) -> Shape:
+def _shape(type_: Any, name: str) -> Schema:
     if type_ is int:
         return _integer(name)
     if type_ in _BY_TYPE:
@@ -146,7 +146,7 @@ def _shape(type_: Any, name: str) -> Shape:
     return Nullable(shape_of(type_))
 
 
-def _integer(name: str) -> Shape:
+def _integer(name: str) -> Schema:
     if name.endswith("Index"):
         return UINT64
     return INT64 if "Capacity" in name or name.endswith(("Time", "At")) else INT

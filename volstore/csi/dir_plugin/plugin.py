@@ -13,7 +13,7 @@ from volstore.csi.dir_plugin.serving import Answer, Refusal
 from volstore.csi.dir_plugin.volumes import Volumes, is_block, kind_of
 from volstore.linux import mountinfo, syscalls
 
-# Reads CSI's VolumeCapability: the plugin delivers what it asks for, or refuses.
+# Capabilities: the plugin delivers what CSI's VolumeCapability asks for, or refuses.
 
 
 _ATIME = frozenset(("noatime", "relatime"))
@@ -73,7 +73,7 @@ def capability_of(stated: dict[str, Any] | None, *, read_only: bool = False) -> 
     return Capability("block" in stated, tuple(filter(None, flags)))
 
 
-# The plugin's CSI calls. All are idempotent, also after a crash.
+# The calls.
 
 
 NAME = "dir.csi.volstore"

@@ -1,4 +1,4 @@
-"""Compiles a syntax tree, given the shape of rows, to a test of rows. Lookups that don't depend on the row are done
+"""Compiles a syntax tree, given the schema of rows, to a test of rows. Lookups that don't depend on the row are done
 once.
 """
 
@@ -35,8 +35,8 @@ from volstore.formats.filter.schema import (
     Nullable,
     Record,
     Scalar,
+    Schema,
     Sequence,
-    Shape,
     Table,
     Variable,
     direct,
@@ -136,52 +136,52 @@ class Matcher:
         self._selector = str(node.selector)
         self._operator = _NEGATED.get(node.operator, node.operator)
         self._negated = node.operator in _NEGATED
-        self._tests: dict[Shape, Test] = {}
+        self._tests: dict[Schema, Test] = {}
 
-    def prepared(self, shape: Shape) -> Test:
-        """The test of values of one shape, which is neither a pointer nor dynamic. Its outcome is the same each time,
+    def prepared(self, schema: Schema) -> Test:
+        """The test of values of one schema, which is neither a pointer nor dynamic. Its outcome is the same each time,
         even if that is an error.
         """
-        test = self._tests.get(shape)
+        test = self._tests.get(schema)
         if test is None:
-            test = self._tests[shape] = self._negating(self._made(shape))
+            test = self._tests[schema] = self._negating(self._made(schema))
         return test
 
-    def of(self, shape: Shape, value: Any) -> bool:
+    def of(self, schema: Schema, value: Any) -> bool:
         """Whether a value matches. Raises EvaluationError."""
-        if self._operator is Operator.NIL and isinstance(shape, Nullable):
+        if self._operator is Operator.NIL and isinstance(schema, Nullable):
             return (value is None) is not self._negated
-        shape, value = settled(shape, value)
-        return self.prepared(shape)(value)
+        schema, value = settled(schema, value)
+        return self.prepared(schema)(value)
 
     def _negating(self, test: Test) -> Test:
         return (lambda value: not test(value)) if self._negated else test
 
-    def _made(self, shape: Shape) -> Test:
+    def _made(self, schema: Schema) -> Test:
         try:
             match self._operator:
                 case Operator.EQUAL:
-                    return self._equal(shape)
+                    return self._equal(schema)
                 case Operator.IN:
-                    return self._in(shape)
+                    return self._in(schema)
                 case Operator.EMPTY:
-                    if isinstance(shape, Sequence | Table) or shape == STRING:
+                    if isinstance(schema, Sequence | Table) or schema == STRING:
                         return lambda value: not value
-                    raise self._cannot("is-empty", shape)
+                    raise self._cannot("is-empty", schema)
                 case Operator.NIL:
-                    if isinstance(shape, Sequence | Table):
+                    if isinstance(schema, Sequence | Table):
                         return lambda value: not value
-                    if shape.kind == "invalid" or isinstance(shape, Record):
+                    if schema.kind == "invalid" or isinstance(schema, Record):
                         return lambda value: value is None
-                    raise self._cannot("is-nil", shape)
+                    raise self._cannot("is-nil", schema)
                 case _:
-                    return self._matches(shape)
+                    return self._matches(schema)
         except EvaluationError as error:
             return _failing(str(error))
 
-    def _cannot(self, operation: str, shape: Shape) -> EvaluationError:
+    def _cannot(self, operation: str, schema: Schema) -> EvaluationError:
         return EvaluationError(
-            f"cannot perform {operation} operations on type {shape.kind} for selector: {quote(self._selector)}"
+            f"cannot perform {operation} operations on type {schema.kind} for selector: {quote(self._selector)}"
         )
 
     def _coerced(self, kind: str) -> Any:
@@ -190,25 +190,25 @@ class Matcher:
         except Unconvertible as error:
             raise EvaluationError(f"error getting match value in expression: {error}") from error
 
-    def _equal(self, shape: Shape) -> Test:
-        if not isinstance(shape, Scalar) or shape.kind not in COERCIONS:
+    def _equal(self, schema: Schema) -> Test:
+        if not isinstance(schema, Scalar) or schema.kind not in COERCIONS:
             raise EvaluationError("unable to find suitable primitive comparison function for matching")
-        return partial(eq, self._coerced(shape.kind))
+        return partial(eq, self._coerced(schema.kind))
 
-    def _in(self, shape: Shape) -> Test:
+    def _in(self, schema: Schema) -> Test:
         raw = self._raw
-        match shape:
+        match schema:
             case Table():
                 return lambda value: bool(value) and raw in value
             case Sequence():
-                return self._among(shape.item)
-            case Scalar() if shape == STRING:
+                return self._among(schema.item)
+            case Scalar() if schema == STRING:
                 return lambda value: raw in value
-            case Scalar() if shape.kind in COERCIONS:
-                self._coerced(shape.kind)
-        raise self._cannot("in/contains", shape)
+            case Scalar() if schema.kind in COERCIONS:
+                self._coerced(schema.kind)
+        raise self._cannot("in/contains", schema)
 
-    def _among(self, item: Shape) -> Test:
+    def _among(self, item: Schema) -> Test:
         while isinstance(item, Nullable):
             item = item.target
         if isinstance(item, Dynamic):
@@ -221,22 +221,22 @@ class Matcher:
     def _among_any(self, value: Any) -> bool:
         """For elements of any type. Those to whose type the filter's value can't be converted are skipped."""
         for element in value or ():
-            shape, _ = settled(Dynamic(), element)
-            if shape.kind not in COERCIONS:
+            schema, _ = settled(Dynamic(), element)
+            if schema.kind not in COERCIONS:
                 raise EvaluationError(
                     'unable to find suitable primitive comparison function for "in" comparison in interface slice: '
-                    f"{shape.kind}"
+                    f"{schema.kind}"
                 )
             try:
-                if COERCIONS[shape.kind](self._raw) == element:
+                if COERCIONS[schema.kind](self._raw) == element:
                     return True
             except Unconvertible:
                 continue
         return False
 
-    def _matches(self, shape: Shape) -> Test:
-        if shape != STRING:
-            raise EvaluationError(f"value of type {shape.type_name} is not convertible to []byte")
+    def _matches(self, schema: Schema) -> Test:
+        if schema != STRING:
+            raise EvaluationError(f"value of type {schema.type_name} is not convertible to []byte")
         try:
             pattern = compile_pattern(self._raw)
             search, size = pattern
@@ -260,7 +260,7 @@ def _failing(text: str) -> Test:
     return fails
 
 
-# Compiles a syntax tree, given the shape of rows, to a test of rows. Lookups that don't depend on the row are done
+# Compiles a syntax tree, given the schema of rows, to a test of rows. Lookups that don't depend on the row are done
 # once.
 
 
@@ -318,17 +318,17 @@ class Predicate:
         return tested
 
 
-def compile_filter(text: str, shape: Record) -> Predicate:
+def compile_filter(text: str, schema: Record) -> Predicate:
     """Raises SyntaxFault. An unknown field or a bad value raises only when a row is tested, as in go-bexpr."""
     steps = Steps()
-    compiler = _Compiler(shape, steps)
+    compiler = _Compiler(schema, steps)
     test = compiler.compiled(parse(text), {})
     return Predicate(test, steps, compiler.comparisons, is_costly=bool(compiler.blocks or compiler.patterns))
 
 
 class _Compiler:
-    def __init__(self, shape: Record, steps: Steps) -> None:
-        self._shape = shape
+    def __init__(self, schema: Record, steps: Steps) -> None:
+        self._shape = schema
         self._steps = steps
         self.comparisons = self.blocks = self.patterns = 0
 
@@ -395,16 +395,16 @@ class _Compiler:
 
         return directly
 
-    def _direct(self, path: tuple[str, ...], names: Names) -> tuple[Shape, Getter] | None:
-        """As `shapes.direct`, beginning at the row, or at the path's variable."""
+    def _direct(self, path: tuple[str, ...], names: Names) -> tuple[Schema, Getter] | None:
+        """As `schemas.direct`, beginning at the row, or at the path's variable."""
         variable = names.get(path[0])
         if variable is None:
             return direct(self._shape, path)
         known = direct(variable.known, path[1:])
         if known is None:
             return None
-        shape, get = known
-        return shape, lambda row: get(variable.value)
+        schema, get = known
+        return schema, lambda row: get(variable.value)
 
     def _looking(self, path: tuple[str, ...], names: Names) -> Callable[[Any], Found]:
         """A function that follows the path step by step, from the row or a variable. Errors have Nomad's texts."""
@@ -413,27 +413,27 @@ class _Compiler:
             return lambda row: walk((root, row), path)
 
         def from_name(row: Any) -> Found:
-            found = variable.shape, variable.value
+            found = variable.schema, variable.value
             if not rest:
                 return found
             if variable.base is None:
                 raise EvaluationError(
-                    f"/{path[0]} references a {variable.shape.type_name} so {pointer(path)} is invalid"
+                    f"/{path[0]} references a {variable.schema.type_name} so {pointer(path)} is invalid"
                 )
             return walk(found, rest, variable)
 
         return from_name
 
     def _settled(self, path: tuple[str, ...], names: Names) -> Callable[[Any], Found]:
-        """As `_looking`, without pointers and dynamic shapes at its end."""
+        """As `_looking`, without pointers and dynamic schemas at its end."""
         look, known = self._looking(path, names), self._direct(path, names)
         if known is None or isinstance(known[0], Nullable | Dynamic):
             return lambda row: settled(*look(row))
-        shape, get = known
+        schema, get = known
 
         def found(row: Any) -> Found:
             try:
-                return shape, get(row)
+                return schema, get(row)
             except (LookupError, TypeError):
                 return settled(*look(row))
 
@@ -454,17 +454,17 @@ class _Compiler:
 
         def over(row: Any) -> bool:
             try:
-                shape, value = look(row)
+                schema, value = look(row)
             except Missing:
                 return every
-            if not isinstance(shape, _COLLECTIONS):
+            if not isinstance(schema, _COLLECTIONS):
                 raise EvaluationError(f"{node.selector} is not a list or a map")
             if not value:
                 return every
-            table = isinstance(shape, Table)
-            place.shape = STRING if table else INT
-            element.shape, element.base = shape.item, path if outer is None else (*outer.path, *path[1:])
-            default.shape, default.base = (place if table else element).shape, None if table else element.base
+            table = isinstance(schema, Table)
+            place.schema = STRING if table else INT
+            element.schema, element.base = schema.item, path if outer is None else (*outer.path, *path[1:])
+            default.schema, default.base = (place if table else element).schema, None if table else element.base
             for key, member in value.items() if table else enumerate(value):
                 take(steps)
                 if same:
@@ -481,12 +481,12 @@ class _Compiler:
         return over
 
 
-def _variables(shape: Shape) -> tuple[Variable, Variable, Variable]:
+def _variables(schema: Schema) -> tuple[Variable, Variable, Variable]:
     """The variables of a block over a list or map: its only one (`as x`), the index or key, and the member."""
-    while isinstance(shape, Nullable):
-        shape = shape.target
-    if isinstance(shape, Table):
-        return Variable(STRING), Variable(STRING), Variable(shape.item)
-    if isinstance(shape, Sequence):
-        return Variable(shape.item), Variable(INT), Variable(shape.item)
+    while isinstance(schema, Nullable):
+        schema = schema.target
+    if isinstance(schema, Table):
+        return Variable(STRING), Variable(STRING), Variable(schema.item)
+    if isinstance(schema, Sequence):
+        return Variable(schema.item), Variable(INT), Variable(schema.item)
     return Variable(DYNAMIC), Variable(DYNAMIC), Variable(DYNAMIC)

@@ -1,5 +1,6 @@
-"""The grammar of filter expressions, with the same rules and order as in go-bexpr: the order determines the error
-texts.
+"""Parses a filter expression into a syntax tree.
+
+The grammar has the same rules and order as go-bexpr's: the order determines the error texts.
 """
 
 from __future__ import annotations
@@ -14,9 +15,6 @@ from typing import Any, TypeVar
 from msgspec import Struct
 
 from volstore.formats.filter.literals import unquote
-
-# The syntax tree of a filter expression, and the errors of filters.
-
 
 # The syntax tree of a filter expression.
 
@@ -105,9 +103,6 @@ class SyntaxFault(FilterError):
 
 class EvaluationError(FilterError):
     """The expression can't be evaluated for a row: an unknown field, or an operator that its type doesn't have."""
-
-
-# The grammar of filter expressions, with the same rules and order as in go-bexpr: the order determines the error texts.
 
 
 # Reading and error reports of the parser. go-bexpr's parser is made by pigeon, whose errors list what was expected at
@@ -384,7 +379,7 @@ class Terms(Reader):
         return FAIL
 
 
-# The grammar of filter expressions, with the same rules and order as in go-bexpr: the order determines the error texts.
+# The grammar of expressions.
 
 
 LONGEST = 16 * 1024

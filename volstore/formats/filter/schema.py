@@ -1,4 +1,4 @@
-"""The shapes of rows for filters: Go's types, and how to read their values from our rows."""
+"""The schemas of rows for filters: Go's types, and how to read their values from our rows."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Scalar:
 class Sequence(Struct, frozen=True):
     """A list or tuple. An empty one counts as nil, as our rows don't distinguish them."""
 
-    item: Shape
+    item: Schema
     kind = "slice"
 
     @property
@@ -43,7 +43,7 @@ class Sequence(Struct, frozen=True):
 class Table(Struct, frozen=True):
     """A dictionary with strings for keys."""
 
-    item: Shape
+    item: Schema
     kind = "map"
 
     @property
@@ -52,9 +52,9 @@ class Table(Struct, frozen=True):
 
 
 class Record(Struct, frozen=True, eq=False):
-    """A struct: the shapes of its fields by name, and how to read each from a row."""
+    """A struct: the schemas of its fields by name, and how to read each from a row."""
 
-    fields: Mapping[str, tuple[Shape, Getter]]
+    fields: Mapping[str, tuple[Schema, Getter]]
     type_name: str = "struct"
     kind = "struct"
 
@@ -62,7 +62,7 @@ class Record(Struct, frozen=True, eq=False):
 class Nullable(Struct, frozen=True):
     """A pointer, which may be nil (None)."""
 
-    target: Shape
+    target: Schema
 
     @property
     def kind(self) -> str:
@@ -74,40 +74,40 @@ class Nullable(Struct, frozen=True):
 
 
 class Dynamic(Struct, frozen=True):
-    """A JSON value, whose shape depends on the value."""
+    """A JSON value, whose schema depends on the value."""
 
     kind = "interface"
     type_name = "interface {}"
 
 
-Shape = Scalar | Sequence | Table | Record | Nullable | Dynamic
+Schema = Scalar | Sequence | Table | Record | Nullable | Dynamic
 
 STRING, BOOL, INT, INT64, UINT64, FLOAT64 = (
     Scalar(kind) for kind in ("string", "bool", "int", "int64", "uint64", "float64")
 )
 DYNAMIC = Dynamic()
 INVALID = Scalar("invalid")
-"""The shape of nil."""
+"""The schema of nil."""
 
-Found = tuple[Shape, Any]
+Found = tuple[Schema, Any]
 
 
 class Missing(Exception):
     """The last step of a path is a key that its map doesn't have."""
 
 
-def settled(shape: Shape, value: Any) -> Found:
-    """The shape without pointers; for a dynamic value, its actual shape."""
-    while isinstance(shape, Nullable):
+def settled(schema: Schema, value: Any) -> Found:
+    """The schema without pointers; for a dynamic value, its actual schema."""
+    while isinstance(schema, Nullable):
         if value is None:
             return INVALID, None
-        shape = shape.target
-    if isinstance(shape, Dynamic):
+        schema = schema.target
+    if isinstance(schema, Dynamic):
         return _dynamic(value), value
-    return shape, value
+    return schema, value
 
 
-def _dynamic(value: Any) -> Shape:
+def _dynamic(value: Any) -> Schema:
     match value:
         case None:
             return INVALID
@@ -128,13 +128,13 @@ def _dynamic(value: Any) -> Shape:
 class Variable:
     """A block's variable: the member `key` of `base`. `base` None: the index or key itself.
 
-    `known`: its shape, if that is the same for all rows; `shape`: its present one.
+    `known`: its schema, if that is the same for all rows; `schema`: its present one.
     """
 
-    __slots__ = ("base", "key", "known", "shape", "value")
+    __slots__ = ("base", "key", "known", "schema", "value")
 
-    def __init__(self, known: Shape) -> None:
-        self.known = self.shape = known
+    def __init__(self, known: Schema) -> None:
+        self.known = self.schema = known
         self.base: tuple[str, ...] | None = None
         self.key: Any = None
         self.value: Any = None
@@ -145,24 +145,24 @@ class Variable:
         return () if self.base is None else (*self.base, str(self.key))
 
 
-def direct(shape: Shape, path: tuple[str, ...]) -> tuple[Shape, Getter] | None:
-    """The shape at the end of a path, and a fast getter, if the path's shapes are the same for all rows. The getter
+def direct(schema: Schema, path: tuple[str, ...]) -> tuple[Schema, Getter] | None:
+    """The schema at the end of a path, and a fast getter, if the path's schemas are the same for all rows. The getter
     raises LookupError or TypeError if a row lacks the path; `walk` then finds the error.
     """
     get: Getter | None = None
     for part in path:
-        while isinstance(shape, Nullable):
-            shape, get = shape.target, _then(get, _present)
-        if isinstance(shape, Table):
-            shape, get = shape.item, _then(get, itemgetter(part))
-        elif isinstance(shape, Record) and part in shape.fields:
-            shape, step = shape.fields[part]
+        while isinstance(schema, Nullable):
+            schema, get = schema.target, _then(get, _present)
+        if isinstance(schema, Table):
+            schema, get = schema.item, _then(get, itemgetter(part))
+        elif isinstance(schema, Record) and part in schema.fields:
+            schema, step = schema.fields[part]
             get = _then(get, step)
-        elif isinstance(shape, Sequence) and _INDEX.fullmatch(part):
-            shape, get = shape.item, _then(get, itemgetter(int(part)))
+        elif isinstance(schema, Sequence) and _INDEX.fullmatch(part):
+            schema, get = schema.item, _then(get, itemgetter(int(part)))
         else:
             return None
-    return shape, get or _itself
+    return schema, get or _itself
 
 
 def _then(first: Getter | None, second: Getter) -> Getter:
@@ -182,10 +182,10 @@ def _itself(value: Any) -> Any:
 def walk(found: Found, path: tuple[str, ...], start: Variable | None = None) -> Found:
     """Follow the path from a row or a variable's value. Raises Missing and EvaluationError."""
     for place, part in enumerate(path):
-        shape, value = settled(*found)
-        match shape:
+        schema, value = settled(*found)
+        match schema:
             case Record():
-                field = shape.fields.get(part)
+                field = schema.fields.get(part)
                 if field is None:
                     raise _unfound(path, place, start, f"couldn't find key: struct field with name {quote(part)}")
                 found = field[0], field[1](value)
@@ -194,14 +194,15 @@ def walk(found: Found, path: tuple[str, ...], start: Variable | None = None) -> 
                     if (place or start) and place == len(path) - 1:
                         raise Missing
                     raise _unfound(path, place, start, f"couldn't find key {quote(part)}")
-                found = shape.item, value[part]
+                found = schema.item, value[part]
             case Sequence():
                 members = value or ()
-                found = shape.item, members[_index(path, place, start, len(members))]
+                found = schema.item, members[_index(path, place, start, len(members))]
             case _:
                 whole, place = _whole(path, place, start)
                 raise EvaluationError(
-                    f"error finding value in datum: {pointer(whole)}: at part {place}, invalid value kind: {shape.kind}"
+                    f"error finding value in datum: {pointer(whole)}: at part {place}, "
+                    f"invalid value kind: {schema.kind}"
                 )
     return found
 

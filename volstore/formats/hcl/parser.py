@@ -7,7 +7,7 @@ from bisect import bisect_right
 from dataclasses import dataclass
 from typing import NamedTuple
 
-# The result of parsing: items with their places; and the error of all parsers.
+# The result of parsing: items with their positions. JSON is read into the same items, with the same error.
 
 
 DEEPEST = 32
@@ -71,9 +71,6 @@ class Lines:
     def place(self, at: int) -> Place:
         line = bisect_right(self._starts, at)
         return line, at - self._starts[line - 1] + 1
-
-
-# HCL 1's grammar, as hashicorp/hcl v1 takes it: commas between items, labels, several keys, lists of objects.
 
 
 # The tokens of HCL 1, as hashicorp/hcl v1 scans them; linear in the length of the text.
@@ -311,7 +308,7 @@ def _unindented(lines: list[str], margin: str) -> str:
     return _joined(lines, "")
 
 
-# HCL 1's grammar, as hashicorp/hcl v1 takes it: commas between items, labels, several keys, lists of objects.
+# The grammar.
 
 
 _SHOWN = {

@@ -1,4 +1,5 @@
-"""Turns Nomad's volume specification (HCL or JSON, as `nomad volume register` takes it) into the API's volumes.
+"""Reads and writes volume files: Nomad's specification (HCL or JSON, as `nomad volume register` takes it), or the API's
+JSON.
 
 The decoder's rules are those of Nomad's command/volume_register_csi.go. Nomad silently drops parts of some files. Here
 nothing is dropped: repeated blocks are merged, and unknown parts are refused (docs/volume-files.md).
@@ -215,7 +216,7 @@ def plain(value: Value, place: Place) -> Any:
     return mapping
 
 
-# Turns Nomad's volume specification (HCL or JSON, as `nomad volume register` takes it) into the API's volumes.
+# Reading Nomad's specification.
 
 
 class VolumeFileError(ValueError):
@@ -409,7 +410,7 @@ _REQUIRED: Schema = {"topology": ("", _topologies)}
 _TOPOLOGY_REQUEST: Schema = {"required": ("Required", _requested), "preferred": ("Preferred", _requested)}
 
 
-# Writes volumes as text that `volume_file` can read: HCL as in Nomad's volume files, or the API's JSON.
+# Writing volumes as text that `parse` can read.
 
 
 Body = list[tuple[str, Any]]

@@ -28,7 +28,7 @@ _TASK = "mount"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
-    """A requested mount. An empty `path`: only at the agent's own target. `wait`: the time limit in seconds.
+    """A requested mount. An empty `path`: only at the node agent's own target. `wait`: the time limit in seconds.
     Empty modes: the first of the volume's that fit."""
 
     namespace: str
@@ -126,7 +126,7 @@ def _date(nanoseconds: int) -> str:
     return datetime.fromtimestamp(nanoseconds // 10**9, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-# The requests by which `volstore mount` and `unmount` claim and release a volume.
+# Claims and releases.
 
 
 T = TypeVar("T")
@@ -170,7 +170,7 @@ class Claiming:
         failed: type[Failed] = NothingMade
         while True:
             try:
-                if problem := self._problem():  # no agent would handle a claim on an unknown node
+                if problem := self._problem():  # no node agent would handle a claim on an unknown node
                     raise RegistryUnavailable(problem)
                 before, failed = failed, Failed
                 try:

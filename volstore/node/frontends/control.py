@@ -1,5 +1,5 @@
-"""The agent's socket for commands on this host: a request is a line of JSON; the answer is lines of JSON, the last one
-`Done` or `Failed`. Everybody who may open the socket may mount. If a client hangs up during a mount, what the
+"""The node agent's socket for commands on this host: a request is a line of JSON; the answer is lines of JSON, the last
+one `Done` or `Failed`. Everybody who may open the socket may mount. If a client hangs up during a mount, what the
 request has made is undone."""
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ class Control:
             case "status":
                 await _say(writer, {"Done": self._status()})
             case other:
-                await _say(writer, {"Failed": f"this agent can't do {other!r}"})
+                await _say(writer, {"Failed": f"this node agent can't do {other!r}"})
 
     def _mounts(self) -> list[dict[str, Any]]:
         listed = [
@@ -116,7 +116,7 @@ class Control:
                 "Plugin": one.plugin_id,
                 "ExternalID": one.external_id,
                 "AllocationID": claim.allocation_id,
-                "Error": self._mounting.trouble(Claimed(one, claim, target)),
+                "Error": self._mounting.problem_of(Claimed(one, claim, target)),
             }
             for one, claim, target in self._mounting.claims()
         ]

@@ -1,4 +1,4 @@
-"""`volstore mount` and `unmount`: claims and releases for users, and waits for the agent's steps.
+"""`volstore mount` and `unmount`: claims and releases for users, and waits for the node agent's steps.
 
 This stores nothing: the registry's work and the host's mounts have all facts.
 """
@@ -36,7 +36,7 @@ SLOW_SECONDS = 3.0
 """Seconds after which a waiting caller is told of a call, and again each time its age has doubled."""
 _LOOK_SECONDS = 1.0
 _FIRST_WORK_SECONDS = 2.0
-"""The least seconds for which a mount waits until a new agent knows its claims."""
+"""The least seconds for which a mount waits until a new node agent knows its claims."""
 
 log = structlog.get_logger()
 
@@ -56,8 +56,8 @@ class Claimed(NamedTuple):
 class _Reasons:
     """Tells a caller each reason for waiting once."""
 
-    def __init__(self, agent: Reconciler) -> None:
-        self._agent = agent
+    def __init__(self, reconciler: Reconciler) -> None:
+        self._reconciler = reconciler
         self._key: VolumeKey | None = None
         self._said = ""
         self._call = ("", 0.0)
@@ -67,7 +67,7 @@ class _Reasons:
         if why and why != self._said:
             self._said = why
             return Step("waits", why)
-        call, (what, seconds) = self._agent.awaited(key), self._call
+        call, (what, seconds) = self._reconciler.awaited(key), self._call
         if call is not None and call.seconds >= (2 * seconds if call.what == what else SLOW_SECONDS):
             self._call = call
             return Step("waits", str(call))
@@ -75,15 +75,15 @@ class _Reasons:
 
     def last(self) -> str:
         """The reason when the time is over."""
-        call = self._agent.awaited(self._key) if self._key is not None else None
+        call = self._reconciler.awaited(self._key) if self._key is not None else None
         return "; ".join(text for text in (self._said, str(call or "")) if text) or "the time is over"
 
 
 class Mounting:
     """`problem`: why this node's registration failed, "" if it didn't."""
 
-    def __init__(self, agent: Reconciler, registry: Registry, problem: Callable[[], str], node_name: str) -> None:
-        self._agent = agent
+    def __init__(self, reconciler: Reconciler, registry: Registry, problem: Callable[[], str], node_name: str) -> None:
+        self._reconciler = reconciler
         self._problem = problem
         self._allocations = Allocations(registry, node_name)
         self._claiming = Claiming(registry, self._allocations, problem)
@@ -108,16 +108,16 @@ class Mounting:
             await self._read_own()
             while True:
                 self._complete_ended()
-                await self._agent.news()
+                await self._reconciler.news()
         finally:
             self._stopped = True
             for task in (*self._undoing.values(), *self._completing.values()):
                 task.cancel()
 
     async def _read_own(self) -> None:
-        """Some may have lost their claims while no agent ran."""
-        while self._agent.work is None:
-            await self._agent.news()
+        """Some may have lost their claims while no node agent ran."""
+        while self._reconciler.work is None:
+            await self._reconciler.news()
         try:
             running = await self._claiming.running()
         except Failed as error:
@@ -146,7 +146,7 @@ class Mounting:
 
     def _by_allocation(self) -> dict[str, list[Claimed]]:
         """Built once for each change, as all waiting callers look at it then."""
-        work, seen = self._agent.work, self._agent.seen
+        work, seen = self._reconciler.work, self._reconciler.seen
         if work is not self._claims_of[0] or seen is not self._claims_of[1]:
             targets = {
                 (volume.plugin_id, volume.external_id, target.allocation_id): target
@@ -173,22 +173,25 @@ class Mounting:
 
     def _set_up(self, allocation_id: str) -> Target | None:
         """The allocation's target, if it is set up, or is being set up, whatever the registry says."""
-        targets = (record.targets.get(allocation_id) for record in self._agent.records.values())
+        targets = (record.targets.get(allocation_id) for record in self._reconciler.records.values())
         return next((one for one in targets if one is not None and one.progress.phase in (STARTED, DONE)), None)
 
     def _knows(self, index: int) -> bool:
-        """Whether the agent's work includes the registry's changes up to an index."""
-        return self._agent.work is not None and self._agent.work.index >= index
+        """Whether the node agent's work includes the registry's changes up to an index."""
+        return self._reconciler.work is not None and self._reconciler.work.index >= index
 
     def _has_seen(self, index: int) -> bool:
-        """Whether the agent's last report is from such work."""
-        return self._agent.seen is not None and self._agent.seen.work_index >= index
+        """Whether the node agent's last report is from such work."""
+        return self._reconciler.seen is not None and self._reconciler.seen.work_index >= index
 
     def unclaimed(self) -> list[tuple[orphans.Orphan, str]]:
         """The volumes that are here without a claim, with the reasons."""
-        return [(one, self._with_call(one.key, orphans.why(self._agent, one))) for one in orphans.every(self._agent)]
+        return [
+            (one, self._with_call(one.key, orphans.why(self._reconciler, one)))
+            for one in orphans.every(self._reconciler)
+        ]
 
-    def trouble(self, found: Claimed) -> str:
+    def problem_of(self, found: Claimed) -> str:
         """Why a claim isn't as it should be, with a call that takes long; "" if nothing is wrong."""
         return self._with_call(found.key, self._why(found))
 
@@ -196,20 +199,20 @@ class Mounting:
         own = found.target.error if found.target else ""
         if found.target is not None and found.target.state == PUBLISHED:
             return own or found.attachment.error
-        return own or found.attachment.error or self._agent.waits(found.key).get(STAGING, "")
+        return own or found.attachment.error or self._reconciler.waits(found.key).get(STAGING, "")
 
     def _with_call(self, key: VolumeKey, why: str) -> str:
-        call = self._agent.awaited(key)
+        call = self._reconciler.awaited(key)
         if call is None or call.seconds < SLOW_SECONDS:
             return why
         return f"{why}; {call}" if why else str(call)
 
     async def _heard(self, seconds: float) -> None:
-        """An agent that has just started doesn't know the claims on this node yet. Raises Failed."""
+        """A node agent that has just started doesn't know the claims on this node yet. Raises Failed."""
         try:
             async with asyncio.timeout(seconds):
-                while self._agent.work is None:
-                    await self._agent.news()
+                while self._reconciler.work is None:
+                    await self._reconciler.news()
         except TimeoutError:
             raise Failed(f"no server has said yet what is claimed here: {self._problem()}") from None
 
@@ -217,10 +220,10 @@ class Mounting:
         """Wait for a change, but not so long that a slow call goes unnoticed."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(min(seconds, _LOOK_SECONDS)):
-                await self._agent.news()
+                await self._reconciler.news()
 
     def shown_at(self, one: Attachment, claim: Claim) -> str:
-        target = self._agent.paths.target(VolumeKey(one.plugin_id, one.external_id), claim.allocation_id)
+        target = self._reconciler.paths.target(VolumeKey(one.plugin_id, one.external_id), claim.allocation_id)
         return claim.path or target
 
     # Mount.
@@ -233,11 +236,11 @@ class Mounting:
         if (there := self._there(allocation_id)) is not None:
             path, target = there
             _must_agree(wanted, "mounted", read_only=target.read_only)
-            if fault := await self._agent.fault(allocation_id):
+            if fault := await self._reconciler.fault(allocation_id):
                 raise Failed(f"{wanted.volume} is mounted at {path}, but {fault}")
             yield Step("path", path)
             return
-        if self._agent.work is None:
+        if self._reconciler.work is None:
             if problem := self._problem():
                 yield Step("waits", f"the registry can't be asked: {problem}")
             await self._heard(max(wanted.wait, _FIRST_WORK_SECONDS))
@@ -251,7 +254,7 @@ class Mounting:
         held = found is not None and not found.claim.released
         if found is not None and held:
             _must_agree(wanted, "claimed", read_only=found.claim.mode == READ)
-            self._agent.try_again(found.key)
+            self._reconciler.try_again(found.key)
         elif not was_mounted:
             self._made.add(allocation_id)
         self._asking[allocation_id] += 1
@@ -284,7 +287,9 @@ class Mounting:
             return None
 
         async def undo() -> str:
-            said = [step.text async for step in self._end(wanted, allocation_id, _Reasons(self._agent), force=False)]
+            said = [
+                step.text async for step in self._end(wanted, allocation_id, _Reasons(self._reconciler), force=False)
+            ]
             return COMING if COMING in said else ""
 
         return _once(self._undoing, allocation_id, undo)
@@ -292,7 +297,7 @@ class Mounting:
     async def _left(self, allocation_id: str, undoing: asyncio.Task[str] | None, *, claimed: bool) -> str:
         """What is left of a failed mount, as the end of its error's text."""
         if undoing is None:
-            return "; the claim stays, and the agent goes on trying" if self._is_held(allocation_id) else ""
+            return "; the claim stays, and the node agent goes on trying" if self._is_held(allocation_id) else ""
         await asyncio.wait((undoing,), timeout=UNDO_SECONDS)
         if not undoing.done():
             return "; it is still being undone: volstore mounts shows how far that is"
@@ -304,12 +309,12 @@ class Mounting:
 
     def _there(self, allocation_id: str) -> tuple[str, Target] | None:
         """The mount and its path, if an earlier request has completed it and it stays."""
-        if self._agent.work is not None and not self._is_held(allocation_id):
+        if self._reconciler.work is not None and not self._is_held(allocation_id):
             return None
-        for record in self._agent.records.values():
+        for record in self._reconciler.records.values():
             target = record.targets.get(allocation_id)
             if target is not None and target.progress.phase == DONE:
-                path = target.path or self._agent.paths.target(record.key, allocation_id)
+                path = target.path or self._reconciler.paths.target(record.key, allocation_id)
                 return (path, target) if mountinfo.read().at(path) else None
         return None
 
@@ -318,16 +323,16 @@ class Mounting:
             if path and claim.path == path:
                 doing = "is still being unmounted" if claim.released else "is claimed"
                 raise Failed(f"{path} is taken: volume {claim.volume_id} {doing} there")
-        # If an earlier agent mounted a volume there, it is on record, and this one joins it.
-        if path and not any(allocation_id in record.targets for record in self._agent.records.values()):
+        # If an earlier node agent mounted a volume there, it is on record, and this one joins it.
+        if path and not any(allocation_id in record.targets for record in self._reconciler.records.values()):
             try:
-                await user_path.check_place(path, self._agent.paths.base)
+                await user_path.check_place(path, self._reconciler.paths.base)
             except host.Refused as refusal:
                 raise Failed(str(refusal)) from None
 
     async def _come_up(self, allocation_id: str, index: int, deadline: float) -> AsyncIterator[Step]:
         """Follow a claim that the registry took at `index`. Nothing is awaited between a look and the wait for news."""
-        reasons, told, listed = _Reasons(self._agent), set[str](), False
+        reasons, told, listed = _Reasons(self._reconciler), set[str](), False
         while True:
             found = self._find(allocation_id)
             if found is not None and not found.claim.released:
@@ -339,7 +344,7 @@ class Mounting:
                         yield Step("path", self.shown_at(found.attachment, found.claim))
                         return
                     continue
-                if refusal := self._agent.final_error(found.key, allocation_id):
+                if refusal := self._reconciler.final_error(found.key, allocation_id):
                     raise Failed(refusal)
                 taken_back = (
                     found.target is not None and found.target.state == UNPUBLISHING and not self._has_seen(index)
@@ -356,7 +361,7 @@ class Mounting:
 
     def _reached(self, found: Claimed) -> list[str]:
         """The names of a mount's completed steps."""
-        record = self._agent.records.get(found.key)
+        record = self._reconciler.records.get(found.key)
         steps = {
             "attached": found.attachment.state == ATTACHED,
             "staged": record is not None and record.stage.phase == DONE,
@@ -373,21 +378,23 @@ class Mounting:
         """
         await self._heard(UNDO_SECONDS)
         # Writers come first, as a reader would choose a mode without them.
-        for key, item, last in sorted(orphans.every(self._agent), key=lambda one: one.target.read_only):
+        for key, item, last in sorted(orphans.every(self._reconciler), key=lambda one: one.target.read_only):
             if item != STAGING:
                 yield await self._claim_again(last)
-            elif key in self._agent.wanted:
+            elif key in self._reconciler.wanted:
                 continue
             elif not last.allocation_id:
                 yield Step("waits", f"an unknown volume is staged: {command_line('unmount -force', key.external_id)}")
             else:
                 yield (step := await self._claim_again(last))
                 if step.kind == "step":
-                    async for step in self._end(_adopted(last), last.allocation_id, _Reasons(self._agent), force=False):
+                    async for step in self._end(
+                        _adopted(last), last.allocation_id, _Reasons(self._reconciler), force=False
+                    ):
                         if step.kind == "waits":
                             yield step
                     yield Step("step", f"{last.volume_id} was staged for nobody, and is released")
-        for one in self._agent.seen.unexpected if self._agent.seen is not None else ():
+        for one in self._reconciler.seen.unexpected if self._reconciler.seen is not None else ():
             if not one.plugin_id:
                 yield Step(
                     "waits", f"{one.path} is mounted, and nothing says which volume it shows: unmount it by hand"
@@ -415,19 +422,19 @@ class Mounting:
             if what in (claim.path, self.shown_at(one, claim))
             or (claim.volume_id, claim.namespace) == (what, namespace)
         ]
-        left = [] if found else orphans.named(self._agent, what, namespace)
+        left = [] if found else orphans.named(self._reconciler, what, namespace)
         places = [claim.path or claim.allocation_id for claim in found] + [one.target.path or one.item for one in left]
         if not places:
             raise Failed(f"nothing is mounted here by the name {what}")
         if len(places) > 1:
             raise Failed(f"volume {what} is mounted more than once ({', '.join(places)}): give the path")
-        reasons = _Reasons(self._agent)
+        reasons = _Reasons(self._reconciler)
         if found:
             steps = self._end(wanted_by(found[0]), found[0].allocation_id, reasons, force=force)
-        elif force or orphans.goes(self._agent, left[0]):
+        elif force or orphans.goes(self._reconciler, left[0]):
             steps = self._remove(left[0].key, left[0].item, reasons, force=force)
         else:
-            raise Failed(f"{what}: {orphans.why(self._agent, left[0])}")
+            raise Failed(f"{what}: {orphans.why(self._reconciler, left[0])}")
         released = not found
         try:
             async with asyncio.timeout(wait):
@@ -439,19 +446,19 @@ class Mounting:
                 raise Failed("no server answers, so it isn't released and stays mounted: try again later") from None
             back = bool(found) and self._set_up(found[0].allocation_id) is not None
             hint = ", unless you take that back by volstore mount" if back else ""
-            raise Failed(f"{reasons.last()}; the agent goes on trying{hint}") from None
+            raise Failed(f"{reasons.last()}; the node agent goes on trying{hint}") from None
 
     async def _remove(self, key: VolumeKey | None, item: str, reasons: _Reasons, *, force: bool) -> AsyncIterator[Step]:
         """The end of an unmount: a claim ends with its target, and the volume is unstaged after that."""
         if key is not None:
             if force:
-                await self._agent.force(key, item)
-            while (why := orphans.going(self._agent, key)) is not None:
+                await self._reconciler.force(key, item)
+            while (why := orphans.going(self._reconciler, key)) is not None:
                 if step := reasons.new(key, why):
                     yield step
                 else:
                     await self._news()
-            if (record := self._agent.records.get(key)) is not None and record.unanswered:
+            if (record := self._reconciler.records.get(key)) is not None and record.unanswered:
                 yield Step("waits", COMING)
         yield Step("step", "unmounted")
 

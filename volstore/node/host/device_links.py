@@ -23,7 +23,7 @@ log = structlog.get_logger()
 
 
 class DeviceLinks:
-    """It needs no record: the links that lead below the base are this agent's."""
+    """It needs no record: the links that lead below the base are this node agent's."""
 
     def __init__(self, directory: Path, paths: Paths) -> None:
         self._directory = directory

@@ -85,7 +85,7 @@ async def why_held(table: MountTable, paths: Paths, record: Record, disk: Disk) 
 
 def _is_kept(table: MountTable, paths: Paths, record: Record, disk: Disk) -> bool:
     """Whether the file system is mounted here regardless of this volume: the driver only binds it, and keeps it after
-    it has had all its calls, or a second agent on this kernel has a target of it."""
+    it has had all its calls, or a second node agent on this kernel has a target of it."""
     told = not record.stage.owed and not any(target.progress.owed for target in record.targets.values())
     points = [mount.point for mount in table if mount.device == disk.file_system]
     foreign = [point for point in points if f"/p/{record.key.hash}/" in point and paths.base + "/p/" not in point]

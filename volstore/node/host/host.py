@@ -1,4 +1,4 @@
-"""The agent's own changes of the host: its directories, binds to users' paths, and unmounting leftovers.
+"""The node agent's own changes of the host: its directories, binds to users' paths, and unmounting leftovers.
 
 Nothing here removes anything but an empty directory, an empty file that was made as a mount point, or a device node.
 """
@@ -21,7 +21,7 @@ from volstore.node.reconcile.record import Disk, Record
 UNMOUNT_SECONDS = 30.0
 """The time limit for an unmount, which first writes all buffers."""
 MOST_STACKED = 16
-"""The most stacked mounts removed from one path. More than that aren't the agent's."""
+"""The most stacked mounts removed from one path. More than that aren't the node agent's."""
 
 
 class Refused(Exception):
@@ -53,7 +53,7 @@ class Host:
         base = self.paths.base
         for directory in (base, f"{base}/s", f"{base}/p"):
             self.make_directory(directory)
-        if (real := os.path.realpath(base)) != base:  # noqa: ASYNC240  # the agent's own directory
+        if (real := os.path.realpath(base)) != base:  # noqa: ASYNC240  # the node agent's own directory
             raise Refused(f"{base} is, or lies behind, a symbolic link: give {real} as base_dir")
         table = self.table()
         found = table.holding(base)

@@ -1,7 +1,7 @@
-"""Checks that a state directory belongs to this host and its mounts, before anything is changed.
+"""The state directory: the node's identity, and the check that it belongs to this machine and its mounts.
 
-With a copied directory two hosts would be one node, and both would mount its volumes. With a lost directory, or another
-`base_dir`, mounts would stay that no agent knows, while the registry gives their volumes to other nodes.
+With a copied directory two machines would be one node, and both would mount its volumes. With a lost directory, or
+another `base_dir`, mounts would stay that no node agent knows, while the registry gives their volumes to other nodes.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def _read_or_draw(path: Path, draw: Callable[[], str]) -> str:
     return drawn
 
 
-# Checks that a state directory belongs to this host and its mounts, before anything is changed.
+# The check, which comes before anything is changed.
 
 
 VERSION = 1
@@ -65,7 +65,7 @@ _MACHINE = (Path("/sys/class/dmi/id/product_uuid"), Path("/etc/machine-id"))
 
 
 class WrongStateDir(Exception):
-    """The agent must not run with this directory; the text says what to do."""
+    """The node agent must not run with this directory; the text says what to do."""
 
 
 class StateDirOwner(msgspec.Struct, frozen=True, kw_only=True):
@@ -97,9 +97,9 @@ def check(state_dir: Path, here: StateDirOwner, table: MountTable) -> None:
     if not (state_dir / NODE_ID).exists():
         if left := [point for part in ("s", "p") for point in table.below(f"{here.base_dir}/{part}")]:
             raise WrongStateDir(
-                f"{state_dir} is new, and another agent's volumes are still mounted here ({', '.join(left[:3])}): "
-                "bring back that agent's state_dir. If it is lost, stop their users, unmount them, and fence the old "
-                "node"
+                f"{state_dir} is new, and another node agent's volumes are still mounted here ({', '.join(left[:3])}): "
+                "bring back that node agent's state_dir. If it is lost, stop their users, unmount them, and fence "
+                "the old node"
             )
     elif file.exists():
         try:

@@ -1,4 +1,4 @@
-"""A volume at the user's path: a bind mount of the target, managed by the agent alone.
+"""A volume at the user's path: a bind mount of the target, managed by the node agent alone.
 
 The mount point is sealed: it is immutable, so that not even root writes there while the volume is absent. A path may
 lie on a file system that hangs, so only children touch it.

@@ -152,7 +152,7 @@ class _Search:
         return ""
 
     def _is_another_agents(self, mount: Mount) -> bool:
-        """Whether it is the target of another agent on this kernel. A staging path alone may be a copy of ours."""
+        """Whether it is the target of another node agent on this kernel. A staging path alone may be a copy of ours."""
         return f"/p/{self._hash}/" in mount.point and not mount.point.endswith(self._all_ends)
 
     def _is_ours(self, mount: Mount) -> bool:
@@ -234,8 +234,8 @@ async def _device_user(target: str, key: VolumeKey) -> str:
 
 
 def _is_propagated(table: MountTable, path: str, namespace: Namespace, point: str) -> bool:
-    """Whether the kernel copies mounts and unmounts from our path to a point. Services that began before the agent,
-    like logind, get users' paths in this way, although they get no targets."""
+    """Whether the kernel copies mounts and unmounts from our path to a point. Services that began before the node
+    agent, like logind, get users' paths in this way, although they get no targets."""
     ours, theirs = table.under(path), mountinfo.parse(namespace.table).under(point)
     if namespace.is_home or ours is None or theirs is None:
         return False

@@ -1,7 +1,7 @@
 """This node's host volumes: makes and removes them for the registry, and reports the existing ones.
 
 It stores nothing: the registry's work lists them all, and making one twice is harmless. Programs rely on that: as
-in Nomad, each start of the agent calls `create` again, so that they can mount what a reboot has unmounted.
+in Nomad, each start of the node agent calls `create` again, so that they can mount what a reboot has unmounted.
 """
 
 from __future__ import annotations
@@ -137,7 +137,7 @@ class HostVolumePlugins:
         return Made(str(path))
 
     def _prepare(self) -> None:
-        """Make the parent directory accessible for the volumes' users, regardless of the agent's umask. Raises
+        """Make the parent directory accessible for the volumes' users, regardless of the node agent's umask. Raises
         OSError."""
         if not self._volumes.is_dir():
             self._volumes.mkdir(parents=True, exist_ok=True)
@@ -268,7 +268,7 @@ class HostVolumes:
         self._news = asyncio.Event()
         self._there: dict[str, HostVolume] = {}
         self._made: set[str] = set()
-        """The volumes for which `create` has succeeded since the agent started."""
+        """The volumes for which `create` has succeeded since the node agent started."""
         self._failed: dict[str, _Failure] = {}
         self.versions: dict[str, str] = {}
 

@@ -1,4 +1,4 @@
-"""The plugins of this host: connects to each, reads its fingerprint, and watches its health."""
+"""The plugins of this node: finds them, connects to each, reads its fingerprint, and watches its health."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from volstore.csi.codes import NOT_SENT, UNKNOWN, classify
 from volstore.node.reconcile.record import PluginView
 from volstore.node.settings import PluginDirectory, PluginSettings
 
-# Asks a driver for its name, the services of its socket, and the storage's name for this host.
+# Fingerprints: a driver's name, the services of its socket, and the storage's name for this host.
 
 
 TIMEOUT_SECONDS = 5.0
@@ -149,7 +149,7 @@ def _named(answer: dict[str, Any], member: str) -> frozenset[str]:
     return frozenset(kind for kind in kinds if isinstance(kind, str) and kind != "UNKNOWN")
 
 
-# The plugins of this host: connects to each, reads its fingerprint, and watches its health.
+# Connections and health.
 
 
 PROBE_SECONDS = 30.0
@@ -280,7 +280,7 @@ class Plugins:
 
 # Finds plugins in a directory: `ID/csi.sock` is the socket of the plugin ID.
 #
-# A plugin gets secrets, so only the agent's own user may be able to put one there. A plugin whose socket goes away
+# A plugin gets secrets, so only the node agent's own user may be able to put one there. A plugin whose socket goes away
 # stays known, as unhealthy: its volumes still need it.
 
 
@@ -325,7 +325,7 @@ class Discovery:
             for path in (directory.path, folder):
                 found = path.stat()
                 if found.st_uid != os.geteuid() or found.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-                    return f"{str(path)!r} must belong to the agent's user, and be writable by nobody else"
+                    return f"{str(path)!r} must belong to the node agent's user, and be writable by nobody else"
         except OSError as error:
             return f"{str(socket)!r} can't be read: {error.strerror}"
         if not _ID.fullmatch(id):
@@ -333,7 +333,7 @@ class Discovery:
         if len(os.fsencode(socket)) > _LONGEST_SOCKET:
             return f"{socket} is too long for a socket: at most {_LONGEST_SOCKET} bytes"
         if len(self._plugins.all()) >= MOST_PLUGINS:
-            return f"this agent has {MOST_PLUGINS} plugins already"
+            return f"this node agent has {MOST_PLUGINS} plugins already"
         self._plugins.add(id, directory.choices.settings(id, str(socket)))
         log.info("plugin_found", plugin=id, socket=str(socket))
         return ""

@@ -1,4 +1,4 @@
-"""Finds a volume's mounts, and unexplained ones, in the table of mounts. Pure."""
+"""Finds the volumes' mounts, and unexplained ones, in the table of mounts, and makes the node's report. Pure."""
 
 from __future__ import annotations
 
@@ -79,11 +79,11 @@ def unlisted(seen: Seen, paths: Paths, key: VolumeKey, record: Record, desired: 
     return found
 
 
-# The node's report, from its records and its mounts. Pure.
+# The report.
 
 
 COMING = (
-    "its plugin, or a program that it started, may still mount it after a call without an answer: other hosts can have "
+    "its plugin, or a program that it started, may still mount it after a call without an answer: other nodes can have "
     "it ten minutes after that call"
 )
 WAITING, PUBLISHING, PUBLISHED, UNPUBLISHING = "waiting", "publishing", "published", "unpublishing"

@@ -159,7 +159,7 @@ def _unfit(operation: Operation, plugin: Plugin | None) -> tuple[str, str] | Non
     if plugin is None:
         return NOT_SENT, f"this node has no plugin {operation.plugin_id}"
     if operation.kind not in CALLS:
-        return "UNIMPLEMENTED", f"this agent doesn't know operations of the kind {operation.kind!r}"
+        return "UNIMPLEMENTED", f"this node agent doesn't know operations of the kind {operation.kind!r}"
     if operation.kind == ATTACH and not operation.args.get("volume_id"):
         return "INVALID_ARGUMENT", NO_EXTERNAL_ID
     if plugin.fingerprint is None:

@@ -18,12 +18,12 @@ class Orphan(NamedTuple):
     target: Target
 
 
-def every(agent: Reconciler) -> list[Orphan]:
-    return [one for record in agent.records.values() for one in _of(agent, record)]
+def every(reconciler: Reconciler) -> list[Orphan]:
+    return [one for record in reconciler.records.values() for one in _of(reconciler, record)]
 
 
-def _of(agent: Reconciler, record: Record) -> list[Orphan]:
-    desired = agent.wanted.get(record.key)
+def _of(reconciler: Reconciler, record: Record) -> list[Orphan]:
+    desired = reconciler.wanted.get(record.key)
     listed = {claim.allocation_id for claim in desired.claims} if desired else set()
     found = [
         Orphan(record.key, item, target)
@@ -37,40 +37,41 @@ def _of(agent: Reconciler, record: Record) -> list[Orphan]:
     return [Orphan(record.key, STAGING, next(reversed(record.targets.values()), nameless))]
 
 
-def named(agent: Reconciler, what: str, namespace: str) -> list[Orphan]:
+def named(reconciler: Reconciler, what: str, namespace: str) -> list[Orphan]:
     """Those at a path, or of a volume."""
     return [
         one
-        for one in every(agent)
-        if what in (one.target.path, agent.paths.target(one.key, one.target.allocation_id))
+        for one in every(reconciler)
+        if what in (one.target.path, reconciler.paths.target(one.key, one.target.allocation_id))
         or (what == one.target.volume_id and one.target.namespace in ("", namespace))
         or (what == one.key.external_id and not one.target.allocation_id)
     ]
 
 
-def goes(agent: Reconciler, one: Orphan) -> bool:
-    """Whether the agent removes it on its own."""
-    progress = agent.records[one.key].progress(one.item)
+def goes(reconciler: Reconciler, one: Orphan) -> bool:
+    """Whether the node agent removes it on its own."""
+    progress = reconciler.records[one.key].progress(one.item)
     undoing = progress is not None and (progress.phase == UNDOING or progress.force)
-    undoing = undoing or agent.records[one.key].lingers
-    return undoing or one.key in agent.revoked or (one.item == STAGING and one.key in agent.wanted)
+    undoing = undoing or reconciler.records[one.key].lingers
+    return undoing or one.key in reconciler.revoked or (one.item == STAGING and one.key in reconciler.wanted)
 
 
-def why(agent: Reconciler, one: Orphan) -> str:
+def why(reconciler: Reconciler, one: Orphan) -> str:
     """Why it is still here, and what helps."""
-    if agent.work is None:
+    if reconciler.work is None:
         return "no server has said yet whether it is claimed"
-    reason = agent.waits(one.key).get(one.item, "it is being unmounted")
-    if goes(agent, one):
+    reason = reconciler.waits(one.key).get(one.item, "it is being unmounted")
+    if goes(reconciler, one):
         return reason
     return f"{reason} (volstore node adopt has it listed again, volstore unmount -force removes it)"
 
 
-def going(agent: Reconciler, key: VolumeKey) -> str | None:
-    """The reason for waiting while the agent removes remains of a volume, "" without one; None once they are gone."""
-    record = agent.records.get(key)
-    left = [one for one in _of(agent, record) if goes(agent, one)] if record is not None else []
+def going(reconciler: Reconciler, key: VolumeKey) -> str | None:
+    """The reason for waiting while the node agent removes the orphans of a volume, "" without one; None once they are
+    gone."""
+    record = reconciler.records.get(key)
+    left = [one for one in _of(reconciler, record) if goes(reconciler, one)] if record is not None else []
     if not left:
         return None
-    reason = agent.waits(key).get(left[0].item, "")
+    reason = reconciler.waits(key).get(left[0].item, "")
     return f"it is still staged: {reason}" if reason and left[0].item == STAGING else reason

@@ -1,4 +1,4 @@
-"""The agent: compares the registry's work with the host, and executes each volume's next step.
+"""Compares the registry's work with the host, and executes each volume's next step.
 
 One event loop; a volume has at most one step at a time. Nothing here depends on having seen a particular message: any
 change (work, mounts, a plugin's health, the end of a pause) leads to a new comparison.
@@ -70,7 +70,7 @@ from volstore.node.work import (
     WorkSource,
 )
 
-# The agent's state of a volume in memory, besides its record: running steps and pauses.
+# The state of a volume in memory, besides its record: running steps and pauses.
 
 
 HURRIED_SECONDS = 3.0
@@ -95,7 +95,7 @@ class _Call(NamedTuple):
 
 @dataclass
 class Pause:
-    """An item (see `steps.STAGING`) that rests until this time of the agent's clock. `final`: as in `Outcome`."""
+    """An item (see `steps.STAGING`) that rests until this time of the node agent's clock. `final`: as in `Outcome`."""
 
     until: float
     reason: str
@@ -182,7 +182,7 @@ class Volume:
         return {item: pause.reason for item, pause in self.pauses.items()} | self.waits
 
 
-# The agent: compares the registry's work with the host, and executes each volume's next step.
+# The reconciler.
 
 
 CLEAN_APART_SECONDS = 5.0
@@ -202,7 +202,7 @@ class Reconciler:
     def __init__(
         self,
         host: Host,
-        journal: RecordStore,
+        store: RecordStore,
         plugins: Callable[[Callable[[str], None]], Plugins],
         source: WorkSource,
         reports: Reports,
@@ -216,7 +216,7 @@ class Reconciler:
     ) -> None:
         self._on_report = on_report
         self._host = host
-        self._journal = journal
+        self._store = store
         self.plugins = plugins(self._plugin_changed)
         self._source = source
         self._reports = reports
@@ -224,7 +224,7 @@ class Reconciler:
         self._clock = clock
         self._clean_apart = clean_apart_seconds
         self._late_seconds = late_seconds
-        self._worker = functools.partial(Worker, host, journal, call_seconds)
+        self._worker = functools.partial(Worker, host, store, call_seconds)
         self._dead_mounts = DeadMounts(host, lambda: self.records, self._mount_again, lambda: self._to_report.set())
         self._nesting = Nesting({}, {}, ())
         self._operations = Operations(
@@ -237,20 +237,20 @@ class Reconciler:
         self._news = asyncio.Event()
         self._desired: dict[VolumeKey, Attachment] = {}
         self._revoked: dict[VolumeKey, bool] = {}
-        """Whether this agent has had a record of the volume since the fence."""
+        """Whether this node agent has had a record of the volume since the fence."""
         self._volumes: dict[VolumeKey, Volume] = {}
         self._forgotten: set[VolumeKey] = set()
-        """Volumes whose records stay on the disk until the registry has a report without them. Otherwise the next agent
-        would have to assume that calls for them may still run."""
+        """Volumes whose records stay on the disk until the registry has a report without them. Otherwise the next node
+        agent would have to assume that calls for them may still run."""
         self._to_report = asyncio.Event()
         self._awaited = asyncio.Event()
         """A user waits for the next report, and no other step is under way that it could include."""
 
     async def run(self) -> None:
-        """Until cancelled. Raises JournalError and Refused if the host can't be used."""
+        """Until cancelled. Raises RecordStoreError and Refused if the host can't be used."""
         await self._host.prepare_base()
-        self.records = {key: loaded(record, self._boot_id) for key, record in self._journal.load().items()}
-        for name in self._journal.damaged:
+        self.records = {key: loaded(record, self._boot_id) for key, record in self._store.load().items()}
+        for name in self._store.damaged:
             log.error("record_damaged", file=name)
         self.plugins.start()
         try:
@@ -515,7 +515,7 @@ class Reconciler:
         if step.kind in (STAGE, PUBLISH):
             volume.calls_end = None
         log.warning("step_failed", step=step.kind, plugin=key.plugin_id, volume=key.external_id, reason=outcome.text)
-        if step.kind != UNSTAGE or not record.stage.force:  # otherwise the agent does it without the driver
+        if step.kind != UNSTAGE or not record.stage.force:  # otherwise the node agent does it without the driver
             volume.pause(step.item, outcome, now)
 
     async def _report(self) -> None:
@@ -561,8 +561,8 @@ class Reconciler:
     def _remove_records(self, keys: Collection[VolumeKey]) -> None:
         for key in keys:
             try:
-                self._journal.remove(key)
-            except OSError as error:  # it says that nothing is left, and the next agent removes it
+                self._store.remove(key)
+            except OSError as error:  # it says that nothing is left, and the next node agent removes it
                 log.warning("record_not_removed", plugin=key.plugin_id, volume=key.external_id, reason=error.strerror)
 
     def _tell(self) -> None:

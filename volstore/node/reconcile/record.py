@@ -1,4 +1,4 @@
-"""The agent's record of a volume, and its view of the host: the input of `steps`, and the output of `transitions`.
+"""The node agent's record of a volume, and its view of the host: the input of `steps`, and the output of `transitions`.
 
 A record holds no secret. All of it is rebuilt from the registry's work and the host's mounts when it is lost.
 """
@@ -40,8 +40,8 @@ class Progress(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """One allocation's target. `path` is the user's; `bound`: the origin of our mount there. `made`: the agent made
-    that directory or file. `sealed`: it has made it immutable, or has found that it can't."""
+    """One allocation's target. `path` is the user's; `bound`: the origin of our mount there. `made`: the node agent
+    made that directory or file. `sealed`: it has made it immutable, or has found that it can't."""
 
     allocation_id: str
     namespace: str
@@ -89,7 +89,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def unanswered(self) -> bool:
-        """Whether a driver may still mount it, so that no other host may have the volume."""
+        """Whether a driver may still mount it, so that no other node may have the volume."""
         return self.stage.unanswered or any(target.progress.unanswered for target in self.targets.values())
 
     @property

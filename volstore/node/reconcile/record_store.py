@@ -1,4 +1,4 @@
-"""The agent's records on disk: one small file for each volume, written atomically and without secrets.
+"""The node agent's records on disk: one small file for each volume, written atomically and without secrets.
 
 `HASH.json`, 0600, written beside it, synced, renamed, and the directory synced: a record written before a call survives
 a power cut. The file's `version` is that of its layout; a file without one is of version 1.
@@ -33,7 +33,7 @@ class RecordStore:
     """The records below a directory. `damaged`: the names of unreadable files, which are renamed."""
 
     def __init__(self, directory: Path) -> None:
-        """Raises JournalError."""
+        """Raises RecordStoreError."""
         self._directory = directory
         self.damaged: list[str] = []
         self._written: dict[VolumeKey, Record] = {}
@@ -42,12 +42,14 @@ class RecordStore:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
-            raise RecordStoreError(f"{directory} can't be used for the agent's records: {error.strerror}") from None
+            raise RecordStoreError(
+                f"{directory} can't be used for the node agent's records: {error.strerror}"
+            ) from None
 
     def load(self) -> dict[VolumeKey, Record]:
         """All records. A file that can't be read is renamed to `*.damaged` and named in `damaged`.
 
-        Raises JournalError, and changes nothing, if a newer build wrote one: it may stand for a mount.
+        Raises RecordStoreError, and changes nothing, if a newer build wrote one: it may stand for a mount.
         """
         records: dict[VolumeKey, Record] = {}
         files = sorted(self._directory.iterdir())

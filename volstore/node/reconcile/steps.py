@@ -3,7 +3,7 @@
 Level-triggered: each step follows from the present state alone, so there is no sequence to resume. Rules:
 - nothing is torn down without a reason: a released claim, a revocation, or a set-up that is being undone;
 - nothing is unstaged while there is a target, and nothing is staged or published before its undo is finished;
-- the agent unpublishes only a target with at most one mount and nothing mounted inside it, as some drivers
+- the node agent unpublishes only a target with at most one mount and nothing mounted inside it, as some drivers
   delete what they find below a target;
 - a user's path gets a volume only after its target was seen, read-only if requested.
 """
@@ -38,7 +38,7 @@ NO_EXTERNAL_ID = (
     "uses the volume's ID for that)"
 )
 _NOT_READ_ONLY = (
-    "drivers let read-only block devices be written: claim it for writing, or let the agent trust this plugin "
+    "drivers let read-only block devices be written: claim it for writing, or let the node agent trust this plugin "
     "(trust_read_only)"
 )
 _NOTHING_TO_BIND = (
@@ -159,7 +159,7 @@ def _must_go(target: Target, claim: Claim | None, *, mounted: bool, all_of_it: b
         return True
     if claim is None:
         # An abandoned call may take effect late; undo that, regardless of the registry's list. If nothing is mounted,
-        # as after a reboot, the agent can safely ask the driver to undo it.
+        # as after a reboot, the node agent can safely ask the driver to undo it.
         return phase == ABSENT and doubt if mounted else target.bound is None
     if claim.released:
         return True
@@ -252,10 +252,10 @@ def shows_at_path(target: Target, seen: Seen) -> bool:
     return any(mount.origin == origin for mount in seen.paths.get(target.allocation_id, ()))
 
 
-# Orders volumes whose paths lie inside each other: the outer one comes first and leaves last. Pure.
+# Volumes whose paths lie inside each other: the outer one comes first and leaves last.
 
 
-class _Place(NamedTuple):
+class _UserPath(NamedTuple):
     """An allocation's path. It is neither `wanted` nor `leaving` if the registry doesn't list it."""
 
     key: VolumeKey
@@ -282,15 +282,15 @@ class Nesting:
         records: Mapping[VolumeKey, Record],
         revoked: Collection[VolumeKey],
     ) -> None:
-        at: dict[str, list[_Place]] = {}
-        for place in _places(desired, records, revoked):
-            at.setdefault(place.path, []).append(place)
-        self._pairs: dict[VolumeKey, list[tuple[_Place, _Place]]] = {}
+        at: dict[str, list[_UserPath]] = {}
+        for one in _user_paths(desired, records, revoked):
+            at.setdefault(one.path, []).append(one)
+        self._pairs: dict[VolumeKey, list[tuple[_UserPath, _UserPath]]] = {}
         for path, inner_ones in at.items():
             above = path
             while above := above.rpartition("/")[0]:
                 for pair in ((outer, inner) for outer in at.get(above, ()) for inner in inner_ones):
-                    for key in {place.key for place in pair}:
+                    for key in {one.key for one in pair}:
                         self._pairs.setdefault(key, []).append(pair)
 
     def __contains__(self, key: VolumeKey) -> bool:
@@ -317,17 +317,17 @@ class Nesting:
         return found
 
 
-def _places(
+def _user_paths(
     desired: Mapping[VolumeKey, Attachment], records: Mapping[VolumeKey, Record], revoked: Collection[VolumeKey]
-) -> Iterator[_Place]:
+) -> Iterator[_UserPath]:
     listed = set()
     for key, attachment in desired.items():
         for claim in attachment.claims:
             if claim.path:
                 listed.add((key, claim.allocation_id))
                 leaving = claim.released or key in revoked
-                yield _Place(key, claim.allocation_id, claim.path, claim.volume_id, not leaving, leaving)
+                yield _UserPath(key, claim.allocation_id, claim.path, claim.volume_id, not leaving, leaving)
     for key, record in records.items():
         for item, target in record.targets.items():
             if target.bound is not None and (key, item) not in listed:
-                yield _Place(key, item, target.path, target.volume_id, False, key in revoked)
+                yield _UserPath(key, item, target.path, target.volume_id, False, key in revoked)

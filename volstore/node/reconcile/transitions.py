@@ -57,11 +57,12 @@ class Outcome:
 
 
 def rebuilt(desired: Attachment, seen: Seen, boot_id: str) -> Record:
-    """The record of a volume without one: it is new here, or the agent's directory was lost. It includes everything
-    that the host shows or the registry lists, and assumes that earlier calls may still run.
+    """The record of a volume without one: it is new here, or the node agent's directory was lost. It includes
+    everything that the host shows or the registry lists, and assumes that earlier calls may still run.
     """
     perhaps = Progress(phase=STARTED, doubt=True, unanswered=True)
-    # An earlier agent's last report may still end a leaving attachment. Then nothing else would say that it must go.
+    # An earlier node agent's last report may still end a leaving attachment. Then nothing else would say that it must
+    # go.
     stage = replace(perhaps, phase=UNDOING) if desired.state == LEAVING else perhaps
     targets = {
         claim.allocation_id: Target(
@@ -105,7 +106,7 @@ def _origin_at(claim: Claim, seen: Seen) -> tuple[str, str] | None:
 
 
 def loaded(record: Record, boot_id: str) -> Record:
-    """The record for an agent that has just started. A call without a recorded end may still take effect. After a
+    """The record for a node agent that has just started. A call without a recorded end may still take effect. After a
     reboot no earlier call can, and no mount is left. But the driver may still remember them, so they are undone or
     repeated.
     """

@@ -52,7 +52,7 @@ class NotWritten(Exception):
     """A record couldn't be written. `record` includes everything that may exist now."""
 
     def __init__(self, record: Record, reason: OSError) -> None:
-        super().__init__(f"the agent's record can't be written: {reason.strerror or reason}")
+        super().__init__(f"the node agent's record can't be written: {reason.strerror or reason}")
         self.record = record
 
 
@@ -62,7 +62,7 @@ class Worker:
     `calling` surrounds each call, and may end it by TimeoutError."""
 
     host: Host
-    journal: RecordStore
+    store: RecordStore
     call_seconds: float
     secrets: tuple[str, ...] = field(repr=False)
     calling: Callable[[str], AbstractAsyncContextManager[None]]
@@ -120,7 +120,7 @@ class Worker:
 
     def _write(self, record: Record, otherwise: Record) -> None:
         try:
-            self.journal.write(record)
+            self.store.write(record)
         except OSError as error:
             raise NotWritten(otherwise, error) from error
 
@@ -230,7 +230,7 @@ class Worker:
 
     async def _must_be_last_mount(self, item: str, record: Record, desired: Attachment | None) -> None:
         """Raises Refused if somebody could write through another mount after the last writer's target is gone, and the
-        next host has the volume. A fence has given it away already, but must not end while this host can write."""
+        next node has the volume. A fence has given it away already, but must not end while this host can write."""
         taken = desired is None or desired.state == DETACHING
         idle = not (taken and self._is_with_another_agent(record))  # its mounts look like a container's
         if not idle and not is_forced(desired, record, item):
@@ -246,7 +246,7 @@ class Worker:
             raise Refused(f"{other}: {remedy}")
 
     def _is_with_another_agent(self, record: Record) -> bool:
-        """Whether a second agent on this kernel has a target of the volume."""
+        """Whether a second node agent on this kernel has a target of the volume."""
         paths = self.host.paths
         inside = paths.volume(record.key).removeprefix(paths.base) + "/"
         own = tuple(paths.target(record.key, item).removeprefix(paths.base) for item in record.targets)
