@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Iterable
 
 from tests.core.machine import Machine, allocation, fingerprint, node, volume
+from volstore.api.volumes.watch import VolumeWatch
 from volstore.core.claims.allocation_commands import DeleteAllocation
 from volstore.core.claims.commands import DetachVolume, ReleaseClaim, TakeClaim
 from volstore.core.codec import Stamped, encode
@@ -23,7 +24,6 @@ from volstore.core.model import READ, WRITE, Allocation
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.nodes.rows import reported
 from volstore.core.volumes.commands import DeregisterVolume
-from volstore.http.watch.waiters import Watch
 from volstore.server.leader import duties
 
 ROUNDS = 3
@@ -154,7 +154,7 @@ def measured(build: Build, count: int) -> float:
     for _ in range(ROUNDS):
         machine, commands = build(count)
         encoded = [encode(Stamped(machine.clock, command)) for command in commands]
-        watch = Watch()
+        watch = VolumeWatch()
         gc.collect()
         started = time.process_time()
         for command in encoded:

@@ -91,7 +91,7 @@ def _plugin(id: str) -> tuple[Answer, Moved]:
 
 
 def _node(id: str) -> tuple[Answer, Moved]:
-    return lambda state: state.node(id), lambda state, index: state.node_moved_since(id, index)
+    return lambda state: state.node(id), lambda state, index: state.node_rows.moved_since(id, index)
 
 
 def _nodes(prefix: str) -> tuple[Answer, Moved]:
@@ -99,12 +99,12 @@ def _nodes(prefix: str) -> tuple[Answer, Moved]:
         lambda state: sorted(
             (node for node in state._nodes.table if node.id.startswith(prefix)), key=lambda node: node.id.encode()
         ),
-        lambda state, index: state.nodes_moved_since(prefix, index),
+        lambda state, index: state.node_rows.list_moved_since(prefix, index),
     )
 
 
 def _allocation(id: str) -> tuple[Answer, Moved]:
-    return lambda state: state.allocation(id), lambda state, index: state.allocation_moved_since(id, index)
+    return lambda state: state.allocation(id), lambda state, index: state.allocation_rows.moved_since(id, index)
 
 
 def _allocations(prefix: str, namespace: str | None) -> tuple[Answer, Moved]:
@@ -117,7 +117,7 @@ def _allocations(prefix: str, namespace: str | None) -> tuple[Answer, Moved]:
             ),
             key=lambda allocation: allocation.id.encode(),
         ),
-        lambda state, index: state.allocations_moved_since(prefix, namespace, index),
+        lambda state, index: state.allocation_rows.list_moved_since(prefix, namespace, index),
     )
 
 
@@ -137,6 +137,6 @@ QUERIES: dict[str, tuple[Answer, Moved]] = {
         for prefix in ("", "a1", "x")
         for namespace in (None, "default", "other")
     },
-    "namespaces": (lambda state: state.namespaces(), lambda state, index: state.namespaces_moved_since(index)),
+    "namespaces": (lambda state: state.namespaces(), lambda state, index: state.namespace_rows.any_moved_since(index)),
 }
 """Every kind of query by name: its answer, and the state's method for whether it moved."""

@@ -187,7 +187,7 @@ def test_a_query_moved_since_an_index_exactly_when_its_answer_changed_after_it(
                     continue
                 if changed_last[name] > since:
                     assert moved(fsm.state, since), f"{name}: a wake-up since {since} is lost at {index}"
-                elif fsm.state.departures.floor <= since and not (name == "namespaces" and since == 0):
+                elif fsm.state.tombstones.floor <= since and not (name == "namespaces" and since == 0):
                     assert not moved(fsm.state, since), f"{name}: woken for nothing since {since} at {index}"
 
 

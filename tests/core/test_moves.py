@@ -112,11 +112,11 @@ def test_plugins_and_nodes_move_with_their_own_answers() -> None:
     state = machine.state
     assert state.plugin_moved_since("p", index)
     assert state.plugins_moved_since(index)
-    assert state.node_moved_since("n2", index)
-    assert state.nodes_moved_since("", index)
+    assert state.node_rows.moved_since("n2", index)
+    assert state.node_rows.list_moved_since("", index)
     assert not state.plugin_moved_since("q", index)
-    assert not state.node_moved_since("n1", index)
-    assert not state.nodes_moved_since("n3", index)
+    assert not state.node_rows.moved_since("n1", index)
+    assert not state.node_rows.list_moved_since("n3", index)
     assert not state.volumes_moved_since(ALL, index)
 
 
@@ -127,11 +127,11 @@ def test_a_plugin_or_node_that_goes_wakes_those_who_wait_for_it() -> None:
     for state in (machine.state, machine.restored().state):
         assert state.plugin_moved_since("q", index)
         assert state.plugins_moved_since(index)
-        assert state.node_moved_since("n3", index)
-        assert state.nodes_moved_since("n3", index)
+        assert state.node_rows.moved_since("n3", index)
+        assert state.node_rows.list_moved_since("n3", index)
         assert not state.plugin_moved_since("none", index)
-        assert not state.node_moved_since("none", index)
-        assert not state.nodes_moved_since("n1", index)
+        assert not state.node_rows.moved_since("none", index)
+        assert not state.node_rows.list_moved_since("n1", index)
 
 
 def test_an_index_of_the_future_has_not_come() -> None:
@@ -142,8 +142,8 @@ def test_an_index_of_the_future_has_not_come() -> None:
             state.volume_moved_since("default", "v", 10**9),
             state.volume_moved_since("default", "none", 10**9),
             state.plugins_moved_since(10**9),
-            state.nodes_moved_since("", 10**9),
-            state.namespaces_moved_since(10**9),
+            state.node_rows.list_moved_since("", 10**9),
+            state.namespace_rows.any_moved_since(10**9),
         )
     )
 
@@ -156,8 +156,8 @@ def test_below_the_departures_that_are_remembered_everything_may_have_moved(monk
         machine.do(DeregisterVolume("default", "x"))
     last = machine.state.index
     for state in (machine.state, machine.restored().state):
-        assert len(state.departures.table) == 2
-        floor = state.departures.floor
+        assert len(state.tombstones.table) == 2
+        floor = state.tombstones.floor
         assert floor == last - 4
         assert state.volume_moved_since("default", "none", floor - 1)
         assert not state.volume_moved_since("default", "none", floor)
@@ -172,9 +172,9 @@ def test_as_many_departures_are_remembered_as_promised() -> None:
     start = machine.state.index
     for number in range(tombstones.KEPT):
         machine.do(DeregisterVolume("default", f"v{number:05d}"))
-    assert machine.state.departures.floor == 0
+    assert machine.state.tombstones.floor == 0
     assert machine.state.volume_moved_since("default", "v00000", start)
     assert not machine.state.volume_moved_since("default", "none", 1)
     machine.do(DeregisterVolume("default", f"v{tombstones.KEPT:05d}"))
-    assert machine.state.departures.floor == start + 1
+    assert machine.state.tombstones.floor == start + 1
     assert not machine.state.volume_moved_since("default", "none", start + 1)

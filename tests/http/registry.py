@@ -8,6 +8,7 @@ import time
 from dataclasses import replace
 
 from volstore.api.events.buffer import EventBuffer
+from volstore.api.volumes.watch import VolumeWatch
 from volstore.core.acl.rows import Caller
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
@@ -41,7 +42,7 @@ class InProcessRegistry:
 
     def __init__(self, max_waiters: int = MAX_WAITERS) -> None:
         self.fsm = Fsm()
-        self._watch = Watch(max_waiters)
+        self._watch = VolumeWatch(max_waiters)
         self.events = EventBuffer()
         self.heartbeats = Heartbeats(HeartbeatSettings(), clock=time.monotonic, asleep_too=time.monotonic)
         self.leading = Leading(

@@ -29,7 +29,7 @@ from volstore.http.server.declaration import NotFound, Query, Read
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.registry import Contact, Registry
 from volstore.http.server.settings import HttpSettings
-from volstore.http.watch.topics import Topic
+from volstore.http.watch.waiters import Topic
 from volstore.server.state_machine import WatchedFsm
 
 if TYPE_CHECKING:

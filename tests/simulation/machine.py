@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cluster.api import Captured, StateMachine
 from tests.core.machine import allocation, controller, fingerprint, node, volume
 from volstore.api.events.buffer import EventBuffer
+from volstore.api.volumes.watch import VolumeWatch
 from volstore.core import commands, log_format
 from volstore.core.attachments.commands import CloseAttempt, FenceHost, FenceHostV2, FinishAttempt, ReportHost
 from volstore.core.attachments.rows import DETACH, TargetState, VolumeState
@@ -36,7 +37,6 @@ from volstore.core.model import Volume
 from volstore.core.nodes.commands import DeleteNode, DescribeNode, SetNodeStatus, UpdateDrainV2
 from volstore.core.nodes.rows import Drain, reported
 from volstore.core.volumes.commands import DeregisterVolume, PutVolumes
-from volstore.http.watch.waiters import Watch
 from volstore.server.leader.timekeeping import LogClock
 from volstore.server.state_machine import WatchedFsm
 
@@ -217,7 +217,7 @@ class RegistryFlavour:
     retries = True
 
     def machine(self, clock: LogClock) -> StateMachine:
-        return WatchedFsm(Watch(), clock, EventBuffer())
+        return WatchedFsm(VolumeWatch(), clock, EventBuffer())
 
     def prepared(self, machine: StateMachine) -> bool:
         assert isinstance(machine, WatchedFsm)

@@ -16,6 +16,7 @@ from volstore.api.common.paging import Asked, Order, answer
 from volstore.api.common.views import View, encode
 from volstore.api.events.summaries import change_words, shown, who_words
 from volstore.api.volumes.views import nobody, volume_view
+from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.history.changes import NODE, RESTORED, TOKEN, Change
 from volstore.core.history.reading import Forgotten, as_of, changes_of, end_of, index_at, own_changes
 from volstore.core.model import Key
@@ -31,7 +32,7 @@ from volstore.http.limits.scheduler import next_slice
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import NotFound, Query, Read
 from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import Topic, VolumeTopic
+from volstore.http.watch.waiters import Topic
 
 LOOKED_AT = 20_000
 """Volumes of other namespaces skipped before other tasks of the loop get a turn: some 5 ms of work."""

@@ -5,40 +5,21 @@ Common tools (`nomad status`, Nomad's web UI) read these lists first, and print 
 
 from __future__ import annotations
 
-from msgspec import Struct
-
 from volstore.api.common.paging import wanted
 from volstore.api.common.parameters import TYPE
-from volstore.core.state import State
+from volstore.api.common.resource import Watched, showing
 from volstore.formats.filter.schema import Record
 from volstore.http.auth.rights import nothing
 from volstore.http.json.parameters import BLOCKING, BOOLEAN, LISTING, PREFIX, Parameter
-from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Query, Read
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import Topic, WorkTopic
-
-_NOBODY = WorkTopic("")
-"""The topic of a node that doesn't exist, so nothing wakes its waiters."""
-
-
-class _NeverAny(Struct, frozen=True):
-    """An empty list. Blocking queries wait for their full time: otherwise clients would poll without a pause."""
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return _NOBODY, ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return False
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        return Reply(json=Json(b"[]"))
+from volstore.http.watch.waiters import NOTHING
 
 
 def _ask(call: Call) -> Query:
+    """An empty list. Blocking queries wait for their full time: otherwise clients would poll without a pause."""
     wanted(call.query, Record({}, "structs.Job"))  # a malformed filter or page is an error here, too
-    return _NeverAny()
+    return Watched(NOTHING, lambda state, index: False, showing(lambda state: []))
 
 
 def _list(route: str, name: str, *parameters: Parameter) -> Read:

@@ -1,4 +1,8 @@
-"""The registry's state: typed tables of frozen rows, with their queries, changes and snapshots."""
+"""The registry's state: typed tables of frozen rows, with their queries, changes and snapshots.
+
+All replicated data is here. Rows change only through methods that also update indexes, digest, tombstones and events.
+Only `fsm.py` and the appliers call them.
+"""
 
 from __future__ import annotations
 
@@ -12,12 +16,8 @@ from volstore.core.backups.upload import Upload
 from volstore.core.claims.allocations import Allocations
 from volstore.core.claims.counts import Job
 from volstore.core.events import (
-    AllocationChanged,
     Event,
-    NamespacesChanged,
-    NodeChanged,
     PluginChanged,
-    PoolChanged,
     Restored,
     VolumeChanged,
 )
@@ -39,18 +39,17 @@ from volstore.core.model import (
 from volstore.core.nodes.instances import Instances
 from volstore.core.nodes.rows import NodePool
 from volstore.core.nodes.tables import Draining, Nodes
-from volstore.core.store import snapshot, tombstones
+from volstore.core.store import snapshot
 from volstore.core.store.idempotency import Outcomes
 from volstore.core.store.logtime import MAX_STEP, Timers
-from volstore.core.store.tables import Framed, Table, grown
-from volstore.core.store.tombstones import Tombstones
+from volstore.core.store.rows import Rows
+from volstore.core.store.tables import Framed, Stored, Table, grown
+from volstore.core.store.tombstones import NAMESPACE, PLUGIN, Tombstones
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.tables import ChangedRows, Volumes
 
-# The tables of the registry's state, with their queries. `state.py` adds changes and snapshots.
 
-
-class StateReads:
+class State:
     """A new state is at FSM index 1 and has the default namespace.
 
     `index` is one more than the number of commands applied: it is never 0, as Nomad's clients would then poll without a
@@ -67,62 +66,72 @@ class StateReads:
         self.level = 1
         """The highest level of all commands so far, refused ones included. A reader of this state needs this level."""
         self.timers = Timers()
-        self.departures = Tombstones()
+        self.tombstones = Tombstones()
         self.outcomes = Outcomes()
         self.staging = Upload()
         self.restored_at = 0
         """The index of the last restore. It wakes every blocking query from before."""
-        self._namespaces: Table[str, Namespace] = Table(
-            "namespaces", Namespace, lambda row: row.name, grown(Namespace, FullNamespace)
+        self.successor: State | None = None
+        """The state that replaces this one, set by a restore."""
+        self._events: list[Event] = []
+        self.note = self._events.append
+        """No method of the state: with such a cycle through its tables, a replaced state would stay in memory."""
+        self.namespace_rows = Rows(
+            NAMESPACE,
+            "namespaces",
+            Namespace,
+            lambda row: row.name,
+            self.tombstones,
+            self.note,
+            grown(Namespace, FullNamespace),
         )
         self._plugins: Table[str, Plugin] = Table(
             "plugins", Plugin, lambda row: row.id, grown(Plugin, DatedPlugin, ControlledPlugin)
         )
-        self._volumes = Volumes(self._plugins, self.departures)
-        self._allocations = Allocations(self.departures)
-        self.volume_sizes, self.allocation_sizes = self._volumes.sizes, self._allocations.sizes
-        self._nodes = Nodes(self.departures, self._volumes.draining)
-        self._events: list[Event] = []
-        self.note = self._events.append
-        """No method of the state: with such a cycle through its tables, a replaced state would stay in memory."""
+        self._volumes = Volumes(self._plugins, self.tombstones)
+        self.allocation_rows = Allocations(self.tombstones, self.note)
+        self.volume_sizes, self.allocation_sizes = self._volumes.sizes, self.allocation_rows.sizes
+        self.node_rows = Nodes(self.tombstones, self.note, self._volumes.draining)
         self.recorder = Recorder()
-        self.access = Access(self.departures, self.timers, self.note)
+        self.access = Access(self.tombstones, self.timers, self.note)
         self.attachments = Attachments(self.note)
-        self.pools = self._nodes.pools
-        self.host_volumes = HostVolumes(self.departures, self.note)
-        self._namespaces.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
+        self.pools = self.node_rows.pools
+        self.host_volumes = HostVolumes(self.tombstones, self.note)
+        self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
-    def _tables(self) -> tuple[Framed, ...]:
-        """All tables, in the order of snapshots."""
-        return (
-            self._namespaces,
-            self._nodes.table,
-            self._plugins,
-            self._volumes.table,
-            self._allocations.table,
-            self.departures.table,
-            self.outcomes.table,
-            self.staging.table,
-            *self.timers.tables(),
-            *self.access.tables(),
-            *self.attachments.tables(),
-            *self.pools.tables(),
-            *self.host_volumes.tables(),
-            *((self.recorder.table,) if len(self.recorder.table) else ()),
-            *((self.recorder.bounds,) if len(self.recorder.bounds) else ()),
-        )
+    def _stored(self) -> Iterator[Stored]:
+        """All tables, in the order of snapshots. A new one goes to the end, and is `used` only while it has rows."""
+        yield Stored(self.namespace_rows, self.namespace_rows.load)
+        yield Stored(self.node_rows, self._load_node)
+        yield Stored(self._plugins, self._plugins.load)
+        yield Stored(self._volumes.table, self._volumes.load)
+        yield Stored(self.allocation_rows, self._load_allocation)
+        yield Stored(self.tombstones.table, self.tombstones.load)
+        yield Stored(self.outcomes.table, self.outcomes.load)
+        yield Stored(self.staging.table, self.staging.load)
+        yield self.timers.stored()
+        yield from self.access.stored()
+        yield from self.attachments.stored()
+        yield Stored(self.pools.table, self.pools.table.load, bool(self.pools.table))
+        yield from self.host_volumes.stored()
+        yield Stored(self.recorder.table, self.recorder.table.load, bool(self.recorder.table))
+        yield Stored(self.recorder.bounds, self.recorder.bounds.load, bool(self.recorder.bounds))
+
+    def _tables(self) -> list[Framed]:
+        """The tables that are part of snapshots and digests now."""
+        return [stored.table for stored in self._stored() if stored.used]
 
     # Reads.
 
     def namespace(self, name: str) -> Namespace | None:
-        return self._namespaces.get(name)
+        return self.namespace_rows.get(name)
 
     def namespace_count(self) -> int:
-        return len(self._namespaces)
+        return len(self.namespace_rows)
 
     def namespaces(self) -> list[Namespace]:
         """By name."""
-        return sorted(self._namespaces, key=lambda row: row.name)
+        return sorted(self.namespace_rows, key=lambda row: row.name)
 
     def volume(self, namespace: str, id: str) -> Volume | None:
         return self._volumes.table.get((namespace, id))
@@ -192,50 +201,50 @@ class StateReads:
 
     @property
     def instances(self) -> Instances:
-        return self._nodes.instances
+        return self.node_rows.instances
 
     def controller_instances(self, plugin_id: str) -> list[tuple[str, Fingerprint]]:
         """The plugin's controllers by node ID. On a node that is down they count as unhealthy."""
-        return self._nodes.instances.controllers(plugin_id, self._nodes.table.rows)
+        return self.node_rows.instances.controllers(plugin_id, self.node_rows.rows)
 
     def node_instances(self, plugin_id: str) -> list[tuple[str, Fingerprint]]:
         """The plugin's node instances by node ID. On a node that is down they count as unhealthy."""
-        return self._nodes.instances.nodes(plugin_id, self._nodes.table.rows)
+        return self.node_rows.instances.nodes(plugin_id, self.node_rows.rows)
 
     def plugins_run_by(self, allocation_id: str) -> list[Plugin]:
         """The plugins that show this allocation, by ID."""
-        return [self._plugins.rows[id] for id in self._nodes.instances.run_by(allocation_id)]
+        return [self._plugins.rows[id] for id in self.node_rows.instances.run_by(allocation_id)]
 
     def node(self, id: str) -> Node | None:
-        return self._nodes.table.get(id)
+        return self.node_rows.get(id)
 
     def node_bytes(self, id: str) -> int:
-        return self._nodes.table.bytes_of(id)
+        return self.node_rows.bytes_of(id)
 
     def nodes(self, prefix: str = "") -> Iterator[Node]:
         """By ID."""
-        return self._nodes.matching(prefix)
+        return self.node_rows.matching(prefix)
 
     def counts(self) -> dict[str, int]:
         """Rows by table."""
         return {table.name: len(table) for table in self._tables()}
 
     def node_count(self) -> int:
-        return len(self._nodes.table)
+        return len(self.node_rows)
 
     def allocation(self, id: str) -> Allocation | None:
-        return self._allocations.table.get(id)
+        return self.allocation_rows.get(id)
 
     def allocations(self, prefix: str = "", namespace: str | None = None) -> Iterator[Allocation]:
         """The allocations by ID; `namespace` None: of every namespace."""
-        return self._allocations.matching(prefix, namespace)
+        return self.allocation_rows.matching(prefix, namespace)
 
     def allocations_in_any_order(self) -> list[Allocation]:
         """A copy of the table, which looks at no row."""
-        return list(self._allocations.table)
+        return list(self.allocation_rows)
 
     def allocation_bytes(self, id: str) -> int:
-        return self._allocations.table.bytes_of(id)
+        return self.allocation_rows.bytes_of(id)
 
     def indexed_part(self, query: VolumeQuery) -> VolumeQuery:
         """The filters of `query` that an index answers quickly; the same object if that holds for all."""
@@ -304,57 +313,12 @@ class StateReads:
         plugin = self.plugin(id)
         if plugin is not None:
             return plugin.modify_index > index
-        return self.departures.last(tombstones.PLUGIN, id) > index
+        return self.tombstones.last(PLUGIN, id) > index
 
     def plugins_moved_since(self, index: int) -> bool:
-        return self.departures.last_of(tombstones.PLUGIN) > index or any(
+        return self.tombstones.last_of(PLUGIN) > index or any(
             row.modify_index > index for row in self._plugins if row.present
         )
-
-    def node_moved_since(self, id: str, index: int) -> bool:
-        return self._nodes.moved_since(id, index)
-
-    def nodes_moved_since(self, prefix: str, index: int) -> bool:
-        return self._nodes.list_moved_since(prefix, index)
-
-    def allocation_moved_since(self, id: str, index: int) -> bool:
-        return self._allocations.moved_since(id, index)
-
-    def allocations_moved_since(self, prefix: str, namespace: str | None, index: int) -> bool:
-        return self._allocations.list_moved_since(prefix, namespace, index)
-
-    def namespaces_moved_since(self, index: int) -> bool:
-        return self.departures.last_of(tombstones.NAMESPACE) > index or any(
-            row.modify_index > index for row in self._namespaces
-        )
-
-    def pools_moved_since(self, index: int) -> bool:
-        return self.departures.last_of(tombstones.POOL) > index or any(
-            row.modify_index > index for row in self.pools.all()
-        )
-
-    def pool_moved_since(self, name: str, index: int) -> bool:
-        row = self.pools.get(name)
-        return (self.departures.last(tombstones.POOL, name) if row is None else row.modify_index) > index
-
-    def namespace_moved_since(self, name: str, index: int) -> bool:
-        row = self._namespaces.get(name)
-        return (self.departures.last(tombstones.NAMESPACE, name) if row is None else row.modify_index) > index
-
-
-# The registry's state: typed tables of frozen rows, with their changes and snapshots.
-#
-# All replicated data is here. Rows change only through the put and remove methods, which also update indexes, digest,
-# departures and events. Only `fsm.py` and its appliers call them.
-
-
-class State(StateReads):
-    """The whole state. `StateReads` describes its fields."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.successor: State | None = None
-        """The state that replaces this one, set by a restore."""
 
     # Changes. `index` is already that of the present command.
 
@@ -403,7 +367,7 @@ class State(StateReads):
     def put_plugin(self, plugin: Plugin) -> None:
         old = self._plugins.put(plugin)
         if old is not None and old.present and not plugin.present:
-            self.departures.record(self.index, tombstones.PLUGIN, plugin.id)
+            self.tombstones.record(self.index, PLUGIN, plugin.id)
         self.recorder.plugin(self, old, plugin)
         self._events.append(PluginChanged(old, plugin))
 
@@ -412,7 +376,7 @@ class State(StateReads):
         old = self._plugins.remove(id)
         self.recorder.plugin(self, old, None)
         if old.present:
-            self.departures.record(self.index, tombstones.PLUGIN, id)
+            self.tombstones.record(self.index, PLUGIN, id)
             self._events.append(PluginChanged(old, None))
 
     @property
@@ -423,52 +387,44 @@ class State(StateReads):
         """Add or replace; its `modify_index` must be the present index. `plugins.py` updates its plugins' rows.
         `heard`: as in NodeChanged.
         """
-        old = self._nodes.put(node)
+        old = self.node_rows.store(node, heard=heard)
         self.access.follow_node(old, node)
-        self._events.append(NodeChanged(old, node, heard))
 
     def remove_node(self, id: str) -> None:
-        old = self._nodes.remove(id, self.index)
+        old = self.node_rows.delete(id, self.index)
         self.access.follow_node(old, None)
         self.timers.node_up(id)
-        self._events.append(NodeChanged(old, None))
 
     def put_namespace(self, namespace: Namespace) -> None:
         """Add or replace; its `modify_index` must be the present index."""
-        self.note(NamespacesChanged(self._namespaces.put(namespace), namespace))
+        self.namespace_rows.store(namespace)
 
     def remove_namespace(self, name: str) -> None:
-        removed = self._namespaces.remove(name)
-        self.departures.record(self.index, tombstones.NAMESPACE, name)
-        self.note(NamespacesChanged(removed))
+        self.namespace_rows.delete(name, self.index)
 
     def put_pool(self, pool: NodePool) -> None:
         """Add or replace; its `modify_index` must be the present index."""
-        self.note(PoolChanged(self.pools.table.put(pool), pool))
+        self.pools.table.store(pool)
 
     def remove_pool(self, name: str) -> None:
-        removed = self.pools.table.remove(name)
-        self.departures.record(self.index, tombstones.POOL, name)
-        self.note(PoolChanged(removed, None))
+        self.pools.table.delete(name, self.index)
 
     def put_allocation(self, allocation: Allocation) -> None:
         """Add or replace; its `modify_index` must be the present index. `claims.py` updates the volumes that show
         it."""
-        old = self._allocations.put(allocation, self.index)
+        old = self.allocation_rows.store(allocation)
         self.host_volumes.follow_allocation(old, allocation)
-        self._events.append(AllocationChanged(old, allocation))
 
     def remove_allocation(self, id: str) -> None:
-        old = self._allocations.remove(id, self.index)
+        old = self.allocation_rows.delete(id, self.index)
         self.host_volumes.follow_allocation(old, None)
-        self._events.append(AllocationChanged(old, None))
 
     # Snapshots.
 
     def digest(self) -> bytes:
         """16 bytes that differ when states differ; O(1)."""
         digest = blake2b(digest_size=16, person=b"volstore state")
-        for number in (self.index, self.log_time, self.departures.floor, self.restored_at):
+        for number in (self.index, self.log_time, self.tombstones.floor, self.restored_at):
             digest.update(number.to_bytes(16, "big", signed=True))
         for table in self._tables():
             digest.update(table.sum.to_bytes(16, "big"))
@@ -483,7 +439,7 @@ class State(StateReads):
             snapshot.Header(
                 self.index,
                 self.log_time,
-                self.departures.floor,
+                self.tombstones.floor,
                 tuple((table.name, len(table)) for table in tables),
                 self.restored_at,
             ),
@@ -509,30 +465,13 @@ class State(StateReads):
         header = reader.header
         state = cls()
         state.index, state.log_time = header.index, header.log_time
-        state.departures.floor = header.departures_floor
+        state.tombstones.floor = header.departures_floor
         state.restored_at = state.attachments.restored_at = header.restored_at
         state.attachments.moved_floor = header.index
         state.level = reader.level
-        state._namespaces.remove(DEFAULT_NAMESPACE)
+        state.namespace_rows.remove(DEFAULT_NAMESPACE)
         names = [name for name, _ in header.tables]
-        timers, history, bounds = state.timers.table.name, state.recorder.table.name, state.recorder.bounds.name
-        loaders = {
-            "namespaces": state._namespaces.load,
-            "nodes": state._load_node,
-            "plugins": state._plugins.load,
-            "volumes": state._volumes.load,
-            "allocations": state._load_allocation,
-            "departures": state.departures.load,
-            "outcomes": state.outcomes.load,
-            "staged": state.staging.load,
-            **({timers: state.timers.load} if timers in names else {}),
-            **state.access.loaders(names),
-            **state.attachments.loaders(names),
-            **(state.pools.loaders() if state.pools.table.name in names else {}),
-            **(state.host_volumes.loaders() if state.host_volumes.volumes.name in names else {}),
-            **({history: state.recorder.table.load} if history in names else {}),
-            **({bounds: state.recorder.bounds.load} if bounds in names else {}),
-        }
+        loaders = {one.table.name: one.load for one in state._stored() if one.used or one.table.name in names}
         if names != list(loaders):
             raise ValueError(
                 f"the snapshot holds the tables {', '.join(names)}; this version of volstore knows {', '.join(loaders)}"
@@ -569,10 +508,10 @@ class State(StateReads):
         self.successor = backup
 
     def _load_allocation(self, encoded: bytes) -> None:
-        self.host_volumes.follow_allocation(None, self._allocations.load(encoded))
+        self.host_volumes.follow_allocation(None, self.allocation_rows.load(encoded))
 
     def _load_node(self, encoded: bytes) -> None:
-        self.access.follow_node(None, self._nodes.load(encoded))
+        self.access.follow_node(None, self.node_rows.load(encoded))
 
 
 Loading = Generator[None, None, State]

@@ -12,8 +12,9 @@ import structlog
 
 from volstore.core.legacy.commands import RegisterVolumes
 from volstore.core.model import Volume
+from volstore.core.store import tombstones
 from volstore.http.server.registry import Registry
-from volstore.http.watch.topics import PluginTopic
+from volstore.http.watch.waiters import RowTopic
 
 PLUGIN_ID = "dir"
 VOLUME_ID = "hello"
@@ -61,7 +62,7 @@ class DevNode:
             if loop.time() >= until:
                 _log.error("dev_plugin_missing", plugin=PLUGIN_ID, reason="see what the node agent says above")
                 return
-            await registry.watch.wait(PluginTopic(PLUGIN_ID), until)
+            await registry.watch.wait(RowTopic(tombstones.PLUGIN, PLUGIN_ID), until)
         if registry.state.volume("default", VOLUME_ID) is None:
             volume = Volume(
                 id=VOLUME_ID,

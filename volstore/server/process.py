@@ -40,7 +40,7 @@ EXIT_WITHIN = 5.0
 
 _OF_CONNECTIONS = ("volstore.http.", "volstore.api.", "cluster.net.tcp")
 """Modules in which an uncaught exception concerns one connection only, mostly a stranger's."""
-_OF_THE_NODE = ("volstore.http.watch.waiters",)
+_OF_THE_NODE = ("volstore.http.watch.waiters", "volstore.api.volumes.watch")
 """Modules among those that serve all connections: nothing would wake a waiter any more."""
 
 _log = structlog.get_logger("volstore.agent")

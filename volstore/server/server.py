@@ -27,6 +27,7 @@ from volstore.api.events.buffer import EventBuffer
 from volstore.api.operator.endpoints import compact_route, gc_route, operator_routes
 from volstore.api.operator.metrics import metrics_route
 from volstore.api.operator.monitor import monitor_route
+from volstore.api.volumes.watch import VolumeWatch
 from volstore.backup.pruning import Owner
 from volstore.backup.sealed import BackupKeys
 from volstore.backup.token_secrets import TokenSecrets
@@ -46,7 +47,6 @@ from volstore.http.server.metrics import Figures, Metric, families
 from volstore.http.server.registry import ClusterView, Contact, Heard
 from volstore.http.server.request_metrics import Histogram, sample_delays
 from volstore.http.server.server import HttpServer
-from volstore.http.watch.waiters import Watch
 from volstore.server import logs
 from volstore.server.cluster_admin import LogAdmin, cluster_view
 from volstore.server.config.config import AgentConfig
@@ -87,7 +87,7 @@ class RunningServer:
         self._secrets = TokenSecrets(self._backup_keyring, self._sharing)
         self._keeps_secrets = config.acl_readable_secrets
         self._members = members_client(config, tls)
-        self.watch = Watch()
+        self.watch = VolumeWatch()
         self._clock = LogClock(asyncio.get_running_loop().time, time.time_ns)
         self._flapping = health.Flapping()
         self.events = EventBuffer(config.event_buffer_indexes, config.event_buffer_bytes)

@@ -197,14 +197,14 @@ def test_a_caller_that_is_denied_changes_nothing_and_only_management_changes_rig
     for step in done:
         access = fsm.state.access
         tables = [table.sum for table in fsm.state._tables()]
-        rights = [table.sum for table in access.tables()]
+        rights = [table.sum for table, _, _ in access.stored()]
         token = access.token(step.caller.accessor_id) if step.caller is not None else None
         may_all = step.caller is None or (token is not None and access.acl(token).management)
         outcome = decode_outcome(fsm.apply(encode(step)))
         if outcome.status == 403:
             assert [table.sum for table in fsm.state._tables()] == tables
         if not may_all and not isinstance(step.command, BootstrapAcl | OfferSession | OpenSession):
-            assert [table.sum for table in access.tables()] == rights
+            assert [table.sum for table, _, _ in access.stored()] == rights
 
 
 @settings(max_examples=100, deadline=None)

@@ -47,7 +47,7 @@ def test_tokens_and_what_they_may_do_stay_and_those_of_the_backup_do_not_come() 
         access = state.access
         assert state.volume("default", "old") is not None
         assert state.volume("default", "new") is None
-        assert [list(table) for table in access.tables()] == [list(table) for table in before.tables()]
+        assert [list(table) for table, _, _ in access.stored()] == [list(table) for table, _, _ in before.stored()]
         assert access.token_of(hashed("old"), state.log_time) is None
         assert access.is_node_secret(hashed("the node's"))
         token = access.token_of(hashed("new"), state.log_time)

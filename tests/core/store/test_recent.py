@@ -16,7 +16,7 @@ def answers(state: State, index: int) -> list[bool]:
     parts = [(namespace, prefix) for namespace in (None, "m", "n") for prefix in ("", "a", "b")]
     return [
         *(state.volumes_moved_since(VolumeQuery(*part, plugin), index) for part in parts for plugin in ("", "p")),
-        *(state.allocations_moved_since(prefix, namespace, index) for namespace, prefix in parts),
+        *(state.allocation_rows.list_moved_since(prefix, namespace, index) for namespace, prefix in parts),
     ]
 
 

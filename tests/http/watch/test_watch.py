@@ -8,22 +8,15 @@ from typing import Any
 
 import pytest
 
+from volstore.api.volumes.watch import VolumeTopic, VolumeWatch
 from volstore.core.acl.tables import POLICY, TOKEN
-from volstore.core.events import AccessChanged, AllocationChanged, Event, NodeChanged, PluginChanged, VolumeChanged
+from volstore.core.events import Event, NodeChanged, PluginChanged, VolumeChanged
 from volstore.core.model import Allocation, Claim, Node, Plugin, Volume
+from volstore.core.store import tombstones
 from volstore.core.store.errors import Overloaded
+from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.http.watch.topics import (
-    ALL_PLUGINS,
-    AllocationsTopic,
-    NamespacesTopic,
-    NodesTopic,
-    NodeTopic,
-    PluginTopic,
-    Topic,
-    VolumeTopic,
-)
-from volstore.http.watch.waiters import Watch
+from volstore.http.watch.waiters import ListTopic, RowTopic, Topic, Watch
 
 CLAIM = Claim(allocation_id="a", node_id="n1", mode=0)
 PLAIN = Volume(id="v", plugin_id="p1")
@@ -50,21 +43,21 @@ TOPICS: dict[Topic, str] = {
     VolumeQuery("default", plugin_id="p"): "",
     VolumeQuery("default", plugin_id="p2"): "",
     VolumeQuery("default", node_id="n1"): "",
-    ALL_PLUGINS: "",
-    PluginTopic("p1"): "",
-    PluginTopic("p2"): "",
-    NodeTopic("n1"): "",
-    NodeTopic("n2"): "",
-    NodesTopic(""): "",
-    NodesTopic("n1"): "",
-    NodesTopic("n2"): "",
-    NamespacesTopic(): "",
+    ListTopic(tombstones.PLUGIN): "",
+    RowTopic(tombstones.PLUGIN, "p1"): "",
+    RowTopic(tombstones.PLUGIN, "p2"): "",
+    RowTopic(tombstones.NODE, "n1"): "",
+    RowTopic(tombstones.NODE, "n2"): "",
+    ListTopic(tombstones.NODE, ""): "",
+    ListTopic(tombstones.NODE, "n1"): "",
+    ListTopic(tombstones.NODE, "n2"): "",
+    ListTopic(tombstones.NAMESPACE): "",
 }
 LISTS_OF_V = {WHOLE, ALL, VolumeQuery("default", prefix="v"), VolumeQuery("default", plugin_id="p")}
 
 
 async def test_a_client_that_waits_longest_is_woken_first() -> None:
-    watch, woken = Watch(), []
+    watch, woken = VolumeWatch(), []
 
     async def wait(number: int) -> None:
         await watch.wait(THIS, asyncio.get_running_loop().time() + 60, "p1")
@@ -90,16 +83,22 @@ async def test_a_client_that_waits_longest_is_woken_first() -> None:
         (
             PluginChanged(PLUGIN, MOVED),
             # For lists this isn't known without reading them.
-            {THIS, PluginTopic("p1"), ALL_PLUGINS, *LISTS_OF_V}
+            {THIS, RowTopic(tombstones.PLUGIN, "p1"), ListTopic(tombstones.PLUGIN), *LISTS_OF_V}
             | {VolumeQuery("other"), VolumeQuery("default", prefix="w"), VolumeQuery("default", node_id="n1")},
         ),
-        (PluginChanged(PLUGIN, DESCRIBED), {PluginTopic("p1"), ALL_PLUGINS}),
-        (NodeChanged(None, NODE), {NodeTopic("n1"), NodesTopic(""), NodesTopic("n1")}),
-        (NodeChanged(NODE, None), {NodeTopic("n1"), NodesTopic(""), NodesTopic("n1")}),
+        (PluginChanged(PLUGIN, DESCRIBED), {RowTopic(tombstones.PLUGIN, "p1"), ListTopic(tombstones.PLUGIN)}),
+        (
+            NodeChanged(tombstones.NODE, "n1", None, NODE),
+            {RowTopic(tombstones.NODE, "n1"), ListTopic(tombstones.NODE, ""), ListTopic(tombstones.NODE, "n1")},
+        ),
+        (
+            NodeChanged(tombstones.NODE, "n1", NODE, None),
+            {RowTopic(tombstones.NODE, "n1"), ListTopic(tombstones.NODE, ""), ListTopic(tombstones.NODE, "n1")},
+        ),
     ],
 )
 async def test_an_event_wakes_whom_it_may_concern(event: Event, woken: set[Topic]) -> None:
-    watch = Watch()
+    watch = VolumeWatch()
     waiters = {topic: _waiter(watch, topic, plugin) for topic, plugin in TOPICS.items()}
     await _started(watch, len(waiters))
     watch.notify([event])
@@ -112,7 +111,7 @@ async def test_an_event_wakes_whom_it_may_concern(event: Event, woken: set[Topic
 
 
 async def test_a_reader_is_woken_by_what_its_rights_follow_from_and_by_no_others() -> None:
-    watch = Watch()
+    watch = VolumeWatch()
     sources = {
         "a": ((TOKEN, "t1"), (POLICY, "p1")),
         "b": ((TOKEN, "t2"), (POLICY, "p1")),
@@ -120,9 +119,9 @@ async def test_a_reader_is_woken_by_what_its_rights_follow_from_and_by_no_others
         "d": (),
     }
     for event, woken in (
-        (AccessChanged(POLICY, "p1"), {"a", "b"}),
-        (AccessChanged(TOKEN, "t1"), {"a"}),
-        (AccessChanged(TOKEN, "t3"), set()),
+        (RowChanged(POLICY, "p1", None, None), {"a", "b"}),
+        (RowChanged(TOKEN, "t1", None, None), {"a"}),
+        (RowChanged(TOKEN, "t3", None, None), set()),
     ):
         waiters = {name: asyncio.create_task(watch.wait(WHOLE, 1e9, "", of)) for name, of in sources.items()}
         await _started(watch, len(waiters))
@@ -136,22 +135,22 @@ async def test_a_reader_is_woken_by_what_its_rights_follow_from_and_by_no_others
 
 
 async def test_waiters_leave_nothing_behind_whether_woken_timed_out_or_gone() -> None:
-    watch = Watch()
+    watch = VolumeWatch()
     now = asyncio.get_running_loop().time()
     short = [_waiter(watch, THIS, "p1", until=now + 0.01) for _ in range(3)]
     gone = [_waiter(watch, WHOLE, until=now + 1000) for _ in range(3)]
-    woken = [_waiter(watch, NodesTopic("n"), until=now + 1000) for _ in range(3)]
+    woken = [_waiter(watch, ListTopic(tombstones.NODE, "n"), until=now + 1000) for _ in range(3)]
     await _started(watch, 9)
     for waiter in gone:
         waiter.cancel()
     await asyncio.gather(*gone, return_exceptions=True)
-    watch.notify([NodeChanged(None, NODE)])
+    watch.notify([NodeChanged(tombstones.NODE, "n1", None, NODE)])
     await asyncio.gather(*short, *woken)
     assert _is_empty(watch)
 
 
 async def test_a_wait_ends_at_its_time_and_not_before() -> None:
-    watch = Watch()
+    watch = VolumeWatch()
     loop = asyncio.get_running_loop()
     untils = [loop.time() + part / 100 for part in (5, 1, 3, 1)]
     ended = await asyncio.gather(*(_ends(watch, until) for until in untils))
@@ -159,7 +158,7 @@ async def test_a_wait_ends_at_its_time_and_not_before() -> None:
 
 
 async def test_a_waiter_of_a_volume_made_again_is_woken_by_its_new_plugin() -> None:
-    watch = Watch()
+    watch = VolumeWatch()
     old = _waiter(watch, THIS, "p1")
     await _started(watch, 1)
     new = _waiter(watch, THIS, "p2")
@@ -179,17 +178,23 @@ async def test_waiters_that_a_change_does_not_concern_cost_it_nothing() -> None:
         own = f"w{number}"
         lists = [VolumeQuery(None, own), VolumeQuery("default", plugin_id=own), VolumeQuery(None, "v", own)]
         on_nodes = [VolumeQuery("default", node_id=own), VolumeQuery(own, "v"), VolumeQuery(None, "v", "p1", own)]
-        return [*lists, *on_nodes, NodesTopic(own), AllocationsTopic(own, None), AllocationsTopic("", own)]
+        return [
+            *lists,
+            *on_nodes,
+            ListTopic(tombstones.NODE, own),
+            ListTopic(tombstones.ALLOCATION, own, None),
+            ListTopic(tombstones.ALLOCATION, "", own),
+        ]
 
     changes = (
         VolumeChanged(PLAIN, CLAIMED),
         PluginChanged(PLUGIN, DESCRIBED),
-        NodeChanged(None, NODE),
-        AllocationChanged(None, Allocation(id="a", node_id="n1", namespace="default")),
+        NodeChanged(tombstones.NODE, "n1", None, NODE),
+        RowChanged(tombstones.ALLOCATION, "a", None, Allocation(id="a", node_id="n1", namespace="default")),
     )
     steps = []
     for count in (10, 1000):
-        watch = Watch()
+        watch = VolumeWatch()
         waiters = [_waiter(watch, topic) for number in range(count) for topic in others(1000 + number)]
         await _started(watch, len(waiters))
         called = 0
@@ -210,7 +215,7 @@ async def test_waiters_that_a_change_does_not_concern_cost_it_nothing() -> None:
 
 
 async def test_one_waiter_too_many_is_refused() -> None:
-    watch = Watch(limit=2)
+    watch = VolumeWatch(limit=2)
     waiting = [_waiter(watch, THIS), _waiter(watch, WHOLE)]
     await _started(watch, 2)
     with pytest.raises(Overloaded) as refused:
@@ -222,7 +227,7 @@ async def test_one_waiter_too_many_is_refused() -> None:
 
 
 async def test_nobody_waits_after_the_close() -> None:
-    watch = Watch()
+    watch = VolumeWatch()
     waiting = _waiter(watch, THIS)
     await _started(watch, 1)
     watch.close()
@@ -232,7 +237,7 @@ async def test_nobody_waits_after_the_close() -> None:
 
 
 async def test_ten_thousand_waiters_share_a_few_timers(monkeypatch: pytest.MonkeyPatch) -> None:
-    watch = Watch()
+    watch = VolumeWatch()
     loop = asyncio.get_running_loop()
     timers = 0
     call_at = loop.call_at
@@ -267,5 +272,5 @@ async def _started(watch: Watch, count: int) -> None:
 
 def _is_empty(watch: Watch) -> bool:
     """No waiter, and nothing kept of one but the bucket of its deadline, until that passes."""
-    kept = (watch._groups, watch._volumes_of_plugin, watch._lists, watch._node_lists, watch._readers)
+    kept = (watch._groups, watch._volumes_of_plugin, watch._volume_lists, *watch._lists.values(), watch._readers)
     return len(watch) == 0 and not any(kept) and len(watch._deadlines) == 0

@@ -11,10 +11,9 @@ from operator import attrgetter
 from typing import Any
 
 from volstore.api.acl.bodies import LINE, ROW, TtlKind
-from volstore.api.acl.rows import ListRows, ReadRow, Rows, made
-from volstore.api.acl.views import go_duration, go_time, hashed
+from volstore.api.acl.views import access_summary, go_duration, go_time, hashed
 from volstore.api.common.filters import shape_of
-from volstore.api.common.paging import Order, wanted
+from volstore.api.common.resource import MANAGEMENT, Events, Resource
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import DEFAULT_NAME, check_template
 from volstore.api.login.provider import ProviderError, check_url
@@ -40,9 +39,8 @@ from volstore.http.server.call import Call
 from volstore.http.server.commit import (
     commit,
 )
-from volstore.http.server.declaration import Query, Read, Write
+from volstore.http.server.declaration import Read, Write
 
-_ORDER = Order(attrgetter("name"))
 _MISSING = "Missing Auth Method Name"
 _PEM, _TEXTS = Text(longest=64 * 1024), ListOf(LINE, most=256)
 
@@ -166,22 +164,20 @@ def _hash(method: AuthMethod) -> str:
     return hashed(method.name, method.type, method.locality, str(method.max_ttl), str(method.default), *settings)
 
 
-_METHODS = Rows(
-    METHOD,
-    all=lambda state: state.access.methods,
-    get=lambda state, name: state.access.methods.get(name),
-    missing=METHOD_NOT_FOUND.text,
+METHODS = Resource[AuthMethod](
+    kind=METHOD,
+    rows=lambda state: state.access.methods,
+    id=attrgetter("name"),
+    right=MANAGEMENT,
+    needs_acl=True,
+    view=lambda state, method: method_view(method),
+    item=method_item,
+    schema=SHAPE,
+    missing_id=_MISSING,
+    not_found=METHOD_NOT_FOUND.text,
+    events=Events(topic="ACLAuthMethod", right=MANAGEMENT, payload="AuthMethod", summary=access_summary),
+    search=None,
 )
-
-
-def _list(call: Call) -> Query:
-    must_be_on(call)
-    return ListRows(_METHODS, _ORDER, method_item, SHAPE, wanted(call.query, SHAPE))
-
-
-def _read(call: Call) -> Query:
-    must_be_on(call)
-    return ReadRow(_METHODS, call.path_id(_MISSING), method_view)
 
 
 async def _put(call: Call) -> Reply:
@@ -219,7 +215,7 @@ async def _store(call: Call, body: MethodBody) -> Reply:
         raise InvalidBody(f"Config: {error}") from None
     done = await commit(call, command, _with_secret)
     return done.reply(
-        Json(encode(method_view(made(_METHODS, call.service.registry.state, command.name, done.index)))),
+        Json(encode(method_view(METHODS.made(call.service.registry.state, command.name, done.index)))),
         index_only=True,
     )
 
@@ -274,7 +270,7 @@ LIST = Read(
     summary="List the ways to log in",
     answer=list[MethodItem],
     parameters=(*LISTING, *BLOCKING),
-    ask=_list,
+    ask=METHODS.list_where,
 )
 READ = Read(
     route="GET /v1/acl/auth-method/{id}",
@@ -284,7 +280,7 @@ READ = Read(
     answer=MethodView,
     parameters=BLOCKING,
     statuses=(404,),
-    ask=_read,
+    ask=METHODS.read,
 )
 MAKE = Write(
     route="PUT /v1/acl/auth-method",

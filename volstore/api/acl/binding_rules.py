@@ -8,10 +8,9 @@ from operator import attrgetter
 from msgspec import Struct
 
 from volstore.api.acl.bodies import LINE, ROW
-from volstore.api.acl.rows import ListRows, ReadRow, Rows, made
-from volstore.api.acl.views import go_time, hashed
+from volstore.api.acl.views import access_summary, go_time, hashed
 from volstore.api.common.filters import shape_of
-from volstore.api.common.paging import Order, wanted
+from volstore.api.common.resource import MANAGEMENT, Events, Resource
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import check_selector, check_template
 from volstore.core.acl.methods import RULE_NOT_FOUND, DeleteBindingRule, PutBindingRule, rule_refusal
@@ -27,9 +26,8 @@ from volstore.http.server.call import Call
 from volstore.http.server.commit import (
     commit,
 )
-from volstore.http.server.declaration import Query, Read, Write
+from volstore.http.server.declaration import Read, Write
 
-_ORDER = Order(attrgetter("id"))
 _MISSING = "Missing Binding Rule ID"
 
 
@@ -89,22 +87,19 @@ def rule_view(rule: BindingRule) -> RuleView:
     )
 
 
-_RULES = Rows(
-    RULE,
-    all=lambda state: state.access.rules,
-    get=lambda state, id: state.access.rules.get(id),
-    missing=RULE_NOT_FOUND.text,
+RULES = Resource[BindingRule](
+    kind=RULE,
+    rows=lambda state: state.access.rules,
+    id=attrgetter("id"),
+    right=MANAGEMENT,
+    needs_acl=True,
+    view=lambda state, rule: rule_view(rule),
+    schema=SHAPE,
+    missing_id=_MISSING,
+    not_found=RULE_NOT_FOUND.text,
+    events=Events(topic="ACLBindingRule", right=MANAGEMENT, keys=lambda rule: (rule.method,), summary=access_summary),
+    search=None,
 )
-
-
-def _list(call: Call) -> Query:
-    must_be_on(call)
-    return ListRows(_RULES, _ORDER, rule_view, SHAPE, wanted(call.query, SHAPE))
-
-
-def _read(call: Call) -> Query:
-    must_be_on(call)
-    return ReadRow(_RULES, call.path_id(_MISSING), rule_view)
 
 
 async def _put(call: Call) -> Reply:
@@ -140,7 +135,7 @@ async def _store(call: Call, body: RuleBody) -> Reply:
         raise InvalidBody(str(error)) from None
     done = await commit(call, command)
     return done.reply(
-        Json(encode(rule_view(made(_RULES, call.service.registry.state, command.id, done.index)))), index_only=True
+        Json(encode(rule_view(RULES.made(call.service.registry.state, command.id, done.index)))), index_only=True
     )
 
 
@@ -157,7 +152,7 @@ LIST = Read(
     summary="List binding rules",
     answer=list[RuleView],
     parameters=(*LISTING, *BLOCKING),
-    ask=_list,
+    ask=RULES.list_where,
 )
 READ = Read(
     route="GET /v1/acl/binding-rule/{id}",
@@ -167,7 +162,7 @@ READ = Read(
     answer=RuleView,
     parameters=BLOCKING,
     statuses=(404,),
-    ask=_read,
+    ask=RULES.read,
 )
 MAKE = Write(
     route="PUT /v1/acl/binding-rule",

@@ -5,78 +5,59 @@ from __future__ import annotations
 from operator import attrgetter
 from typing import Any
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.api.acl.bodies import LINE
 from volstore.api.acl.views import NamespaceView, namespace_view
 from volstore.api.common.filter_schemas import NAMESPACE
-from volstore.api.common.paging import Asked, Order, answer, wanted
-from volstore.api.common.views import encode
+from volstore.api.common.resource import Events, Resource, Right, Search
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.namespaces import DeleteNamespace, StoreNamespace, namespace_refusal
-from volstore.core.model import DEFAULT_NAMESPACE, Choice, TaskRules
+from volstore.core.acl.rights import Acl
+from volstore.core.model import DEFAULT_NAMESPACE, Choice, Namespace, TaskRules
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
+from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import nothing, sees_namespace
 from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
-from volstore.http.json.replies import Json, Reply
+from volstore.http.json.replies import Reply
 from volstore.http.json.schema import REQUESTS, ListOf, MapOf, Nullable, Object, Schema, SchemaError, Text
 from volstore.http.server.call import Call
 from volstore.http.server.commit import (
     commit,
     unless,
 )
-from volstore.http.server.declaration import NotFound, Query, Read, Write
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import NamespacesTopic, Topic
-
-_ORDER = Order(attrgetter("name"))
+from volstore.http.server.declaration import Read, Write
 
 _MISSING = "Missing Namespace Name"
 
 
-class ListNamespaces(Struct, frozen=True):
-    """Lists the namespaces in which the caller has any right."""
+class _AnyRight(Right, frozen=True):
+    """A namespace is visible to callers with any right in it."""
 
-    caller: HttpCaller
-    prefix: str
-    want: Asked
+    def somewhere(self, state: State, acl: Acl, namespace: str) -> bool:
+        return any(sees_namespace(acl, row.name) for row in state.namespaces())
 
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return NamespacesTopic(), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.namespaces_moved_since(index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        acl = self.caller.rights(state).acl
-        shown = [
-            namespace
-            for namespace in state.namespaces()
-            if namespace.name.startswith(self.prefix) and sees_namespace(acl, namespace.name)
-        ]
-        return await answer(shown, self.want, _ORDER, namespace_view, NAMESPACE)
+    def inside(self, acl: Acl, namespace: str) -> bool:
+        return sees_namespace(acl, namespace)
 
 
-class ReadNamespace(Struct, frozen=True):
-    name: str
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return NamespacesTopic(), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.namespace_moved_since(self.name, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        namespace = state.namespace(self.name)
-        if namespace is None:
-            raise NotFound("Namespace not found")
-        return Reply(json=Json(encode(namespace_view(namespace))))
+NAMESPACES = Resource[Namespace](
+    kind=tombstones.NAMESPACE,
+    rows=lambda state: state.namespace_rows,
+    id=attrgetter("name"),
+    namespace=attrgetter("name"),
+    right=_AnyRight(),
+    view=lambda state, namespace: namespace_view(namespace),
+    schema=NAMESPACE,
+    missing_id=_MISSING,
+    not_found="Namespace not found",
+    events=Events(topic="Namespace", right=_AnyRight()),
+    search=Search(context="namespaces", texts=lambda row: (row.name,), found=lambda row: (row.name, None)),
+)
 
 
 _NAMES: Nullable[tuple[str, ...]] = Nullable(ListOf(Text(longest=256, one_line=True), most=256))
@@ -136,14 +117,6 @@ BODY: Object[StoreNamespace] = Object(
 )
 
 
-def _list(call: Call) -> Query:
-    return ListNamespaces(call.caller, call.query.text("prefix"), wanted(call.query, NAMESPACE))
-
-
-def _read(call: Call) -> Query:
-    return ReadNamespace(call.path_id(_MISSING))
-
-
 async def _put(call: Call) -> Reply:
     name, body = call.path_id(_MISSING), read_json(call.body, BODY)
     if body.name not in ("", name):
@@ -192,7 +165,7 @@ LIST = Read(
     summary="List namespaces",
     answer=list[NamespaceView],
     parameters=(PREFIX, *LISTING, *BLOCKING),
-    ask=_list,
+    ask=NAMESPACES.list,
 )
 READ = Read(
     route="GET /v1/namespace/{id}",
@@ -203,7 +176,7 @@ READ = Read(
     answer=NamespaceView,
     parameters=BLOCKING,
     statuses=(404,),
-    ask=_read,
+    ask=NAMESPACES.read,
 )
 PUT = Write(
     route="PUT /v1/namespace/{id}",

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterable
 from functools import partial
 from operator import attrgetter
 
 from volstore.api.acl import bodies
-from volstore.api.acl.rows import ReadRow, Rows
-from volstore.api.acl.views import AclPolicyItem, AclPolicyView, policy_item, policy_view
+from volstore.api.acl.views import AclPolicyItem, AclPolicyView, access_summary, policy_item, policy_view
 from volstore.api.common.filter_schemas import ACL_POLICY
-from volstore.api.common.paging import Asked, Order, answer, wanted
+from volstore.api.common.resource import MANAGEMENT, Events, Resource
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import DeleteAclPolicy, PutAclPolicy, PutJobPolicy, job_refusal, policy_refusal
 from volstore.core.acl.policy import PolicyError, parse_policy
+from volstore.core.acl.rows import AclPolicy
 from volstore.core.acl.tables import POLICY
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import must_be_on, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
@@ -28,68 +27,43 @@ from volstore.http.server.commit import (
     commit,
 )
 from volstore.http.server.declaration import Query, Read, Write
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import AccessTopic, Topic
-
-_ORDER = Order(attrgetter("name"))
 
 _MISSING = "Missing Policy Name"
 
 
-@dataclass(frozen=True, slots=True)
-class ListPolicies:
-    caller: HttpCaller
-    prefix: str
-    want: Asked
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return AccessTopic(POLICY), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.access.moved_since(POLICY, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        rights = self.caller.rights(state)
-        found = state.access.sorted_policies()
-        if not rights.acl.management:
-            own = state.access.policies_of(rights.token) if rights.token is not None else ()
-            found = [policy for policy in found if policy.name in own]
-        found = [policy for policy in found if policy.name.startswith(self.prefix)]
-        return await answer(found, self.want, _ORDER, policy_item, ACL_POLICY)
-
-
-@dataclass(frozen=True, slots=True)
-class ListOwnPolicies(ListPolicies):
-    """The policies of the caller's token and its roles. Empty for a management token, which needs none."""
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        token = self.caller.rights(state).token
-        own = state.access.policies_of(token) if token is not None else ()
-        found = [policy for policy in state.access.sorted_policies() if policy.name in own]
-        return await answer(found, self.want, _ORDER, policy_item, ACL_POLICY)
-
-
-_POLICIES = Rows(
-    POLICY,
-    all=lambda state: state.access.policies,
-    get=lambda state, name: state.access.policies.get(name),
-    missing="ACL policy not found",
+POLICIES = Resource[AclPolicy](
+    kind=POLICY,
+    rows=lambda state: state.access.policies,
+    id=attrgetter("name"),
+    right=MANAGEMENT,
+    needs_acl=True,
+    view=lambda state, policy: policy_view(policy),
+    item=policy_item,
+    schema=ACL_POLICY,
+    missing_id=_MISSING,
+    not_found="ACL policy not found",
+    events=Events(topic="ACLPolicy", right=MANAGEMENT, summary=access_summary),
+    search=None,
 )
 
 
+def _own_policies(call: Call, state: State) -> list[AclPolicy]:
+    """The policies of the caller's token and its roles. A management token needs none."""
+    token = call.caller.rights(state).token
+    own = state.access.policies_of(token) if token is not None else ()
+    return [policy for policy in state.access.policies if policy.name in own]
+
+
 def _list_policies(call: Call) -> Query:
-    must_be_on(call)
-    return ListPolicies(call.caller, call.query.text("prefix"), wanted(call.query, ACL_POLICY))
+    def visible(state: State) -> Iterable[AclPolicy]:
+        return state.access.policies if call.caller.rights(state).acl.management else _own_policies(call, state)
+
+    prefix = call.query.text("prefix")
+    return POLICIES.list_where(call, lambda policy: policy.name.startswith(prefix), visible)
 
 
 def _list_own(call: Call) -> Query:
-    must_be_on(call)
-    return ListOwnPolicies(call.caller, "", wanted(call.query, ACL_POLICY))
-
-
-def _read_policy(call: Call) -> Query:
-    must_be_on(call)
-    return ReadRow(_POLICIES, call.path_id(_MISSING), policy_view)
+    return POLICIES.list_where(call, among=partial(_own_policies, call))
 
 
 async def _put_policy(call: Call) -> Reply:
@@ -161,7 +135,7 @@ READ = Read(
     answer=AclPolicyView,
     parameters=BLOCKING,
     statuses=(404,),
-    ask=_read_policy,
+    ask=POLICIES.read,
 )
 PUT = Write(
     route="PUT /v1/acl/policy/{id}",

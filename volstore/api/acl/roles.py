@@ -5,14 +5,11 @@ from __future__ import annotations
 import uuid
 from operator import attrgetter
 
-from msgspec import Struct
-
 from volstore.api.acl import bodies
 from volstore.api.acl.bodies import RoleBody
-from volstore.api.acl.rows import Rows, made
-from volstore.api.acl.views import AclRoleView, role_view
+from volstore.api.acl.views import AclRoleView, access_summary, role_view
 from volstore.api.common.filter_schemas import ACL_ROLE
-from volstore.api.common.paging import Asked, Order, answer, wanted
+from volstore.api.common.resource import MANAGEMENT, Events, Resource, Watched, showing
 from volstore.api.common.views import encode
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import ROLE_NOT_FOUND, DeleteAclRole, PutAclRole, role_refusal
@@ -20,7 +17,6 @@ from volstore.core.acl.rows import AclRole
 from volstore.core.acl.tables import ROLE
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import must_be_on, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
@@ -30,84 +26,54 @@ from volstore.http.server.commit import (
     commit,
 )
 from volstore.http.server.declaration import NotFound, Query, Read, Write
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import AccessTopic, Topic
+from volstore.http.watch.waiters import ListTopic
 
-_ORDER = Order(attrgetter("id"))
 _MISSING = "Missing Role ID"
-
-
-class ListRoles(Struct, frozen=True):
-    caller: HttpCaller
-    prefix: str
-    want: Asked
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return AccessTopic(ROLE), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.access.moved_since(ROLE, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        rights = self.caller.rights(state)
-        found = sorted(
-            (role for role in state.access.roles if role.id.startswith(self.prefix) and _sees(state, rights, role)),
-            key=_ORDER.key,
-        )
-        return await answer(found, self.want, _ORDER, role_view, ACL_ROLE)
-
-
-class ReadRole(Struct, frozen=True):
-    """Read a role by ID or by name; the other one is empty."""
-
-    id: str = ""
-    name: str = ""
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return AccessTopic(ROLE), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        role = find(state, self.id, self.name)
-        if role is None and self.name:
-            return state.access.moved_since(ROLE, index)
-        return state.access.moved_since(ROLE, index, self.id or (role.id if role is not None else ""))
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        role = find(state, self.id, self.name)
-        if role is None:
-            raise NotFound(ROLE_NOT_FOUND.text)
-        return Reply(json=Json(encode(role_view(role))))
-
-
-def find(state: State, id: str, name: str) -> AclRole | None:
-    return state.access.roles.get(id) if id else state.access.role_named(name)
 
 
 def _sees(state: State, rights: Rights, role: AclRole) -> bool:
     return rights.acl.management or (rights.token is not None and role.id in state.access.roles_of(rights.token))
 
 
-_ROLES = Rows(
-    ROLE,
-    all=lambda state: state.access.roles,
-    get=lambda state, id: state.access.roles.get(id),
-    missing=ROLE_NOT_FOUND.text,
+ROLES = Resource[AclRole](
+    kind=ROLE,
+    rows=lambda state: state.access.roles,
+    id=attrgetter("id"),
+    right=MANAGEMENT,
+    needs_acl=True,
+    view=lambda state, role: role_view(role),
+    schema=ACL_ROLE,
+    missing_id=_MISSING,
+    not_found=ROLE_NOT_FOUND.text,
+    events=Events(topic="ACLRole", right=MANAGEMENT, keys=lambda role: (role.name,), summary=access_summary),
+    search=None,
 )
 
 
 def _list(call: Call) -> Query:
-    must_be_on(call)
-    return ListRoles(call.caller, call.query.text("prefix"), wanted(call.query, ACL_ROLE))
+    def visible(state: State) -> list[AclRole]:
+        rights = call.caller.rights(state)
+        return [role for role in state.access.roles if _sees(state, rights, role)]
 
-
-def _read(call: Call) -> Query:
-    must_be_on(call)
-    return ReadRole(id=call.path_id(_MISSING))
+    prefix = call.query.text("prefix")
+    return ROLES.list_where(call, lambda role: role.id.startswith(prefix), visible)
 
 
 def _read_named(call: Call) -> Query:
     must_be_on(call)
-    return ReadRole(name=call.path_id("Missing Role Name"))
+    name = call.path_id("Missing Role Name")
+
+    def moved(state: State, index: int) -> bool:
+        role = state.access.role_named(name)
+        return state.access.roles.any_moved_since(index) if role is None else role.modify_index > index
+
+    def view(state: State) -> AclRoleView:
+        role = state.access.role_named(name)
+        if role is None:
+            raise NotFound(ROLES.not_found)
+        return role_view(role)
+
+    return Watched(ListTopic(ROLE), moved, showing(view))
 
 
 async def _put(call: Call) -> Reply:
@@ -132,7 +98,7 @@ async def _store(call: Call, body: RoleBody) -> Reply:
         raise ApiError(*refusal)
     done = await commit(call, command)
     return done.reply(
-        Json(encode(role_view(made(_ROLES, call.service.registry.state, command.id, done.index)))), index_only=True
+        Json(encode(role_view(ROLES.made(call.service.registry.state, command.id, done.index)))), index_only=True
     )
 
 
@@ -170,7 +136,7 @@ READ = Read(
     answer=AclRoleView,
     parameters=BLOCKING,
     statuses=(404,),
-    ask=_read,
+    ask=ROLES.read,
 )
 READ_NAMED = Read(
     route="GET /v1/acl/role/name/{id}",

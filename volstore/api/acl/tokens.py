@@ -7,16 +7,16 @@ import hmac
 import re
 import time
 import uuid
+from collections.abc import Awaitable
 from functools import partial
 from operator import attrgetter
 
-from msgspec import Struct
-
 from volstore.api.acl import bodies
 from volstore.api.acl.bodies import LONGEST_TTL, TokenBody, UuidKind, secret_as
-from volstore.api.acl.views import AclTokenView, go_time, token_view
+from volstore.api.acl.views import AclTokenView, access_summary, go_time, token_view
 from volstore.api.common.filter_schemas import ACL_TOKEN
-from volstore.api.common.paging import Asked, Order, answer, by_index_and, wanted
+from volstore.api.common.paging import answer, by_index_and, wanted
+from volstore.api.common.resource import MANAGEMENT, Events, Resource, Watched, showing
 from volstore.api.common.views import View, encode
 from volstore.backup.token_secrets import SecretUnreadable, TokenSecrets
 from volstore.core.acl.callers import PERMISSION_DENIED, TOKEN_NOT_FOUND, Rights
@@ -48,73 +48,31 @@ from volstore.http.server.commit import (
     unless,
 )
 from volstore.http.server.declaration import NotFound, Query, Read, Write
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import AccessTopic, Topic
+from volstore.http.watch.waiters import ListTopic
 
 SHOWN_ONCE = "The secret is in this answer and in no other."
 READ_BACK = " Tools that read it back, as Terraform's nomad_acl_token does, need acl_readable_secrets on the servers."
 SHORTEST = 10**9
 """The shortest lifetime of a token with an expiration date, in nanoseconds."""
-_BY_ACCESSOR = Order(attrgetter("accessor_id"), sort=True)
 _AS_MADE = by_index_and(attrgetter("accessor_id"))
 
 _MISSING = "Missing Token Accessor"
 
 
-class ListTokens(Struct, frozen=True):
-    caller: HttpCaller
-    prefix: str
-    only_global: bool
-    want: Asked
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return AccessTopic(TOKEN), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.access.moved_since(TOKEN, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        access, now = state.access, self.caller.now(state)
-
-        def is_listed(token: AclToken) -> bool:
-            fits = token.accessor_id.startswith(self.prefix) and (token.global_ or not self.only_global)
-            return fits and not access.expired(token, now)
-
-        order = _BY_ACCESSOR if self.prefix or self.only_global else _AS_MADE
-        return await answer(access.tokens, self.want, order, partial(token_view, access), ACL_TOKEN, only=is_listed)
-
-
-class ReadToken(Struct, frozen=True):
-    """`accessor_id` None: the caller's own token. `secrets` decrypts stored copies of secrets, for callers that may
-    read the token."""
-
-    caller: HttpCaller
-    secrets: TokenSecrets | None
-    accessor_id: str | None = None
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return AccessTopic(TOKEN), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        token = self._token(state)
-        return state.access.moved_since(TOKEN, index, token.accessor_id if token is not None else self.accessor_id)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        token = self._token(state)
-        if token is None:
-            raise Denied(*TOKEN_NOT_FOUND) if self.accessor_id is None else NotFound("ACL token not found")
-        try:
-            secret = _kept(self.secrets, token)
-        except SecretUnreadable as error:  # without it, Terraform would take the token for one without a secret
-            if self.accessor_id is not None:
-                raise ApiError(503, f"the secret of token {token.accessor_id} can't be read: {error}") from None
-            secret = None  # The caller has it, and must be able to sign in after a restore without the key.
-        return Reply(json=Json(encode(token_view(state.access, token, secret))))
-
-    def _token(self, state: State) -> AclToken | None:
-        if self.accessor_id is None:
-            return self.caller.rights(state).token
-        return state.access.token(self.accessor_id, self.caller.now(state))
+TOKENS = Resource[AclToken](
+    kind=TOKEN,
+    rows=lambda state: state.access.tokens,
+    id=attrgetter("accessor_id"),
+    right=MANAGEMENT,
+    needs_acl=True,
+    view=lambda state, token: token_view(state.access, token),
+    schema=ACL_TOKEN,
+    missing_id=_MISSING,
+    not_found="ACL token not found",
+    events=Events(topic="ACLToken", right=MANAGEMENT, summary=access_summary),
+    search=None,
+)
+"""Its reads are its own: they hide expired tokens, and may show a secret."""
 
 
 def _kept(secrets: TokenSecrets | None, token: AclToken) -> str | None:
@@ -128,19 +86,57 @@ def _list_tokens(call: Call) -> Query:
     must_be_on(call)
     query = call.query
     only_global = query.flag("global") or (query.given("global") and not query.text("global"))  # `?global` asks for it
-    return ListTokens(call.caller, query.text("prefix"), only_global, wanted(query, ACL_TOKEN))
+    prefix, want = query.text("prefix"), wanted(query, ACL_TOKEN)
+
+    def reply(state: State) -> Awaitable[Reply]:
+        access, now = state.access, call.caller.now(state)
+
+        def is_listed(token: AclToken) -> bool:
+            fits = token.accessor_id.startswith(prefix) and (token.global_ or not only_global)
+            return fits and not access.expired(token, now)
+
+        order = TOKENS.list_order if prefix or only_global else _AS_MADE
+        return answer(access.tokens, want, order, partial(token_view, access), ACL_TOKEN, only=is_listed)
+
+    return TOKENS.watch_list(reply)
+
+
+def _token_query(caller: HttpCaller, secrets: TokenSecrets | None, accessor_id: str | None = None) -> Query:
+    """`accessor_id` None: the caller's own token. `secrets` decrypts stored copies of secrets, for callers that may
+    read the token."""
+
+    def find(state: State) -> AclToken | None:
+        return caller.rights(state).token if accessor_id is None else state.access.token(accessor_id, caller.now(state))
+
+    def moved(state: State, index: int) -> bool:
+        id = accessor_id if (token := find(state)) is None else token.accessor_id
+        return state.access.tokens.any_moved_since(index) if id is None else state.access.tokens.moved_since(id, index)
+
+    def view(state: State) -> AclTokenView:
+        token = find(state)
+        if token is None:
+            raise Denied(*TOKEN_NOT_FOUND) if accessor_id is None else NotFound(TOKENS.not_found)
+        try:
+            secret = _kept(secrets, token)
+        except SecretUnreadable as error:  # without it, Terraform would take the token for one without a secret
+            if accessor_id is not None:
+                raise ApiError(503, f"the secret of token {token.accessor_id} can't be read: {error}") from None
+            secret = None  # The caller has it, and must be able to sign in after a restore without the key.
+        return token_view(state.access, token, secret)
+
+    return Watched(ListTopic(TOKEN), moved, showing(view))
 
 
 def _read_token(call: Call) -> Query:
     must_be_on(call)
-    return ReadToken(call.caller, call.service.settings.token_secrets, call.path_id(_MISSING))
+    return _token_query(call.caller, call.service.settings.token_secrets, call.path_id(_MISSING))
 
 
 def _read_own_token(call: Call) -> Query | Reply:
     """Also answers while access control is off: clients use this to find out."""
     if not call.service.settings.acl_enabled:
         return Reply(json=Json(encode(_OFF)))
-    return ReadToken(call.caller, call.service.settings.token_secrets)
+    return _token_query(call.caller, call.service.settings.token_secrets)
 
 
 _OFF = AclTokenView(

@@ -17,6 +17,7 @@ from volstore.core.acl.rights import AREAS, NamedRule
 from volstore.core.acl.rows import AclPolicy, AclRole, AclToken, GrantedToken, JobPolicy
 from volstore.core.acl.tables import Access
 from volstore.core.model import Choice, FullNamespace, Namespace, TaskRules
+from volstore.core.store.rows import RowChanged
 
 # The API's views of policies, roles and tokens, with Nomad's fields.
 
@@ -312,3 +313,10 @@ def _chosen(choice: Choice | None) -> ChoiceView | None:
 
 def _listed(names: tuple[str, ...] | None) -> list[str] | None:
     return None if names is None else list(names)
+
+
+def access_summary(event: RowChanged[Any]) -> str:
+    """The summary of an event of access control."""
+    if event.new is None:
+        return "removed"
+    return "made" if event.new.create_index == event.new.modify_index else "changed"

@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
-
 from volstore.api.acl.views import go_time
-from volstore.api.common.views import View, encode
+from volstore.api.common.resource import immediate
+from volstore.api.common.views import View
 from volstore.common.text import did_you_mean
 from volstore.core.acl.callers import MOUNT, PERMISSION_DENIED, WRITE_VOLUME
 from volstore.core.acl.rights import AREAS, CAPABILITIES, OPERATOR_CAPABILITIES
-from volstore.core.acl.tables import TOKEN
 from volstore.core.acl.why import Verdict, askable, explain
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import Denied, HttpCaller
 from volstore.http.auth.rights import READ_VOLUME, must_be_on, nothing
 from volstore.http.json.parameters import READS, Parameter
-from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import NotFound, Query, Read
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import AccessTopic, Topic
 
 BESIDES = {MOUNT: ("to claim and to detach", "plugin:read"), WRITE_VOLUME: ("to register", "plugin:read")}
 """Further rights that requests with a capability need."""
@@ -55,52 +50,38 @@ class WhyView(View):
     volume: str
 
 
-class Why(Struct, frozen=True):
-    caller: HttpCaller
-    accessor_id: str
-    capability: str
-    namespace: str
-    volume: str
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return AccessTopic(TOKEN), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return True
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        rights, access = self.caller.rights(state), state.access
-        token = rights.token
-        if self.accessor_id and (token is None or token.accessor_id != self.accessor_id):
-            if not rights.acl.management:
-                raise Denied(*PERMISSION_DENIED)
-            token = access.tokens.get(self.accessor_id)
-            if token is None:
-                raise NotFound("ACL token not found: it was removed, or it expired long ago")
-        # Callers that may see no volume in the namespace learn only about the rights.
-        may_see = self.volume and rights.acl.allows_one(READ_VOLUME, self.namespace)
-        if may_see and state.volume(self.namespace, self.volume) is None:
-            raise NotFound(f"volume not found: {printable(self.volume)}")
-        if token is not None and access.expired(token, self.caller.now(state)):
-            verdict = Verdict(False, f"the token expired at {go_time(access.expiration_date(token))}")
-        else:
-            verdict = explain(access, token, self.capability, self.namespace)
-        besides = []
-        if self.capability in BESIDES:
-            purpose, needed = BESIDES[self.capability]
-            also = explain(access, token, needed, self.namespace)
-            besides.append(NeedView(also.allowed, needed, purpose, also.reason))
-        view = WhyView(
-            accessor_id="" if token is None else token.accessor_id,
-            allowed=verdict.allowed,
-            besides=besides,
-            capability=self.capability,
-            namespace=self.namespace if self.capability in CAPABILITIES else "",
-            reason=verdict.reason,
-            rules=[RuleView(rule.counts, rule.policy, rule.role, rule.rule, rule.says) for rule in verdict.rules],
-            volume=self.volume,
-        )
-        return Reply(json=Json(encode(view)))
+def _why(state: State, caller: HttpCaller, accessor_id: str, capability: str, namespace: str, volume: str) -> WhyView:
+    rights, access = caller.rights(state), state.access
+    token = rights.token
+    if accessor_id and (token is None or token.accessor_id != accessor_id):
+        if not rights.acl.management:
+            raise Denied(*PERMISSION_DENIED)
+        token = access.tokens.get(accessor_id)
+        if token is None:
+            raise NotFound("ACL token not found: it was removed, or it expired long ago")
+    # Callers that may see no volume in the namespace learn only about the rights.
+    may_see = volume and rights.acl.allows_one(READ_VOLUME, namespace)
+    if may_see and state.volume(namespace, volume) is None:
+        raise NotFound(f"volume not found: {printable(volume)}")
+    if token is not None and access.expired(token, caller.now(state)):
+        verdict = Verdict(False, f"the token expired at {go_time(access.expiration_date(token))}")
+    else:
+        verdict = explain(access, token, capability, namespace)
+    besides = []
+    if capability in BESIDES:
+        purpose, needed = BESIDES[capability]
+        also = explain(access, token, needed, namespace)
+        besides.append(NeedView(also.allowed, needed, purpose, also.reason))
+    return WhyView(
+        accessor_id="" if token is None else token.accessor_id,
+        allowed=verdict.allowed,
+        besides=besides,
+        capability=capability,
+        namespace=namespace if capability in CAPABILITIES else "",
+        reason=verdict.reason,
+        rules=[RuleView(rule.counts, rule.policy, rule.role, rule.rule, rule.says) for rule in verdict.rules],
+        volume=volume,
+    )
 
 
 def _ask(call: Call) -> Query:
@@ -115,9 +96,8 @@ def _ask(call: Call) -> Query:
         hint = f'; did you mean "{near}"?' if near else ", like csi-write-volume, plugin:read or snapshot-save"
         raise ApiError(400, f'validation: capability: "{printable(capability, 64)}" is none{hint}')
     accessor_id = query.text("accessor")
-    return Why(
-        call.caller, "" if accessor_id == "self" else accessor_id, capability, query.namespace, query.text("volume")
-    )
+    asked = "" if accessor_id == "self" else accessor_id, capability, query.namespace, query.text("volume")
+    return immediate(lambda state: _why(state, call.caller, *asked))
 
 
 WHY = Read(

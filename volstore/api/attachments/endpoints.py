@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections.abc import Callable, Generator
-from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
 
@@ -30,7 +29,9 @@ from volstore.api.attachments.views import (
     UnexpectedBody,
     WorkView,
 )
+from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
+from volstore.api.volumes.watch import work_of
 from volstore.core.acl.callers import Rights
 from volstore.core.attachments.commands import CancelOperation, FenceHostV2, FinishAttempt, ReportHost
 from volstore.core.attachments.reports import TARGET_STATES, says_nothing_new
@@ -66,9 +67,9 @@ from volstore.http.server.commit import (
     Unchanged,
     commit,
 )
-from volstore.http.server.declaration import AtOnce, NotFound, Query, Read, Write
+from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import Topic, WorkTopic
+from volstore.http.watch.waiters import Topic
 
 # Reads of a node's agent (its work), and reads about it for people.
 
@@ -84,7 +85,7 @@ class ReadWork(Struct, frozen=True):
     audited: AuditedRequest = NOT_AUDITED
 
     def topic(self, state: State) -> tuple[Topic, str]:
-        return WorkTopic(self.node_id), ""
+        return work_of(self.node_id), ""
 
     def moved_since(self, state: State, index: int) -> bool:
         """An index beyond this registry's comes from another registry: answer at once."""
@@ -241,7 +242,7 @@ class ReadHost(Struct, frozen=True):
     caller: HttpCaller
 
     def topic(self, state: State) -> tuple[Topic, str]:
-        return WorkTopic(self.node_id), ""
+        return work_of(self.node_id), ""
 
     def moved_since(self, state: State, index: int) -> bool:
         host = state.attachments.host(self.node_id)
@@ -545,19 +546,14 @@ class OperationsView(View):
     total: int
 
 
-@dataclass(frozen=True, slots=True)
-class ListOperations(AtOnce):
-    caller: HttpCaller
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        sees = partial(self.caller.rights(state).acl.allows_one, READ_VOLUME)
-        calls: list[Operation] = heapq.nlargest(MOST, state.attachments.calls, key=attrgetter("failures"))
-        view = OperationsView(
-            node_names={node.id: node.name for call in calls if (node := state.node(call.node_id))},
-            operations=[call_status(state, call, sees) for call in calls],
-            total=len(state.attachments.calls),
-        )
-        return Reply(json=Json(encode(view)))
+def _operations(caller: HttpCaller, state: State) -> OperationsView:
+    sees = partial(caller.rights(state).acl.allows_one, READ_VOLUME)
+    calls: list[Operation] = heapq.nlargest(MOST, state.attachments.calls, key=attrgetter("failures"))
+    return OperationsView(
+        node_names={node.id: node.name for call in calls if (node := state.node(call.node_id))},
+        operations=[call_status(state, call, sees) for call in calls],
+        total=len(state.attachments.calls),
+    )
 
 
 LIST = Read(
@@ -567,6 +563,6 @@ LIST = Read(
     summary="The attaches and detaches that haven't succeeded yet",
     answer=OperationsView,
     parameters=READS,
-    ask=lambda call: ListOperations(call.caller),
+    ask=lambda call: immediate(partial(_operations, call.caller)),
     blocking=False,
 )

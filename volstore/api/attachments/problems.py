@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 
-from volstore.api.common.views import View, encode
+from volstore.api.common.resource import immediate
+from volstore.api.common.views import View
 from volstore.core.attachments.problems import Problem, of_volume
 from volstore.core.state import State
 from volstore.http.auth.rights import READ_VOLUME, Need
 from volstore.http.json.parameters import NAMESPACE, READS
-from volstore.http.json.replies import Json, Reply
-from volstore.http.server.declaration import AtOnce, NotFound, Read
-from volstore.http.server.registry import Contact
+from volstore.http.server.declaration import NotFound, Read
 
 MOST = 20
 """The most problems listed for one volume."""
@@ -34,17 +33,12 @@ def problem_view(problem: Problem) -> ProblemView:
     return ProblemView(**problem._asdict())
 
 
-@dataclass(frozen=True, slots=True)
-class ReadProblems(AtOnce):
-    namespace: str
-    id: str
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        volume = state.volume(self.namespace, self.id)
-        if volume is None:
-            raise NotFound("volume not found")
-        found = islice(of_volume(state, volume, time.time_ns()), MOST)
-        return Reply(json=Json(encode([problem_view(one) for one in found])))
+def _problems(namespace: str, id: str, state: State) -> list[ProblemView]:
+    volume = state.volume(namespace, id)
+    if volume is None:
+        raise NotFound("volume not found")
+    found = islice(of_volume(state, volume, time.time_ns()), MOST)
+    return [problem_view(one) for one in found]
 
 
 READ = Read(
@@ -55,6 +49,6 @@ READ = Read(
     answer=list[ProblemView],
     parameters=(NAMESPACE, *READS),
     statuses=(404,),
-    ask=lambda call: ReadProblems(call.query.namespace, call.path_id("missing volume ID")),
+    ask=lambda call: immediate(partial(_problems, call.query.namespace, call.path_id("missing volume ID"))),
     blocking=False,
 )

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Awaitable
 from functools import cache, partial
 from itertools import islice
 from operator import attrgetter
 from typing import Any
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.api.claims.allocation_body import MANY, ONE, Listed, Malformed, read_allocation, read_allocations
 from volstore.api.claims.allocation_views import allocation_view, stub_of
 from volstore.api.common.filter_schemas import ALLOCATION
-from volstore.api.common.paging import SORTED, Asked, Order, answer, by_index_and, wanted
+from volstore.api.common.paging import SORTED, answer, by_index_and, wanted
 from volstore.api.common.parameters import RESOURCES
+from volstore.api.common.resource import Events, Resource, Right, Search, Watched
 from volstore.api.common.views import View, encode
 from volstore.core.acl.callers import READ_JOB, Rights
 from volstore.core.acl.commands import name_errors
@@ -32,10 +33,11 @@ from volstore.core.claims.allocation_commands import (
 from volstore.core.model import Allocation
 from volstore.core.rules import Refusal, quoted, refused_parts
 from volstore.core.state import State
+from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
-from volstore.http.auth.caller import HttpCaller
+from volstore.core.store.rows import RowChanged
 from volstore.http.auth.denials import NODE_WRITE_OR_SECRET
-from volstore.http.auth.rights import Need, allows_somewhere, speaks_for_nodes
+from volstore.http.auth.rights import allows_somewhere, speaks_for_nodes
 from volstore.http.json.parameters import BLOCKING, BOOLEAN, LISTING, NAMESPACE, PREFIX, Parameter
 from volstore.http.json.reader import InvalidBody
 from volstore.http.json.replies import Json, Reply
@@ -49,9 +51,8 @@ from volstore.http.server.commit import (
     has_quota,
     repeats,
 )
-from volstore.http.server.declaration import NotFound, Query, Read, Write
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import AllocationsTopic, AllocationTopic, Topic
+from volstore.http.server.declaration import Query, Read, Write
+from volstore.http.watch.waiters import ListTopic
 
 LeftOut = list[tuple[str, str]]
 """The allocations of a batch that are not stored: ID and refusal, for the answer."""
@@ -104,79 +105,86 @@ class ReportedView(View):
     stored: list[str]
 
 
-_BY_ID = Order(attrgetter("id"), sort=True)
 _AS_MADE = by_index_and(attrgetter("id"))
 
 _MISSING = "missing allocation ID"
 _SIFTED_AT_ONCE = 200
 
 
-class ListAllocations(Struct, frozen=True):
-    prefix: str
-    namespace: str | None
-    want: Asked
-    resources: bool
-    task_states: bool
-    caller: HttpCaller
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return AllocationsTopic(self.prefix, self.namespace), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.allocations_moved_since(self.prefix, self.namespace, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        acl = self.caller.rights(state).acl
-        found = list(islice(state.allocations(self.prefix, self.namespace), SORTED))
-        if len(found) == SORTED:
-            found = state.allocations_in_any_order()
-        may_see = cache(partial(acl.allows_one, READ_JOB))
-
-        def is_listed(row: Allocation) -> bool:
-            return self.namespace in (None, row.namespace) and row.id.startswith(self.prefix) and may_see(row.namespace)
-
-        order = _BY_ID if self.prefix else _AS_MADE
-        return await answer(found, self.want, order, self._item, ALLOCATION, stub_of, only=is_listed)
-
-    def _item(self, allocation: Allocation) -> dict[str, Any]:
-        stub = stub_of(allocation)
-        if not self.resources:
-            stub.pop("AllocatedResources", None)
-        if not self.task_states:
-            stub["TaskStates"] = None
-        return stub
+def _summary(event: RowChanged[Allocation]) -> str:
+    row = event.row
+    if event.new is None:
+        return "forgotten"
+    job = f" (job {row.job_id})" if row.job_id else ""
+    if event.old is None or event.old.client_status == row.client_status:
+        return f"{row.client_status or 'reported'} on node {row.node_id[:8]}{job}"
+    return f"{event.old.client_status or 'unknown'} → {row.client_status}{job}"
 
 
-class ReadAllocation(Struct, frozen=True):
-    id: str
+def _name(allocation: Allocation) -> str:
+    name = allocation.stub.get("Name")
+    return name if isinstance(name, str) and name else allocation.id
 
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return AllocationTopic(self.id), ""
 
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.allocation_moved_since(self.id, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        allocation = state.allocation(self.id)
-        if allocation is None:
-            raise NotFound("alloc not found")
-        return Reply(json=Json(encode(allocation_view(allocation))))
+ALLOCATIONS = Resource[Allocation](
+    kind=tombstones.ALLOCATION,
+    rows=lambda state: state.allocation_rows,
+    id=attrgetter("id"),
+    namespace=attrgetter("namespace"),
+    right=Right(READ_JOB),
+    view=lambda state, allocation: allocation_view(allocation),
+    schema=ALLOCATION,
+    missing_id=_MISSING,
+    not_found="alloc not found",
+    events=Events(
+        topic="Allocation",
+        right=Right(READ_JOB),
+        view=stub_of,
+        keys=lambda allocation: (allocation.job_id,) if allocation.job_id else (),
+        type=lambda event, cause: "AllocationDeleted" if event.new is None else "AllocationUpdated",
+        summary=_summary,
+    ),
+    search=Search(
+        context="allocs",
+        texts=lambda allocation: (allocation.id, _name(allocation)),
+        found=lambda allocation: (_name(allocation), [allocation.namespace, allocation.id]),
+        matching=State.allocations,
+    ),
+)
 
 
 def _list(call: Call) -> Query:
+    """The table may be large, so a list wakes only for its own prefix and namespace."""
     query = call.query
-    return ListAllocations(
-        query.text("prefix"),
-        None if query.namespace == "*" else query.namespace,
-        wanted(query, ALLOCATION),
-        query.field_flag("resources", True),
-        query.field_flag("task_states", True),
-        call.caller,
+    prefix, namespace = query.text("prefix"), None if query.namespace == "*" else query.namespace
+    want = wanted(query, ALLOCATION)
+    resources, task_states = query.field_flag("resources", True), query.field_flag("task_states", True)
+
+    def item(allocation: Allocation) -> dict[str, Any]:
+        stub = stub_of(allocation)
+        if not resources:
+            stub.pop("AllocatedResources", None)
+        if not task_states:
+            stub["TaskStates"] = None
+        return stub
+
+    def reply(state: State) -> Awaitable[Reply]:
+        may_see = cache(partial(call.caller.rights(state).acl.allows_one, READ_JOB))
+        found = list(islice(state.allocations(prefix, namespace), SORTED))
+        if len(found) == SORTED:
+            found = state.allocations_in_any_order()
+
+        def is_listed(row: Allocation) -> bool:
+            return namespace in (None, row.namespace) and row.id.startswith(prefix) and may_see(row.namespace)
+
+        order = ALLOCATIONS.list_order if prefix else _AS_MADE
+        return answer(found, want, order, item, ALLOCATION, stub_of, only=is_listed)
+
+    return Watched(
+        ListTopic(ALLOCATIONS.kind, prefix, namespace),
+        lambda state, index: state.allocation_rows.list_moved_since(prefix, namespace, index),
+        reply,
     )
-
-
-def _read(call: Call) -> Query:
-    return ReadAllocation(call.path_id(_MISSING))
 
 
 async def _put(call: Call) -> Reply:
@@ -314,7 +322,7 @@ def _may_read(call: Call, state: State, rights: Rights) -> bool:
 LIST = Read(
     route="GET /v1/allocations",
     name="listAllocations",
-    need=Need(READ_JOB),
+    need=ALLOCATIONS.right,
     summary="List allocations",
     answer=list[dict[str, Any]],
     parameters=(
@@ -336,7 +344,7 @@ READ = Read(
     answer=dict[str, Any],
     parameters=BLOCKING,
     statuses=(404,),
-    ask=_read,
+    ask=ALLOCATIONS.read,
 )
 PUT = Write(
     route="PUT /v1/allocation/{id}",

@@ -18,6 +18,7 @@ from volstore.api.common.schemas import IDENTIFIER, NAME
 from volstore.api.common.views import encode
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.views import ClaimedVolumeView, Sees, claimed_volume_view, nobody
+from volstore.api.volumes.watch import work_of
 from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
 from volstore.core.attachments.rows import ATTACHED, Attachment
 from volstore.core.backups.restored import waits
@@ -53,7 +54,6 @@ from volstore.http.server.commit import (
     repeats,
 )
 from volstore.http.server.declaration import Write
-from volstore.http.watch.topics import WorkTopic
 
 C = TypeVar("C", bound=Command)
 
@@ -86,7 +86,7 @@ async def _until_attached(call: Call, command: UseVolume) -> None:
                 retry_after=1,
             )
         end = min(until, loop.time() + LOOK_SECONDS) if why else until
-        await registry.watch.wait(WorkTopic(row.node_id), end, sources=caller.sources(registry.state))
+        await registry.watch.wait(work_of(row.node_id), end, sources=caller.sources(registry.state))
         if call.is_in_a_crowd():
             await call.turn()
         if caller.restricted and not may(registry.state, caller.rights(registry.state), command):

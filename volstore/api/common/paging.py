@@ -75,6 +75,15 @@ def by_index_and(id: Callable[[Any], str]) -> Order:
     )
 
 
+BY_NAMESPACE_AND_ID = Order(
+    lambda row: (row.namespace, row.id),
+    lambda key: f"{key[0]}.{key[1]}",
+    lambda text: text.partition(".")[::2],
+    sort=True,
+)
+"""Tokens are `NAMESPACE.ID`; a namespace has no dot in its name."""
+
+
 def _index_and_id(token: str) -> tuple[int, str]:
     index, _, id = token.partition(".")
     if not (index.isascii() and index.isdigit()) or len(index) > 20:

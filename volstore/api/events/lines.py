@@ -12,43 +12,32 @@ from typing import Any, NamedTuple
 
 from msgspec import UNSET, Raw, UnsetType, field
 
-from volstore.api.acl.auth_methods import method_view
-from volstore.api.acl.binding_rules import rule_view
-from volstore.api.acl.views import go_time, namespace_view, policy_view, role_view, token_view
-from volstore.api.claims.allocation_views import stub_of
+from volstore.api.acl.views import go_time
 from volstore.api.common.views import View, encode
 from volstore.api.events.buffer import Entry, EventBuffer, Rendered
-from volstore.api.events.summaries import access_words, allocation_words, node_words, plugin_words, volume_words
+from volstore.api.events.summaries import plugin_words, volume_words
 from volstore.api.events.topics import keys_of
-from volstore.api.host_volumes.views import host_volume_view
 from volstore.api.nodes.plugin_views import plugin_item
-from volstore.api.nodes.pools import pool_view
-from volstore.api.nodes.views import node_view
+from volstore.api.resources import RESOURCES
 from volstore.api.volumes.views import crowded_payload, nobody, volume_view
-from volstore.core.acl.rows import AclPolicy, AclRole, AclToken, AuthMethod, BindingRule
 from volstore.core.claims import counts
 from volstore.core.events import (
-    AccessChanged,
-    AllocationChanged,
     Event,
-    HostVolumeChanged,
     LeaderNoted,
-    NamespacesChanged,
-    NodeChanged,
     PluginChanged,
-    PoolChanged,
     Restored,
     VolumeChanged,
 )
 from volstore.core.model import Plugin, Volume
-from volstore.core.nodes.rows import reported
 from volstore.core.state import State
+from volstore.core.store.rows import RowChanged
 
 SLICE_BYTES = 128 * 1024
 """Bytes of one entry that are rendered in one turn of the loop. One event may exceed them."""
 CLAIMS_AT_ONCE = 1000
 """The event of a volume with more claims is rendered in slices."""
 HEARTBEAT = b"{}\n"
+_RESOURCES = {resource.kind: resource for resource in RESOURCES}
 
 
 class EventView(View):
@@ -214,39 +203,8 @@ def _other(event: Event, state: State, cause: str) -> _Draft | None:
             return _Draft(
                 "CSIPlugin", cause or "CSIPluginUpdated", plugin.id, plugin_words(event), payload, "", (plugin.id,)
             )
-        case NodeChanged():
-            node = event.new or event.old
-            assert node is not None
-            if event.new is None:
-                kind = "NodeDeregistration"
-            else:
-                moved = event.old is not None and event.old.status != event.new.status
-                kind = "NodeStreamEvent" if moved else "NodeRegistration" if event.heard else _operated(event)
-            return _Draft("Node", kind, node.id, node_words(event), {"Node": node_view(node)})
-        case AllocationChanged():
-            allocation = event.new or event.old
-            assert allocation is not None
-            kind = "AllocationDeleted" if event.new is None else "AllocationUpdated"
-            payload = {"Allocation": stub_of(allocation)}
-            words, keys = allocation_words(event), (allocation.job_id,) if allocation.job_id else ()
-            return _Draft("Allocation", kind, allocation.id, words, payload, allocation.namespace, keys)
-        case AccessChanged():
-            return _access(event, state)
-        case NamespacesChanged():
-            namespace = event.new or event.old
-            assert namespace is not None
-            kind = "NamespaceDeleted" if event.new is None else "NamespaceUpserted"
-            words = "removed" if event.new is None else "made" if event.old is None else "changed"
-            payload = {"Namespace": namespace_view(namespace)}
-            return _Draft("Namespace", kind, namespace.name, words, payload, namespace.name)
-        case HostVolumeChanged():
-            return _host_volume(event, cause)
-        case PoolChanged():
-            pool = event.new or event.old
-            assert pool is not None
-            kind = "NodePoolDeleted" if event.new is None else "NodePoolUpserted"
-            words = "removed" if event.new is None else "made" if event.old is None else "changed"
-            return _Draft("NodePool", kind, pool.name, words, {"NodePool": pool_view(pool)})
+        case RowChanged():
+            return _row(event, state, cause)
         case LeaderNoted():
             view = LeaderView(leader=event.name, members=list(event.members), term=event.term)
             words = f"leads the members {', '.join(event.members)} in term {event.term}"
@@ -258,40 +216,13 @@ def _other(event: Event, state: State, cause: str) -> _Draft | None:
             return None
 
 
-def _operated(event: NodeChanged) -> str:
-    """The event type of an operator's change."""
-    drains = [reported(node).drain for node in (event.old, event.new) if node is not None]
-    return "NodeDrain" if any(drains) else "NodeEligibility"
-
-
-def _host_volume(event: HostVolumeChanged, cause: str) -> _Draft:
-    """The event's type depends on the node's report that changed the volume, as in Nomad."""
-    volume = event.new or event.old
-    assert volume is not None
-    kind = "HostVolumeDeleted" if event.new is None else cause or "HostVolumeRegistered"
-    if event.new is None:
-        words = "removed"
-    elif event.old is None:
-        words = f"asked for on node {volume.node_id}"
-    else:
-        words = volume.state if volume.state == event.old.state else f"{event.old.state} → {volume.state}"
-    payload: dict[str, Any] = {"Volume": host_volume_view(volume)}
-    return _Draft("HostVolume", kind, volume.id, words, payload, volume.namespace, keys_of(volume))
-
-
-def _access(event: AccessChanged, state: State) -> _Draft | None:
-    words, done = access_words(event), "Deleted" if event.gone else "Upserted"
-    if isinstance(event.row, AclToken):
-        payload: dict[str, Any] = {"ACLToken": token_view(state.access, event.row)}
-        return _Draft("ACLToken", f"ACLToken{done}", event.id, words, payload)
-    if isinstance(event.row, AclPolicy):
-        return _Draft("ACLPolicy", f"ACLPolicy{done}", event.id, words, {"ACLPolicy": policy_view(event.row)})
-    if isinstance(event.row, AclRole):
-        payload = {"ACLRole": role_view(event.row)}
-        return _Draft("ACLRole", f"ACLRole{done}", event.id, words, payload, "", (event.row.name,))
-    if isinstance(event.row, AuthMethod):
-        return _Draft("ACLAuthMethod", f"ACLAuthMethod{done}", event.id, words, {"AuthMethod": method_view(event.row)})
-    if isinstance(event.row, BindingRule):
-        payload = {"ACLBindingRule": rule_view(event.row)}
-        return _Draft("ACLBindingRule", f"ACLBindingRule{done}", event.id, words, payload, "", (event.row.method,))
-    return None
+def _row(event: RowChanged[Any], state: State, cause: str) -> _Draft | None:
+    resource, row = _RESOURCES[event.kind], event.row
+    if (events := resource.events) is None:
+        return None
+    done = "Deleted" if event.new is None else "Upserted"
+    kind = events.type(event, cause) if events.type else events.topic + done
+    payload = {events.payload or events.topic: events.view(row) if events.view else resource.view(state, row)}
+    return _Draft(
+        events.topic, kind, event.id, events.summary(event), payload, resource.namespace(row), events.keys(row)
+    )

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from volstore.common.text import shortened
-from volstore.core.events import AccessChanged, AllocationChanged, NodeChanged, PluginChanged, VolumeChanged
+from volstore.core.events import PluginChanged, VolumeChanged
 from volstore.core.history.changes import (
     ALLOCATION_ENDED,
     ANYBODY,
@@ -39,7 +39,6 @@ from volstore.core.model import (
     Plugin,
     Volume,
 )
-from volstore.core.nodes.rows import reported
 from volstore.core.volumes.commands import REDACTED
 
 SHOWN = 3
@@ -141,38 +140,6 @@ def plugin_words(event: PluginChanged) -> str:
 def _healthy(plugin: Plugin) -> str:
     controllers = f"{plugin.controllers_healthy}/{plugin.controllers_expected} controllers, "
     return f"{controllers if plugin.controllers_expected else ''}{plugin.nodes_healthy}/{plugin.nodes_expected} nodes"
-
-
-def node_words(event: NodeChanged) -> str:
-    if event.new is None:
-        return "removed"
-    if event.old is not None and not event.heard:
-        old, new = reported(event.old), reported(event.new)
-        if new.drain is not None:
-            return "drained" if old.drain is None else "drained otherwise"
-        state = "ineligible" if new.ineligible else "eligible"
-        return f"no longer drained, {state}" if old.drain is not None else state
-    if event.old is None:
-        return f"registered, {event.new.status}"
-    return "reported" if event.old.status == event.new.status else f"{event.old.status} → {event.new.status}"
-
-
-def allocation_words(event: AllocationChanged) -> str:
-    row = event.new or event.old
-    assert row is not None
-    if event.new is None:
-        return "forgotten"
-    job = f" (job {row.job_id})" if row.job_id else ""
-    if event.old is None or event.old.client_status == row.client_status:
-        return f"{row.client_status or 'reported'} on node {row.node_id[:8]}{job}"
-    return f"{event.old.client_status or 'unknown'} → {row.client_status}{job}"
-
-
-def access_words(event: AccessChanged) -> str:
-    if event.gone:
-        return "removed"
-    row = event.row
-    return "made" if row is not None and row.create_index == row.modify_index else "changed"
 
 
 # Short texts for the changes in volumes' histories, and for their callers.

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from volstore.api.common.resource import MANAGEMENT, Right
 from volstore.api.events.buffer import Entry, Rendered
 from volstore.api.events.sleepers import Subject
+from volstore.api.resources import RESOURCES
 from volstore.common.topics import TOPICS
-from volstore.core.acl.callers import HOST_VOLUME_READ, READ_JOB
+from volstore.core.acl.callers import READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.events import NodeChanged, PluginChanged, VolumeChanged
-from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.model import Volume
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.http.auth.rights import EVERY, READ_VOLUME, allows_somewhere, sees_namespace
+from volstore.http.auth.rights import EVERY, READ_VOLUME
 from volstore.http.json.schema import printable
 
 ANY = "*"
@@ -34,7 +35,13 @@ _MOST_KEYS = 16
 _SUBJECTS_AT_A_GLANCE = 8
 _MARKS_AT_A_GLANCE = 1024
 """The most changes in an entry that is judged without rendering it."""
-_IN_NAMESPACES = {"Allocation": READ_JOB, "CSIVolume": READ_VOLUME, "HostVolume": (HOST_VOLUME_READ,)}
+READERS = {
+    "CSIPlugin": Right(READ_JOB, area=("plugin", "read")),
+    "CSIVolume": Right(READ_VOLUME),
+    "Operator": Right(area=("operator", "read")),
+    **{resource.events.topic: resource.events.right for resource in RESOURCES if resource.events},
+}
+"""Who may follow each topic. Others, and `*`, are for management tokens."""
 
 
 class Topics:
@@ -82,23 +89,10 @@ class Topics:
 
     def allowed(self, state: State, acl: Acl) -> bool:
         """Whether these rights are enough for every topic."""
-        return acl.management or all(self._topic_allowed(topic, state, acl) for topic in self._keys)
-
-    def _topic_allowed(self, topic: str, state: State, acl: Acl) -> bool:
-        if topic in _IN_NAMESPACES:
-            return allows_somewhere(state, acl, _IN_NAMESPACES[topic], self._namespace)
-        if topic == "CSIPlugin":
-            return acl.allows_area("plugin", "read") or allows_somewhere(state, acl, READ_JOB, self._namespace)
-        if topic == "Node":
-            return acl.allows_area("node", "read")
-        if topic == "Operator":
-            return acl.allows_area("operator", "read")
-        if topic == "Namespace":
-            return any(sees_namespace(acl, row.name) for row in state.namespaces())
-        return False
+        return all(READERS.get(topic, MANAGEMENT).somewhere(state, acl, self._namespace) for topic in self._keys)
 
 
-def keys_of(volume: Volume | HostVolume) -> tuple[str, ...]:
+def keys_of(volume: Volume) -> tuple[str, ...]:
     """The keys by which a stream may ask for a volume."""
     return tuple(dict.fromkeys((volume.id, volume.name, volume.plugin_id)))
 
@@ -152,8 +146,4 @@ def marks_of(events: Iterable[Rendered]) -> tuple[str, ...]:
 
 def sees(acl: Acl, event: Rendered) -> bool:
     """Whether the reader may see a matching event: it may have rights in only some namespaces."""
-    if not event.namespace or acl.management:
-        return True
-    if event.topic == "Namespace":
-        return sees_namespace(acl, event.namespace)
-    return acl.allows_one(_IN_NAMESPACES[event.topic], event.namespace)
+    return not event.namespace or acl.management or READERS[event.topic].inside(acl, event.namespace)

@@ -13,16 +13,17 @@ from collections.abc import Generator
 from contextlib import suppress
 from dataclasses import replace as replaced
 from functools import lru_cache, partial
+from operator import attrgetter
 from typing import Any, TypeVar
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.api.attachments.views import Body, HostVolumeBody, ReportedView
 from volstore.api.common.filters import shape_of
 from volstore.api.common.large_views import AT_ONCE_BYTES, Render, encoded, stubs, weight
-from volstore.api.common.paging import Asked, Order, answer, wanted
+from volstore.api.common.paging import BY_NAMESPACE_AND_ID
 from volstore.api.common.parameters import FORCE
+from volstore.api.common.resource import Events, Resource, Right, Search
 from volstore.api.common.schemas import CAPABILITY, IDENTIFIER, NAME, TEXT_MAP
 from volstore.api.common.views import IndexView, encode
 from volstore.api.host_volumes.views import (
@@ -38,10 +39,12 @@ from volstore.core.host_volumes.placement import MOST_CONSTRAINTS, constraint_fl
 from volstore.core.host_volumes.rows import DEFAULT_PLUGIN, Constraint, HostVolume
 from volstore.core.model import Capability
 from volstore.core.state import State
+from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
+from volstore.core.store.rows import RowChanged
 from volstore.core.wording import for_people
 from volstore.formats.filter.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW, BadPattern, compile_pattern
-from volstore.http.auth.caller import Denied, HttpCaller
+from volstore.http.auth.caller import Denied
 from volstore.http.auth.rights import EVERY, allows_somewhere
 from volstore.http.json.parameters import BLOCKING, NAMESPACE
 from volstore.http.json.reader import read_json
@@ -68,8 +71,7 @@ from volstore.http.server.commit import (
     further,
 )
 from volstore.http.server.declaration import NotFound, Query, Read, Write
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import HostVolumesTopic, HostVolumeTopic, Topic
+from volstore.http.watch.waiters import RowTopic
 
 # Reads bodies with a host volume: `{"Volume": {…}}`, as Nomad's client sends them.
 
@@ -175,103 +177,83 @@ _LONGEST = 4096
 _REPORT = Body(HostVolumeBody)
 
 
-def by_namespace_and_id() -> Order:
-    """Tokens are `NAMESPACE.ID`; a namespace has no dot in its name."""
-    return Order(
-        lambda row: (row.namespace, row.id),
-        lambda key: f"{key[0]}.{key[1]}",
-        lambda text: text.partition(".")[::2],
-        sort=True,
-    )
+def _event_type(event: RowChanged[HostVolume], cause: str) -> str:
+    """It depends on the node's report that changed the volume, as in Nomad."""
+    return "HostVolumeDeleted" if event.new is None else cause or "HostVolumeRegistered"
 
 
-_ORDER = by_namespace_and_id()
+def _summary(event: RowChanged[HostVolume]) -> str:
+    old, new = event.old, event.new
+    if new is None:
+        return "removed"
+    if old is None:
+        return f"asked for on node {new.node_id}"
+    return new.state if new.state == old.state else f"{old.state} → {new.state}"
 
 
-class ListHostVolumes(Struct, frozen=True):
-    """Lists host volumes of the namespaces in which the caller may read them. Without any, the list is empty, as in
-    Nomad. `node_id` and `node_pool` are exact; `prefix` is a prefix of the ID or the name, `plugin_id` one of the
-    plugin's ID.
-    """
-
-    namespace: str
-    prefix: str
-    node_id: str
-    node_pool: str
-    plugin_id: str
-    want: Asked
-    caller: HttpCaller
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return HostVolumesTopic(), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.host_volumes.list_moved_since(index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        acl = self.caller.rights(state).acl
-
-        def is_listed(volume: HostVolume) -> bool:
-            return (
-                self.namespace in (EVERY, volume.namespace)
-                and self.node_id in ("", volume.node_id)
-                and self.node_pool in ("", volume.node_pool)
-                and volume.plugin_id.startswith(self.plugin_id)
-                and (volume.id.startswith(self.prefix) or volume.name.startswith(self.prefix))
-                and acl.allows(HOST_VOLUME_READ, volume.namespace)
-            )
-
-        seen = host_volume_view
-        return await answer(
-            state.host_volumes.volumes, self.want, _ORDER, host_volume_item, HOST_VOLUME, seen, only=is_listed
-        )
-
-
-class ReadHostVolume(Struct, frozen=True):
-    """`namespace`: if given, the volume must be in it. The ID alone is enough otherwise."""
-
-    id: str
-    namespace: str
-    call: Call
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return HostVolumeTopic(self.id), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.host_volumes.moved_since(self.id, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        volume = state.host_volumes.get(self.id)
-        if volume is None or self.namespace not in ("", EVERY, volume.namespace):
-            raise NotFound("volume not found")
-
-        def begin() -> Render:
-            shown = visible_users(state, self.call.caller.rights(state), volume)
-            return lambda: encoded(host_volume_view(volume), allocations=stubs(shown))
-
-        return await self.call.large_reply(state, HostVolumeTopic(self.id), begin)
-
-
-HOST_VOLUME = shape_of(HostVolumeView, "structs.HostVolume")
+READS_HOST_VOLUMES = Right((HOST_VOLUME_READ,))
+HOST_VOLUMES = Resource[HostVolume](
+    kind=tombstones.HOST_VOLUME,
+    rows=lambda state: state.host_volumes.volumes,
+    id=attrgetter("id"),
+    namespace=attrgetter("namespace"),
+    right=READS_HOST_VOLUMES,
+    view=lambda state, volume: host_volume_view(volume),
+    item=host_volume_item,
+    schema=shape_of(HostVolumeView, "structs.HostVolume"),
+    filtered=host_volume_view,
+    order=BY_NAMESPACE_AND_ID,
+    missing_id=MISSING,
+    not_found="volume not found",
+    events=Events(
+        topic="HostVolume",
+        right=READS_HOST_VOLUMES,
+        payload="Volume",
+        keys=lambda volume: tuple(dict.fromkeys((volume.id, volume.name, volume.plugin_id))),
+        type=_event_type,
+        summary=_summary,
+    ),
+    search=Search(
+        context="host_volumes",
+        texts=lambda volume: (volume.id, volume.name),
+        found=lambda volume: (volume.name, [volume.namespace, volume.id]),
+        matching=lambda state, prefix, namespace: state.host_volumes.matching(prefix, namespace),
+    ),
+)
 
 
 def list_host_volumes(call: Call) -> Query:
-    """Of `/v1/volumes?type=host`."""
-    query = call.query
-    return ListHostVolumes(
-        query.namespace,
-        query.text("prefix"),
-        query.text("node_id"),
-        query.text("node_pool"),
-        query.text("plugin_id"),
-        wanted(query, HOST_VOLUME),
-        call.caller,
-    )
+    """Of `/v1/volumes?type=host`. Without the right in any namespace the list is empty, as in Nomad."""
+    prefix, node_id, node_pool, plugin_id = map(call.query.text, ("prefix", "node_id", "node_pool", "plugin_id"))
+
+    def is_listed(volume: HostVolume) -> bool:
+        return (
+            node_id in ("", volume.node_id)
+            and node_pool in ("", volume.node_pool)
+            and volume.plugin_id.startswith(plugin_id)
+            and (volume.id.startswith(prefix) or volume.name.startswith(prefix))
+        )
+
+    return HOST_VOLUMES.list_where(call, is_listed)
 
 
 def _read(call: Call) -> Query:
-    namespace = call.query.namespace if call.query.given("namespace") else ""
-    return ReadHostVolume(call.path_id(MISSING), namespace, call)
+    """The ID is enough. If a namespace is given, the volume must be in it."""
+    namespace = call.query.namespace if call.query.given("namespace") else EVERY
+    id = call.path_id(MISSING)
+
+    async def reply(state: State) -> Reply:
+        volume = HOST_VOLUMES.find(state, id)
+        if namespace not in (EVERY, volume.namespace):
+            raise NotFound(HOST_VOLUMES.not_found)
+
+        def begin() -> Render:
+            shown = visible_users(state, call.caller.rights(state), volume)
+            return lambda: encoded(host_volume_view(volume), allocations=stubs(shown))
+
+        return await call.large_reply(state, (HOST_VOLUMES.kind, id), begin)
+
+    return HOST_VOLUMES.watch_row(id, reply)
 
 
 # Making and changing.
@@ -351,7 +333,7 @@ async def _until_made(call: Call, done: Committed[PutHostVolume]) -> None:
     registry = call.service.registry
     until = asyncio.get_running_loop().time() + call.service.settings.deadline
     while (row := _made(registry.state, done)) is not None and row.todo and not _late(until):
-        await registry.watch.wait(HostVolumeTopic(row.id), until)
+        await registry.watch.wait(RowTopic(HOST_VOLUMES.kind, row.id), until)
     if row is not None and row.error:
         if not row.path:
             with suppress(Refused):  # It was changed or removed meanwhile.
@@ -406,7 +388,7 @@ async def _until_removed(call: Call, command: DeleteHostVolume) -> None:
     registry = call.service.registry
     until = asyncio.get_running_loop().time() + call.service.settings.deadline
     while (row := registry.state.host_volumes.get(command.id)) is not None and not row.error and not _late(until):
-        await registry.watch.wait(HostVolumeTopic(row.id), until)
+        await registry.watch.wait(RowTopic(HOST_VOLUMES.kind, row.id), until)
     if row is not None and row.error:
         node = for_people(registry.state, f"node {row.node_id}")
         raise ApiError(
@@ -433,13 +415,6 @@ async def _report(call: Call) -> Reply:
 # Rights.
 
 
-def _may_read(call: Call, state: State, rights: Rights) -> bool:
-    """Checks the right in the volume's own namespace; for an unknown volume, in any."""
-    volume = state.host_volumes.get(call.ids[0])
-    namespace = EVERY if volume is None else volume.namespace
-    return allows_somewhere(state, rights.acl, (HOST_VOLUME_READ,), namespace)
-
-
 def _anywhere(capability: str, call: Call, state: State, rights: Rights) -> bool:
     """The namespace is in the body, so first check for the right in any."""
     return allows_somewhere(state, rights.acl, (capability,), EVERY)
@@ -452,7 +427,7 @@ def _some_node(call: Call, state: State, rights: Rights) -> bool:
 READ = Read(
     route="GET /v1/volume/host/{id}",
     name="readHostVolume",
-    need=_may_read,
+    need=HOST_VOLUMES.may_read,
     denial="host-volume-read in its namespace",
     summary="Read one host volume",
     answer=HostVolumeView,

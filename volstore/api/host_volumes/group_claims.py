@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from operator import attrgetter
 
 from volstore.api.common.filters import shape_of
-from volstore.api.common.paging import Asked, answer, wanted
+from volstore.api.common.paging import BY_NAMESPACE_AND_ID
+from volstore.api.common.resource import Resource
 from volstore.api.common.views import View
-from volstore.api.host_volumes.endpoints import by_namespace_and_id
-from volstore.core.acl.callers import HOST_VOLUME_READ
+from volstore.api.host_volumes.endpoints import READS_HOST_VOLUMES
 from volstore.core.host_volumes.commands import DeleteGroupClaim
 from volstore.core.host_volumes.rows import GroupClaim
-from volstore.core.state import State
+from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
-from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import EVERY, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING, NAMESPACE, PREFIX, Parameter
 from volstore.http.json.replies import Reply
@@ -22,8 +21,6 @@ from volstore.http.server.commit import (
     commit,
 )
 from volstore.http.server.declaration import Query, Read, Write
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import GroupClaimsTopic, Topic
 
 
 class GroupClaimView(View):
@@ -40,43 +37,6 @@ class GroupClaimView(View):
     volume_name: str
 
 
-_ORDER = by_namespace_and_id()
-CLAIM = shape_of(GroupClaimView, "structs.TaskGroupHostVolumeClaim")
-
-
-class ListGroupClaims(Struct, frozen=True):
-    """The filters are exact, except `prefix`, which is a prefix of the ID. "" is no filter."""
-
-    namespace: str
-    prefix: str
-    job_id: str
-    group: str
-    volume_name: str
-    want: Asked
-    caller: HttpCaller
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return GroupClaimsTopic(), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.host_volumes.claims_moved_since(index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        acl = self.caller.rights(state).acl
-
-        def is_listed(claim: GroupClaim) -> bool:
-            return (
-                self.namespace in (EVERY, claim.namespace)
-                and claim.id.startswith(self.prefix)
-                and self.job_id in ("", claim.job_id)
-                and self.group in ("", claim.group)
-                and self.volume_name in ("", claim.volume_name)
-                and acl.allows(HOST_VOLUME_READ, claim.namespace)
-            )
-
-        return await answer(state.host_volumes.claims, self.want, _ORDER, claim_view, CLAIM, only=is_listed)
-
-
 def claim_view(claim: GroupClaim) -> GroupClaimView:
     return GroupClaimView(
         alloc_id=claim.allocation_id,
@@ -91,21 +51,38 @@ def claim_view(claim: GroupClaim) -> GroupClaimView:
     )
 
 
+GROUP_CLAIMS = Resource[GroupClaim](
+    kind=tombstones.GROUP_CLAIM,
+    rows=lambda state: state.host_volumes.claims,
+    id=attrgetter("id"),
+    namespace=attrgetter("namespace"),
+    right=READS_HOST_VOLUMES,
+    view=lambda state, claim: claim_view(claim),
+    schema=shape_of(GroupClaimView, "structs.TaskGroupHostVolumeClaim"),
+    order=BY_NAMESPACE_AND_ID,
+    missing_id="missing claim ID",
+    not_found="task group volume claim does not exist",
+    events=None,
+    search=None,
+)
+
+
 def _list(call: Call) -> Query:
-    query = call.query
-    return ListGroupClaims(
-        query.namespace,
-        query.text("prefix"),
-        query.text("job_id"),
-        query.text("task_group"),
-        query.text("volume_name"),
-        wanted(query, CLAIM),
-        call.caller,
-    )
+    prefix, job_id, group, volume_name = map(call.query.text, ("prefix", "job_id", "task_group", "volume_name"))
+
+    def is_listed(claim: GroupClaim) -> bool:
+        return (
+            claim.id.startswith(prefix)
+            and job_id in ("", claim.job_id)
+            and group in ("", claim.group)
+            and volume_name in ("", claim.volume_name)
+        )
+
+    return GROUP_CLAIMS.list_where(call, is_listed)
 
 
 async def _delete(call: Call) -> Reply:
-    done = await commit(call, DeleteGroupClaim(call.path_id("missing claim ID")), _in_its_namespace)
+    done = await commit(call, DeleteGroupClaim(call.path_id(GROUP_CLAIMS.missing_id)), _in_its_namespace)
     return done.reply()
 
 
@@ -114,7 +91,7 @@ async def _in_its_namespace(call: Call, command: DeleteGroupClaim) -> DeleteGrou
     await call.barrier()
     claim = call.service.registry.state.host_volumes.claims.get(command.id)
     if claim is not None and call.query.given("namespace") and call.query.namespace not in (EVERY, claim.namespace):
-        raise ApiError(404, "task group volume claim does not exist")
+        raise ApiError(404, GROUP_CLAIMS.not_found)
     return command
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -13,9 +14,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.api.claims.allocation_views import allocation_view
+from volstore.api.claims.allocations import ALLOCATIONS
 from volstore.api.common.filter_schemas import ALLOCATION, NODE
-from volstore.api.common.paging import Asked, Order, answer, by_index_and, itself, wanted
+from volstore.api.common.paging import Order, answer, by_index_and, itself, wanted
 from volstore.api.common.parameters import NODE_ID, OS, RESOURCES
+from volstore.api.common.resource import Events, Resource, Right, Search, Watched, immediate
 from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.common.views import encode
 from volstore.api.nodes.body import REPORT, STATUS, TEXTS, read_node, read_status
@@ -29,7 +32,8 @@ from volstore.api.nodes.views import (
     node_view,
 )
 from volstore.core.acl.callers import Rights, may_control, may_join, sees_allocation
-from volstore.core.model import Allocation
+from volstore.core.events import NodeChanged
+from volstore.core.model import Allocation, Node
 from volstore.core.nodes.commands import (
     DeleteNode,
     DescribeNode,
@@ -39,10 +43,11 @@ from volstore.core.nodes.commands import (
     UpdateDrainV2,
     not_allowed,
 )
-from volstore.core.nodes.rows import Drain
+from volstore.core.nodes.rows import Drain, reported
 from volstore.core.state import State
+from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError, NoLeader
-from volstore.http.auth.caller import HttpCaller
+from volstore.core.store.rows import RowChanged
 from volstore.http.auth.denials import NODE_WRITE_OR_SECRET
 from volstore.http.auth.rights import Need, nothing, speaks_for_nodes
 from volstore.http.json.parameters import BLOCKING, BOOLEAN, LISTING, PREFIX, READS, Parameter
@@ -56,9 +61,8 @@ from volstore.http.server.commit import (
     commit,
     further,
 )
-from volstore.http.server.declaration import Admin, AtOnce, Local, NotFound, Query, Read, Write
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import AllocationsTopic, NodesTopic, NodeTopic, Topic
+from volstore.http.server.declaration import Admin, Local, Query, Read, Write
+from volstore.http.watch.waiters import ListTopic
 
 _ORDER = Order(attrgetter("id"))
 
@@ -82,72 +86,86 @@ NO_NODES = frozenset(
 """Ends of paths below a node. Without the node's ID they would name a new one."""
 
 
-class ListNodes(Struct, frozen=True):
-    prefix: str
-    want: Asked
-    os: bool = False
-    resources: bool = False
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return NodesTopic(self.prefix), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.nodes_moved_since(self.prefix, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        shown = partial(node_item, os=self.os, resources=self.resources)
-        return await answer(state.nodes(self.prefix), self.want, _ORDER, shown, NODE, itself)
+def _is_report(event: RowChanged[Node]) -> bool:
+    return isinstance(event, NodeChanged) and event.heard
 
 
-class ReadNode(Struct, frozen=True):
-    id: str
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return NodeTopic(self.id), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.node_moved_since(self.id, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        node = state.node(self.id)
-        if node is None:
-            raise NotFound("node not found")
-        return Reply(json=Json(encode(node_view(node))))
+def _event_type(event: RowChanged[Node], cause: str) -> str:
+    if event.new is None:
+        return "NodeDeregistration"
+    if event.old is not None and event.old.status != event.new.status:
+        return "NodeStreamEvent"
+    if _is_report(event):
+        return "NodeRegistration"
+    drains = [reported(node).drain for node in (event.old, event.new) if node is not None]
+    return "NodeDrain" if any(drains) else "NodeEligibility"
 
 
-class ReadMeta(AtOnce):
-    __slots__ = ("_id",)
+def _summary(event: RowChanged[Node]) -> str:
+    if event.new is None:
+        return "removed"
+    if event.old is not None and not _is_report(event):
+        old, new = reported(event.old), reported(event.new)
+        if new.drain is not None:
+            return "drained" if old.drain is None else "drained otherwise"
+        state = "ineligible" if new.ineligible else "eligible"
+        return f"no longer drained, {state}" if old.drain is not None else state
+    if event.old is None:
+        return f"registered, {event.new.status}"
+    return "reported" if event.old.status == event.new.status else f"{event.old.status} → {event.new.status}"
 
-    def __init__(self, id: str) -> None:
-        self._id = id
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        node = state.node(self._id)
-        if node is None:
-            raise NotFound("node not found")
-        meta = node_view(node).meta or {}
-        return Reply(json=Json(encode(NodeMetaView(dynamic={}, meta=meta, static=meta))))
+READS_NODES = Right(area=("node", "read"))
+NODES = Resource[Node](
+    kind=tombstones.NODE,
+    rows=lambda state: state.node_rows,
+    id=attrgetter("id"),
+    right=READS_NODES,
+    view=lambda state, node: node_view(node),
+    schema=NODE,
+    missing_id=_MISSING,
+    not_found="node not found",
+    events=Events(topic="Node", right=READS_NODES, type=_event_type, summary=_summary),
+    search=Search(
+        context="nodes",
+        texts=lambda node: (node.id, node.name),
+        found=lambda node: (node.name or node.id, [node.id]),
+        matching=lambda state, prefix, namespace: state.nodes(prefix),
+    ),
+)
 
 
 def _read_meta(call: Call) -> Query:
     if not call.query.text("node_id"):
         raise ApiError(400, "validation: a server is no node: name one with ?node_id=ID (-node-id)")
-    return ReadMeta(call.query.text("node_id"))
+
+    def view(state: State) -> NodeMetaView:
+        meta = node_view(NODES.find(state, call.query.text("node_id"))).meta or {}
+        return NodeMetaView(dynamic={}, meta=meta, static=meta)
+
+    return immediate(view)
 
 
 def _apply_meta(call: Call) -> Reply:
     raise ApiError(501, "a node reports its own Meta: set it with `volstore node run --meta KEY=VALUE` on the node")
 
 
-def _list(call: Call) -> Query:
+def list_nodes(call: Call, nodes: Callable[[State], Iterable[Node]], prefix: str = "") -> Query:
+    """The list of `nodes`, which come by ID. It wakes only for those with `prefix`."""
     os, resources = (
         call.query.field_flag(name, doing="Failed to parse node list fields: ") for name in ("os", "resources")
     )
-    return ListNodes(call.query.text("prefix"), wanted(call.query, NODE), os, resources)
+    want, item = wanted(call.query, NODE), partial(node_item, os=os, resources=resources)
+    return Watched(
+        ListTopic(NODES.kind, prefix),
+        lambda state, index: state.node_rows.list_moved_since(prefix, index),
+        lambda state: answer(nodes(state), want, _ORDER, item, NODE, itself),
+    )
 
 
-def _read(call: Call) -> Query:
-    return ReadNode(call.path_id(_MISSING))
+def _list(call: Call) -> Query:
+    prefix = call.query.text("prefix")
+    return list_nodes(call, lambda state: state.nodes(prefix), prefix)
 
 
 async def _put(call: Call) -> Reply:
@@ -248,7 +266,7 @@ def _is_node(call: Call, state: State, rights: Rights) -> bool:
 LIST = Read(
     route="GET /v1/nodes",
     name="listNodes",
-    need=Need(area=("node", "read")),
+    need=READS_NODES,
     summary="List nodes",
     answer=list[NodeItem],
     parameters=(PREFIX, OS, RESOURCES, *LISTING, *BLOCKING),
@@ -257,17 +275,17 @@ LIST = Read(
 READ = Read(
     route="GET /v1/node/{id}",
     name="readNode",
-    need=Need(area=("node", "read")),
+    need=READS_NODES,
     summary="Read one node",
     answer=NodeView,
     parameters=BLOCKING,
     statuses=(404,),
-    ask=_read,
+    ask=NODES.read,
 )
 META = Read(
     route="GET /v1/client/metadata",
     name="readNodeMeta",
-    need=Need(area=("node", "read")),
+    need=READS_NODES,
     summary="Read the Meta of the node whose whole ID is node_id",
     answer=NodeMetaView,
     parameters=(NODE_ID, *READS),
@@ -335,31 +353,6 @@ _AS_MADE = by_index_and(lambda allocation: str(allocation.id))
 ELIGIBILITIES = {"eligible": True, "ineligible": False}
 
 
-class NodeAllocations(Struct, frozen=True):
-    """Lists a node's allocations in namespaces where the caller may read jobs; all of them for the node itself.
-    Empty for an unknown node, as in Nomad."""
-
-    node_id: str
-    want: Asked
-    caller: HttpCaller
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return AllocationsTopic("", None), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.allocations_moved_since("", None, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        rights = self.caller.rights(state)
-
-        def is_listed(allocation: Allocation) -> bool:
-            return allocation.node_id == self.node_id and sees_allocation(state, rights, allocation)
-
-        return await answer(
-            state.allocations_in_any_order(), self.want, _AS_MADE, allocation_view, ALLOCATION, only=is_listed
-        )
-
-
 @dataclass(frozen=True, slots=True)
 class DrainRequest:
     """`DrainSpec` null ends a drain."""
@@ -412,7 +405,19 @@ ELIGIBILITY_REQUEST: Object[EligibilityRequest] = Object(
 
 
 def _allocations(call: Call) -> Query:
-    return NodeAllocations(call.path_id(_MISSING), wanted(call.query, ALLOCATION), call.caller)
+    """A node's allocations in namespaces where the caller may read jobs; all of them for the node itself. Empty for an
+    unknown node, as in Nomad."""
+    node_id, want = call.path_id(_MISSING), wanted(call.query, ALLOCATION)
+
+    def reply(state: State) -> Awaitable[Reply]:
+        rights = call.caller.rights(state)
+
+        def is_listed(allocation: Allocation) -> bool:
+            return allocation.node_id == node_id and sees_allocation(state, rights, allocation)
+
+        return answer(state.allocation_rows, want, _AS_MADE, allocation_view, ALLOCATION, only=is_listed)
+
+    return ALLOCATIONS.watch_list(reply)
 
 
 def _id(call: Call, given: str) -> str:
@@ -480,7 +485,7 @@ def _writes_nodes(call: Call, state: State, rights: Rights) -> bool:
     return rights.acl.allows_area("node", "write")
 
 
-ALLOCATIONS = Read(
+LIST_ALLOCATIONS = Read(
     route="GET /v1/node/{id}/allocations",
     name="listNodeAllocations",
     need=Need(area=("node", "read"), own_node=True),

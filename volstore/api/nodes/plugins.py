@@ -2,77 +2,76 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Iterator
 from functools import partial
 from operator import attrgetter
 
-from msgspec import Struct
-
 from volstore.api.common.filter_schemas import PLUGIN
-from volstore.api.common.paging import Asked, Order, answer, wanted
 from volstore.api.common.parameters import TYPE
+from volstore.api.common.resource import Resource, Right, Search
 from volstore.api.nodes.plugin_views import PluginItem, PluginView, plugin_item, plugin_view
+from volstore.core.model import Plugin
 from volstore.core.state import State
+from volstore.core.store import tombstones
 from volstore.http.auth.rights import Need
 from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import NotFound, Query, Read
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import ALL_PLUGINS, PluginTopic, Topic
-
-_ORDER = Order(attrgetter("id"))
+from volstore.http.server.declaration import Query, Read
 
 
-class ListPlugins(Struct, frozen=True):
-    prefix: str
-    want: Asked
+class _Present:
+    """The plugins with instances. The table also has those that stay for their volumes."""
 
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return ALL_PLUGINS, ""
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self.get = state.plugin
+        self.moved_since = state.plugin_moved_since
+        self.any_moved_since = state.plugins_moved_since
 
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.plugins_moved_since(index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        found = [plugin for plugin in state.plugins() if plugin.id.startswith(self.prefix)]
-        return await answer(found, self.want, _ORDER, plugin_item, PLUGIN)
+    def __iter__(self) -> Iterator[Plugin]:
+        return iter(self._state.plugins())
 
 
-class ReadPlugin(Struct, frozen=True):
-    id: str
-    call: Call
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return PluginTopic(self.id), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.plugin_moved_since(self.id, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        plugin = state.plugin(self.id)
-        if plugin is None:
-            raise NotFound("plugin not found")
-        begin = partial(plugin_view, state, plugin, self.call.caller.rights(state).acl)
-        return await self.call.large_reply(state, PluginTopic(self.id), begin)
+PLUGINS = Resource[Plugin](
+    kind=tombstones.PLUGIN,
+    rows=_Present,
+    id=attrgetter("id"),
+    right=Right(area=("plugin", "list")),
+    view=lambda state, plugin: plugin_item(plugin),
+    schema=PLUGIN,
+    missing_id="missing plugin ID",
+    not_found="plugin not found",
+    events=None,
+    search=Search(context="plugins", texts=lambda plugin: (plugin.id,), found=lambda plugin: (plugin.id, None)),
+)
+"""Its changes show in its volumes, so its events are handled with theirs (events/lines.py, volumes/watch.py)."""
 
 
 def _list(call: Call) -> Query | Reply:
-    want = wanted(call.query, PLUGIN)
+    listed = PLUGINS.list(call)
     kind = call.query.text("type")
     if kind not in ("", "csi"):
         call.remarks.append(f'there are no plugins of type "{printable(kind, 64)}": the type is csi')
-    return ListPlugins(call.query.text("prefix"), want) if kind == "csi" else Reply(json=Json(b"[]"))
+    return listed if kind == "csi" else Reply(json=Json(b"[]"))
 
 
 def _read(call: Call) -> Query:
-    return ReadPlugin(call.path_id("missing plugin ID"), call)
+    """With its instances, which may be thousands."""
+    id = call.path_id(PLUGINS.missing_id)
+
+    def reply(state: State) -> Awaitable[Reply]:
+        begin = partial(plugin_view, state, PLUGINS.find(state, id), call.caller.rights(state).acl)
+        return call.large_reply(state, (PLUGINS.kind, id), begin)
+
+    return PLUGINS.watch_row(id, reply)
 
 
 LIST = Read(
     route="GET /v1/plugins",
     name="listPlugins",
-    need=Need(area=("plugin", "list")),
+    need=PLUGINS.right,
     summary="List plugins",
     answer=list[PluginItem],
     parameters=(TYPE, PREFIX, *LISTING, *BLOCKING),

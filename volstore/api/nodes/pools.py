@@ -2,40 +2,38 @@
 
 from __future__ import annotations
 
-from functools import partial
+from collections.abc import Iterable
 from operator import attrgetter
 from typing import Any
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.api.acl.bodies import TtlKind
 from volstore.api.acl.views import go_duration
 from volstore.api.claims.allocation_body import Checked
-from volstore.api.common.filter_schemas import NODE
 from volstore.api.common.filters import shape_of
-from volstore.api.common.paging import Asked, Order, answer, itself, wanted
 from volstore.api.common.parameters import OS, RESOURCES
+from volstore.api.common.resource import MANAGEMENT, Events, Resource, Search
 from volstore.api.common.schemas import IDENTIFIER, NAME
-from volstore.api.common.views import View, encode
+from volstore.api.common.views import View
 from volstore.api.nodes.body import TEXTS
-from volstore.api.nodes.views import NodeItem, node_item
+from volstore.api.nodes.endpoints import READS_NODES, list_nodes
+from volstore.api.nodes.views import NodeItem
+from volstore.core.model import Node
 from volstore.core.nodes.commands import DeleteNodePool, PutNodePool
 from volstore.core.nodes.rows import ALL_NODES, NodePool
 from volstore.core.state import State
+from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
-from volstore.http.auth.rights import Need
 from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
-from volstore.http.json.replies import Json, Reply
+from volstore.http.json.replies import Reply
 from volstore.http.json.schema import REQUESTS, Boolean, Nullable, Object, Text
 from volstore.http.server.call import Call
 from volstore.http.server.commit import (
     commit,
 )
-from volstore.http.server.declaration import NotFound, Query, Read, Write
-from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import NodesTopic, PoolsTopic, Topic
+from volstore.http.server.declaration import Query, Read, Write
 
 
 class NodePoolView(View):
@@ -51,64 +49,6 @@ class NodePoolView(View):
 
 
 _MISSING = "missing node pool name"
-_BY_NAME = Order(attrgetter("name"))
-_BY_ID = Order(attrgetter("id"))
-POOL = shape_of(NodePoolView, "structs.NodePool")
-
-
-class ListPools(Struct, frozen=True):
-    prefix: str
-    want: Asked
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return PoolsTopic(), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.pools_moved_since(index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        return await answer(state.pools.all(self.prefix), self.want, _BY_NAME, pool_view, POOL)
-
-
-class ReadPool(Struct, frozen=True):
-    name: str
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return PoolsTopic(), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.pool_moved_since(self.name, index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        pool = state.pools.get(self.name)
-        if pool is None:
-            raise NotFound("node pool not found")
-        return Reply(json=Json(encode(pool_view(pool))))
-
-
-class PoolNodes(Struct, frozen=True):
-    """Lists the nodes of a pool, in the form of node lists."""
-
-    name: str
-    want: Asked
-    os: bool
-    resources: bool
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return NodesTopic(""), ""
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.nodes_moved_since("", index)
-
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        if state.pools.get(self.name) is None:
-            raise NotFound("node pool not found")
-        if self.name == ALL_NODES:
-            found = list(state.nodes())
-        else:
-            found = [node for id in state.pools.node_ids(self.name) if (node := state.node(id)) is not None]
-        shown = partial(node_item, os=self.os, resources=self.resources)
-        return await answer(found, self.want, _BY_ID, shown, NODE, itself)
 
 
 def pool_view(pool: NodePool) -> NodePoolView:
@@ -143,19 +83,29 @@ BODY: Object[NodePool] = Object(
 )
 
 
-def _list(call: Call) -> Query:
-    return ListPools(call.query.text("prefix"), wanted(call.query, POOL))
-
-
-def _read(call: Call) -> Query:
-    return ReadPool(call.path_id(_MISSING))
+POOLS = Resource[NodePool](
+    kind=tombstones.POOL,
+    rows=lambda state: state.pools,
+    id=attrgetter("name"),
+    right=READS_NODES,
+    view=lambda state, pool: pool_view(pool),
+    schema=shape_of(NodePoolView, "structs.NodePool"),
+    missing_id=_MISSING,
+    not_found="node pool not found",
+    events=Events(topic="NodePool", right=MANAGEMENT),
+    search=Search(context="node_pools", texts=lambda pool: (pool.name,), found=lambda pool: (pool.name, [pool.name])),
+)
 
 
 def _nodes(call: Call) -> Query:
-    os, resources = (
-        call.query.field_flag(name, doing="Failed to parse node list fields: ") for name in ("os", "resources")
-    )
-    return PoolNodes(call.path_id(_MISSING), wanted(call.query, NODE), os, resources)
+    name = call.path_id(_MISSING)
+
+    def nodes(state: State) -> Iterable[Node]:
+        if POOLS.find(state, name).name == ALL_NODES:
+            return state.nodes()
+        return [node for id in state.pools.node_ids(name) if (node := state.node(id)) is not None]
+
+    return list_nodes(call, nodes)
 
 
 async def _put(call: Call) -> Reply:
@@ -177,31 +127,29 @@ async def _delete(call: Call) -> Reply:
     return done.reply(index_only=True)
 
 
-_READS = Need(area=("node", "read"))
-
 LIST = Read(
     route="GET /v1/node/pools",
     name="listNodePools",
-    need=_READS,
+    need=POOLS.right,
     summary="List node pools",
     answer=list[NodePoolView],
     parameters=(PREFIX, *LISTING, *BLOCKING),
-    ask=_list,
+    ask=POOLS.list,
 )
 READ = Read(
     route="GET /v1/node/pool/{id}",
     name="readNodePool",
-    need=_READS,
+    need=POOLS.right,
     summary="Read one node pool",
     answer=NodePoolView,
     parameters=BLOCKING,
     statuses=(404,),
-    ask=_read,
+    ask=POOLS.read,
 )
-NODES = Read(
+LIST_NODES = Read(
     route="GET /v1/node/pool/{id}/nodes",
     name="listNodesOfPool",
-    need=_READS,
+    need=POOLS.right,
     summary="List the nodes of a pool",
     answer=list[NodeItem],
     parameters=(OS, RESOURCES, *LISTING, *BLOCKING),

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
 from volstore.api.attachments.problems import problem_view
 from volstore.api.backups import backup_endpoints
+from volstore.api.common.resource import immediate
 from volstore.api.common.views import ZERO_TIME, View, encode
 from volstore.api.operator.cluster_admin import ClusterAdmin, NewPeer, PeerView, ServerStatus
 from volstore.api.operator.health import Report, judge, waiting
@@ -32,9 +32,9 @@ from volstore.http.server.call import Call
 from volstore.http.server.commit import (
     commit,
 )
-from volstore.http.server.declaration import Admin, AtOnce, Local, Read, Write
+from volstore.http.server.declaration import Admin, Local, Read, Write
 from volstore.http.server.members import MemberUnreachable
-from volstore.http.server.registry import Contact, ServerView
+from volstore.http.server.registry import ServerView
 from volstore.http.server.router import Route, route_of, routes_of
 
 # `/v1/operator/history`: the bounds of volumes' histories.
@@ -51,12 +51,9 @@ class BoundsView(View):
     total: int
 
 
-@dataclass(frozen=True, slots=True)
-class ReadBounds(AtOnce):
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        kept = state.recorder.table.bounds
-        view = BoundsView(changes=kept.changes, days=kept.seconds // _DAY, total=kept.total)
-        return Reply(json=Json(encode(view)))
+def _bounds(state: State) -> BoundsView:
+    kept = state.recorder.table.bounds
+    return BoundsView(changes=kept.changes, days=kept.seconds // _DAY, total=kept.total)
 
 
 BODY: Object[dict[str, int]] = Object(
@@ -84,7 +81,7 @@ READ_BOUNDS = Read(
     need=Need(area=("operator", "read")),
     summary="How much of volumes' histories is kept",
     answer=BoundsView,
-    ask=lambda call: ReadBounds(),
+    ask=lambda call: immediate(_bounds),
     blocking=False,
 )
 SET_BOUNDS = Write(

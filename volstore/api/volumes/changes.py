@@ -50,7 +50,7 @@ class Moved(Struct, frozen=True):
 
 def check_known(state: State, since: int) -> None:
     """Raises ApiError 410 if removals after the index `since` are no longer known."""
-    oldest = max(state.departures.floor, state.unbroken_since)
+    oldest = max(state.tombstones.floor, state.unbroken_since)
     if since < oldest:
         raise ApiError(410, f"changes are known from index {oldest} on, not from {since}: read the whole list again")
 
@@ -60,7 +60,7 @@ async def moved(state: State, query: VolumeQuery, visible: tuple[str, ...] | Non
     check_known(state, since)
     volumes = list(state.newest_volumes())
     plugins, touched = state.plugin_rows(), state.plugins_touched_since(since)
-    gone = {(left.namespace, left.id) for left in state.departures.since(since) if left.kind == tombstones.VOLUME}
+    gone = {(left.namespace, left.id) for left in state.tombstones.since(since) if left.kind == tombstones.VOLUME}
 
     def listed(volume: Volume) -> bool:
         return query.matches(volume) and (visible is None or volume.namespace in visible)

@@ -31,6 +31,7 @@ from volstore.api.volumes.views import (
     with_attachments,
     without_claims,
 )
+from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, sees_allocation
 from volstore.core.attachments.claiming import listed_refusal
 from volstore.core.model import Key, Volume
@@ -82,7 +83,7 @@ from volstore.http.server.commit import (
 )
 from volstore.http.server.declaration import Local, NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import Topic, VolumeTopic
+from volstore.http.watch.waiters import Topic
 
 _EMPTY_LIST = b"[]"
 MISSING_ID = "missing volume ID"

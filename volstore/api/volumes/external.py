@@ -6,10 +6,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import chain, islice
-
-from msgspec import Struct
 
 from volstore.api.common.parameters import PLUGIN_ID
 from volstore.api.common.views import View, encode
@@ -23,9 +21,8 @@ from volstore.http.auth.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_n
 from volstore.http.json.parameters import NAMESPACE, NEXT_TOKEN, PER_PAGE, READS
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import NotFound, Query, Read
+from volstore.http.server.declaration import AtOnce, NotFound, Query, Read
 from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import Topic, WorkTopic
 
 
 class ExternalVolumeView(View):
@@ -54,7 +51,8 @@ LOOKED_AT = 5000
 """The most rows looked at for one page, including those of other plugins: some 10 ms of work."""
 
 
-class ExternalVolumes(Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class ExternalVolumes(AtOnce):
     """`namespace` None: all namespaces that the caller may list."""
 
     plugin_id: str
@@ -62,12 +60,6 @@ class ExternalVolumes(Struct, frozen=True):
     start: Key | None
     size: int
     caller: HttpCaller
-
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return WorkTopic(""), ""  # it takes no index
-
-    def moved_since(self, state: State, index: int) -> bool:
-        return True
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         if state.plugin(self.plugin_id) is None:

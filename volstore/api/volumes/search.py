@@ -32,7 +32,7 @@ from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Read
 from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import Topic
+from volstore.http.watch.waiters import Topic
 
 # Picks a search's page out of blocks of volumes, and counts the matches by state.
 #

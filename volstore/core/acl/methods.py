@@ -116,7 +116,7 @@ def _put_method(state: State, command: PutAuthMethod) -> Refusal | None:
     )
     if command.keeps_secret and old is not None:
         row = replace(row, config=replace(row.config, client_secret=old.config.client_secret))
-    state.access.put_method(row)
+    state.access.methods.store(row)
     return None
 
 
@@ -144,8 +144,8 @@ def _delete_method(state: State, command: DeleteAuthMethod) -> Refusal | None:
     if command.name not in access.methods.rows:
         return METHOD_NOT_FOUND
     for rule in [row for row in access.rules if row.method == command.name]:
-        access.remove_rule(rule.id, state.index)
-    access.remove_method(command.name, state.index)
+        access.rules.delete(rule.id, state.index)
+    access.methods.delete(command.name, state.index)
     return None
 
 
@@ -202,7 +202,7 @@ def _put_rule(state: State, command: PutBindingRule) -> Refusal | None:
         return Refusal(400, f'auth-method "{short(method)}" not found')
     if old is not None and old.method != method:
         return Refusal(400, f"the auth method of binding rule {old.id} cannot be changed: make another one")
-    access.put_rule(
+    access.rules.store(
         BindingRule(
             id=command.id,
             description=command.description,
@@ -240,7 +240,7 @@ class DeleteBindingRule(Command, frozen=True, tag="delete-binding-rule"):
 def _delete_rule(state: State, command: DeleteBindingRule) -> Refusal | None:
     if command.id not in state.access.rules.rows:
         return RULE_NOT_FOUND
-    state.access.remove_rule(command.id, state.index)
+    state.access.rules.delete(command.id, state.index)
     return None
 
 

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Iterator
 from itertools import islice
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -22,10 +21,10 @@ from volstore.core.acl.rows import (
     JobPolicy,
     OneTimeToken,
 )
-from volstore.core.events import AccessChanged, Event
 from volstore.core.model import Node
 from volstore.core.store.logtime import Timers
-from volstore.core.store.tables import Ordered, Table, grown
+from volstore.core.store.rows import Note, Rows
+from volstore.core.store.tables import Ordered, Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
 
 # The tables that identify a caller: tokens, one-time tokens and nodes' secrets. They know nothing of rights.
@@ -35,37 +34,33 @@ from volstore.core.store.tombstones import Tombstones
 
 
 TOKEN = "token"
-"""A kind of departure and of change."""
+"""The kind of their rows (store/rows.py)."""
 
 ONE_FAMILY = 64
 """The most sessions of one token, and tokens from one user's logins. A further one replaces the oldest."""
 
 
 class Credentials:
-    """`left` gets departures, `note` gets events, `timers` has the expiry of tokens."""
+    """`timers` has the expiry of tokens."""
 
     __slots__ = (
         "_by_secret",
         "_expiring",
         "_families",
-        "_left",
         "_node_secrets",
-        "_note",
         "_one_time",
         "_timers",
         "one_time",
         "tokens",
     )
 
-    def __init__(self, left: Tombstones, timers: Timers, note: Callable[[Event], None]) -> None:
-        self.tokens: Table[str, AclToken] = Table(
-            "acl-tokens", AclToken, lambda row: row.accessor_id, grown(AclToken, GrantedToken)
+    def __init__(self, tombstones: Tombstones, timers: Timers, note: Note) -> None:
+        self.tokens = Rows(
+            TOKEN, "acl-tokens", AclToken, lambda row: row.accessor_id, tombstones, note, grown(AclToken, GrantedToken)
         )
         self.one_time: Table[str, OneTimeToken] = Table("acl-one-time", OneTimeToken, lambda row: row.accessor_id)
         """One-time tokens, in the order of expiry."""
-        self._left = left
         self._timers = timers
-        self._note = note
         self._by_secret: dict[bytes, str] = {}
         self._expiring: Ordered[tuple[int, str]] = Ordered()
         self._node_secrets: dict[bytes, set[str]] = {}
@@ -112,7 +107,7 @@ class Credentials:
 
     def put_token(self, token: AclToken, expires: int | None = None) -> None:
         """Add or replace. `expires`: log time, 0 for never. None keeps the present timer, or uses the token's date."""
-        old = self.tokens.put(token)
+        old = self.tokens.store(token)
         if old is not None:
             self._forget(old)
         if expires is not None and self._timers.measured:
@@ -121,7 +116,6 @@ class Credentials:
             else:
                 self._timers.drop_token(token.accessor_id)
         self._know(token)
-        self._note(AccessChanged(TOKEN, token.accessor_id, token))
 
     def remove_token(self, accessor_id: str, index: int) -> None:
         """Remove a token and its sessions."""
@@ -129,11 +123,9 @@ class Credentials:
             self.remove_token(session, index)
         if accessor_id in self.one_time.rows:
             self.remove_one_time(accessor_id)
-        removed = self.tokens.remove(accessor_id)
+        removed = self.tokens.delete(accessor_id, index)
         self._forget(removed)
         self._timers.drop_token(accessor_id)
-        self._left.record(index, TOKEN, accessor_id)
-        self._note(AccessChanged(TOKEN, accessor_id, removed, gone=True))
 
     def remove_expired(self, now: int, index: int, most: int) -> None:
         """Remove up to `most` expired tokens, oldest first, and as many one-time tokens."""
@@ -223,7 +215,7 @@ NODE_POLICY = "node-"
 secret alone."""
 
 POLICY, ROLE, METHOD, RULE = "policy", "role", "auth-method", "binding-rule"
-"""Kinds of departure and of change, beside `TOKEN`."""
+"""Kinds of rows, beside `TOKEN`."""
 _KEYS = "cluster"
 """The name of the only row in the table of keys."""
 
@@ -238,15 +230,15 @@ class Access(Credentials):
 
     __slots__ = ("_acls", "_role_names", "bootstraps", "keys", "methods", "policies", "roles", "rules")
 
-    def __init__(self, left: Tombstones, timers: Timers, note: Callable[[Event], None]) -> None:
-        super().__init__(left, timers, note)
-        self.policies: Table[str, AclPolicy] = Table(
-            "acl-policies", AclPolicy, lambda row: row.name, grown(AclPolicy, JobPolicy)
+    def __init__(self, tombstones: Tombstones, timers: Timers, note: Note) -> None:
+        super().__init__(tombstones, timers, note)
+        self.policies = Rows(
+            POLICY, "acl-policies", AclPolicy, lambda row: row.name, tombstones, note, grown(AclPolicy, JobPolicy)
         )
         self.bootstraps: Table[int, Bootstrapped] = Table("acl-bootstraps", Bootstrapped, lambda row: row.index)
-        self.roles: Table[str, AclRole] = Table("acl-roles", AclRole, lambda row: row.id)
-        self.methods: Table[str, AuthMethod] = Table("acl-methods", AuthMethod, lambda row: row.name)
-        self.rules: Table[str, BindingRule] = Table("acl-rules", BindingRule, lambda row: row.id)
+        self.roles = Rows(ROLE, "acl-roles", AclRole, lambda row: row.id, tombstones, note)
+        self.methods = Rows(METHOD, "acl-methods", AuthMethod, lambda row: row.name, tombstones, note)
+        self.rules = Rows(RULE, "acl-rules", BindingRule, lambda row: row.id, tombstones, note)
         self.keys: Table[str, ClusterKeys] = Table("acl-keys", ClusterKeys, lambda row: _KEYS)
         self._acls: dict[tuple[str, ...], Acl] = {}
         self._role_names: dict[str, str] = {}
@@ -306,9 +298,6 @@ class Access(Credentials):
             *((POLICY, name) for name in self.policies_of(origin)),
         )
 
-    def sorted_policies(self) -> list[AclPolicy]:
-        return sorted(self.policies, key=lambda row: row.name)
-
     @property
     def bootstrapped(self) -> Bootstrapped | None:
         return next(iter(self.bootstraps), None)
@@ -317,68 +306,31 @@ class Access(Credentials):
     def cluster_keys(self) -> ClusterKeys:
         return self.keys.get(_KEYS) or ClusterKeys()
 
-    # Blocking queries: has it moved after FSM index `index`?
-
-    def moved_since(self, kind: str, index: int, id: str | None = None) -> bool:
-        """Whether this policy, token or role moved after `index`. `id` None: any of that kind."""
-        tables: dict[str, Table[str, Any]] = {
-            POLICY: self.policies,
-            TOKEN: self.tokens,
-            ROLE: self.roles,
-            METHOD: self.methods,
-            RULE: self.rules,
-        }
-        table = tables[kind]
-        if id is None:
-            return self._left.last_of(kind) > index or any(row.modify_index > index for row in table)
-        row = table.get(id)
-        return (self._left.last(kind, id) if row is None else row.modify_index) > index
+    def source_moved_since(self, source: Source, index: int) -> bool:
+        kind, id = source
+        return (self.tokens if kind == TOKEN else self.roles if kind == ROLE else self.policies).moved_since(id, index)
 
     # Changes; `index` is the FSM's, of the command that is being applied.
 
     def put_policy(self, policy: AclPolicy) -> None:
-        self.policies.put(policy)
+        self.policies.store(policy)
         self._policy_changed(policy)
 
     def remove_policy(self, name: str, index: int) -> None:
-        removed = self.policies.remove(name)
-        self._left.record(index, POLICY, name)
-        self._policy_changed(removed, gone=True)
+        self._policy_changed(self.policies.delete(name, index))
 
-    def _policy_changed(self, policy: AclPolicy, *, gone: bool = False) -> None:
+    def _policy_changed(self, policy: AclPolicy) -> None:
         self._acls = {names: acl for names, acl in self._acls.items() if policy.name not in names}
-        self._note(AccessChanged(POLICY, policy.name, policy, gone))
 
     def put_role(self, role: AclRole) -> None:
-        old = self.roles.put(role)
+        old = self.roles.store(role)
         if old is not None:
             del self._role_names[old.name]
         self._role_names[role.name] = role.id
-        self._note(AccessChanged(ROLE, role.id, role))
 
     def remove_role(self, id: str, index: int) -> None:
-        removed = self.roles.remove(id)
+        removed = self.roles.delete(id, index)
         del self._role_names[removed.name]
-        self._left.record(index, ROLE, id)
-        self._note(AccessChanged(ROLE, id, removed, gone=True))
-
-    def put_method(self, method: AuthMethod) -> None:
-        self.methods.put(method)
-        self._note(AccessChanged(METHOD, method.name, method))
-
-    def remove_method(self, name: str, index: int) -> None:
-        removed = self.methods.remove(name)
-        self._left.record(index, METHOD, name)
-        self._note(AccessChanged(METHOD, name, removed, gone=True))
-
-    def put_rule(self, rule: BindingRule) -> None:
-        self.rules.put(rule)
-        self._note(AccessChanged(RULE, rule.id, rule))
-
-    def remove_rule(self, id: str, index: int) -> None:
-        removed = self.rules.remove(id)
-        self._left.record(index, RULE, id)
-        self._note(AccessChanged(RULE, id, removed, gone=True))
 
     def bootstrap(self, done: Bootstrapped) -> None:
         for index in list(self.bootstraps.rows):
@@ -395,8 +347,8 @@ class Access(Credentials):
         for rows, remove in (
             (self.policies.rows, self.remove_policy),
             (self.roles.rows, self.remove_role),
-            (self.methods.rows, self.remove_method),
-            (self.rules.rows, self.remove_rule),
+            (self.methods.rows, self.methods.delete),
+            (self.rules.rows, self.rules.delete),
         ):
             for key in list(rows):
                 remove(key, index)
@@ -411,9 +363,9 @@ class Access(Credentials):
         for role in others.roles:
             self.put_role(role)
         for method in others.methods:
-            self.put_method(method)
+            self.methods.store(method)
         for rule in others.rules:
-            self.put_rule(rule)
+            self.rules.store(rule)
         for token in others.tokens:
             expiry = others.expiry(token)
             self.put_token(token, max(expiry + ahead, 1) if expiry else 0)  # 0 would mean never
@@ -424,27 +376,15 @@ class Access(Credentials):
 
     # Snapshots.
 
-    def tables(self) -> tuple[Table[Any, Any], ...]:
-        """All tables. Those of later levels are included only if they have rows (levels.py)."""
-        later = (table for table in (self.roles, self.one_time, self.methods, self.rules, self.keys) if len(table))
-        return self.policies, self.tokens, self.bootstraps, *later
-
-    def loaders(self, names: Collection[str]) -> dict[str, Callable[[bytes], object]]:
-        """The functions that load each table's rows from a snapshot with the tables `names`, in the order of
-        `tables`."""
-        later: dict[str, Callable[[bytes], object]] = {
-            self.roles.name: self._load_role,
-            self.one_time.name: self._load_one_time,
-            self.methods.name: self.methods.load,
-            self.rules.name: self.rules.load,
-            self.keys.name: self.keys.load,
-        }
-        return {
-            self.policies.name: self.policies.load,
-            self.tokens.name: self._load_token,
-            self.bootstraps.name: self.bootstraps.load,
-            **{name: load for name, load in later.items() if name in names},
-        }
+    def stored(self) -> Iterator[Stored]:
+        yield Stored(self.policies, self.policies.load)
+        yield Stored(self.tokens, self._load_token)
+        yield Stored(self.bootstraps, self.bootstraps.load)
+        yield Stored(self.roles, self._load_role, bool(self.roles))
+        yield Stored(self.one_time, self._load_one_time, bool(self.one_time))
+        yield Stored(self.methods, self.methods.load, bool(self.methods))
+        yield Stored(self.rules, self.rules.load, bool(self.rules))
+        yield Stored(self.keys, self.keys.load, bool(self.keys))
 
     def _load_role(self, encoded: bytes) -> None:
         role = self.roles.load(encoded)

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import re
 from collections import OrderedDict
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from hashlib import sha256
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -20,7 +19,7 @@ from volstore.core.attachments.rows import (
     WatchedAttachment,
 )
 from volstore.core.events import Event, HostChanged
-from volstore.core.store.tables import Table, grown
+from volstore.core.store.tables import Stored, Table, grown
 
 LONGEST_UNEXPECTED = 1000
 """The most unexpected mounts stored for one node."""
@@ -224,23 +223,14 @@ class Attachments:
 
     # Snapshots.
 
-    def tables(self) -> Iterator[Table[Any, Any]]:
-        """The tables; none before they are part of the state."""
-        if self.losses.rows:
-            yield self.losses
-        if self.used:
-            yield from (self.hosts, self.rows, self.calls)
+    def stored(self) -> Iterator[Stored]:
+        yield Stored(self.losses, self._load_loss, bool(self.losses))
+        yield Stored(self.hosts, lambda row: self._follow_host(None, self.hosts.load(row)), self.used)
+        yield Stored(self.rows, lambda row: self._index(self.rows.load(row)), self.used)
+        yield Stored(self.calls, lambda row: self._index_call(self.calls.load(row)), self.used)
 
-    def loaders(self, names: Collection[str]) -> dict[str, Callable[[bytes], object]]:
-        """For a snapshot with tables of these names."""
-        found: dict[str, Callable[[bytes], object]] = {}
-        if self.losses.name in names:
-            found[self.losses.name] = lambda row: self.restored(max(self.restored_at, self.losses.load(row).index))
-        if self.hosts.name in names:
-            found[self.hosts.name] = lambda row: self._follow_host(None, self.hosts.load(row))
-            found[self.rows.name] = lambda row: self._index(self.rows.load(row))
-            found[self.calls.name] = lambda row: self._index_call(self.calls.load(row))
-        return found
+    def _load_loss(self, encoded: bytes) -> None:
+        self.restored(max(self.restored_at, self.losses.load(encoded).index))
 
 
 def _nameless_disks(host: Host | None) -> list[tuple[str, str]]:

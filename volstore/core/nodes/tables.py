@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
+from volstore.core.events import NodeChanged
 from volstore.core.model import Node
 from volstore.core.nodes.instances import Instances
 from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, NodePool, ReportedNode
-from volstore.core.store import tombstones
-from volstore.core.store.tables import Ordered, Table, grown, with_prefix
-from volstore.core.store.tombstones import Tombstones
+from volstore.core.store.rows import Note, Rows
+from volstore.core.store.tables import Ordered, grown, with_prefix
+from volstore.core.store.tombstones import NODE, POOL, Tombstones
 
 
 class NodePools:
@@ -17,12 +18,22 @@ class NodePools:
 
     __slots__ = ("_nodes", "table")
 
-    def __init__(self) -> None:
-        self.table: Table[str, NodePool] = Table("node_pools", NodePool, lambda row: row.name)
+    def __init__(self, tombstones: Tombstones, note: Note) -> None:
+        self.table = Rows(POOL, "node_pools", NodePool, lambda row: row.name, tombstones, note)
         self._nodes: dict[str, set[str]] = {}
 
     def get(self, name: str) -> NodePool | None:
         return BUILT_IN_POOLS.get(name) or self.table.get(name)
+
+    def __iter__(self) -> Iterator[NodePool]:
+        return iter(self.all())
+
+    def moved_since(self, name: str, index: int) -> bool:
+        built_in = BUILT_IN_POOLS.get(name)
+        return self.table.moved_since(name, index) if built_in is None else built_in.modify_index > index
+
+    def any_moved_since(self, index: int) -> bool:
+        return self.table.any_moved_since(index)
 
     def all(self, prefix: str = "") -> list[NodePool]:
         """All pools, by name."""
@@ -47,14 +58,6 @@ class NodePools:
                 del self._nodes[before]
         if new is not None and after is not None:
             self._nodes.setdefault(after, set()).add(new.id)
-
-    def tables(self) -> Iterator[Table[str, NodePool]]:
-        """The table; none before it is part of the state."""
-        if self.table.rows:
-            yield self.table
-
-    def loaders(self) -> dict[str, Callable[[bytes], object]]:
-        return {self.table.name: self.table.load}
 
 
 def _pool_of(node: Node | None) -> str | None:
@@ -83,44 +86,38 @@ class Draining:
             self.left.update(dict.fromkeys(id for id in nodes if id in self._ids))
 
 
-class Nodes:
-    """Nodes by ID, with the indexes that follow from their reports: plugin instances, pools, drains. Removed nodes are
-    recorded in `departures`.
-    """
+class Nodes(Rows[Node]):
+    """Nodes by ID, with the indexes that follow from their reports: plugin instances, pools, drains."""
 
-    __slots__ = ("_departures", "_draining", "_ids", "_touched", "instances", "pools", "table")
+    __slots__ = ("_draining", "_ids", "instances", "pools")
 
-    def __init__(self, left: Tombstones, draining: Draining) -> None:
-        self.table: Table[str, Node] = Table("nodes", Node, lambda row: row.id, grown(Node, ReportedNode))
+    def __init__(self, tombstones: Tombstones, note: Note, draining: Draining) -> None:
+        super().__init__(NODE, "nodes", Node, lambda row: row.id, tombstones, note, grown(Node, ReportedNode))
         self.instances = Instances()
-        self.pools = NodePools()
+        self.pools = NodePools(tombstones, note)
         self._ids: Ordered[str] = Ordered()
-        self._touched = 0
-        self._departures = left
         self._draining = draining
 
-    def put(self, node: Node) -> Node | None:
-        """Add or replace a row. Returns the previous row."""
-        old = self.table.put(node)
-        self._follow(old, node)
-        self._touched = node.modify_index
+    def store(self, row: Node, *, heard: bool = True) -> Node | None:
+        """`heard`: as in NodeChanged."""
+        old = self.put(row)
+        self._follow(old, row)
+        self._note(NodeChanged(NODE, row.id, old, row, heard))
         return old
 
-    def remove(self, id: str, index: int) -> Node:
-        """Remove the row, at FSM index `index`."""
-        old = self.table.remove(id)
+    def delete(self, id: str, index: int) -> Node:
+        old = self.remove(id)
         self._ids.remove(id)
         self._draining.follow(None, id)
         self.pools.follow(old, None)
         self.instances.replace(old, None)
-        self._departures.record(index, tombstones.NODE, id)
+        self._tombstones.record(index, NODE, id)
+        self._note(NodeChanged(NODE, id, old, None))
         return old
 
     def load(self, encoded: bytes) -> Node:
-        """Add a row of a snapshot, and return it."""
-        node = self.table.load(encoded)
+        node = super().load(encoded)
         self._follow(None, node)
-        self._touched = max(self._touched, node.modify_index)
         return node
 
     def _follow(self, old: Node | None, new: Node) -> None:
@@ -132,19 +129,13 @@ class Nodes:
 
     def matching(self, prefix: str) -> Iterator[Node]:
         """The nodes whose ID starts with `prefix`, by ID."""
-        return map(self.table.rows.__getitem__, with_prefix(self._ids, prefix))
-
-    def moved_since(self, id: str, index: int) -> bool:
-        node = self.table.get(id)
-        if node is not None:
-            return node.modify_index > index
-        return self._departures.last(tombstones.NODE, id) > index
+        return map(self.rows.__getitem__, with_prefix(self._ids, prefix))
 
     def list_moved_since(self, prefix: str, index: int) -> bool:
-        if self._departures.floor > index:
+        if self._tombstones.floor > index:
             return True
-        if max(self._touched, self._departures.last_of(tombstones.NODE)) <= index:
+        if not self.any_moved_since(index):
             return False
         return any(node.modify_index > index for node in self.matching(prefix)) or any(
-            gone.kind == tombstones.NODE and gone.id.startswith(prefix) for gone in self._departures.since(index)
+            gone.kind == NODE and gone.id.startswith(prefix) for gone in self._tombstones.since(index)
         )

@@ -30,10 +30,8 @@ wrong clock moved into the future: everything stamped then expires after its int
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from volstore.core.store.frozen import Frozen
-from volstore.core.store.tables import Table
+from volstore.core.store.tables import Stored, Table
 
 MAX_STEP = 60 * 10**9
 """The most nanoseconds by which one command moves log time."""
@@ -137,12 +135,10 @@ class Timers:
 
     # Snapshots.
 
-    def tables(self) -> Iterator[Table[tuple[str, str], Timer]]:
-        """The table; none before it is part of the state."""
-        if self.measured:
-            yield self.table
+    def stored(self) -> Stored:
+        return Stored(self.table, self._load, self.measured)
 
-    def load(self, encoded: bytes) -> None:
+    def _load(self, encoded: bytes) -> None:
         self._note(self.table.load(encoded))
 
     def _put(self, timer: Timer) -> None:

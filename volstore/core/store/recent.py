@@ -1,7 +1,7 @@
 """Tells a blocking query whether a part of a table has changed, at a cost that doesn't grow with the table.
 
 A short list is checked row by row. A long one is checked against the latest changes. If those don't reach back far
-enough, it counts as changed: as with departures, the query is then answered without need. Nothing here is replicated.
+enough, it counts as changed: as with tombstones, the query is then answered without need. Nothing here is replicated.
 """
 
 from __future__ import annotations

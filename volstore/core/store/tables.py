@@ -8,7 +8,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Seq
 from hashlib import blake2b
 from itertools import takewhile
 from operator import methodcaller
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
 from sortedcontainers import SortedList
@@ -52,6 +52,15 @@ class Framed(Protocol):
     def frames(self) -> Mapping[Any, bytes]: ...
 
     def __len__(self) -> int: ...
+
+
+class Stored(NamedTuple):
+    """A table's place in snapshots. `load` adds one of its rows, and updates the indexes. A table of a later level is
+    part of snapshots and digests only while it is `used`, so that those of older data stay the same (levels.py)."""
+
+    table: Framed
+    load: Callable[[bytes], object]
+    used: bool = True
 
 
 class Sizes:

@@ -12,7 +12,7 @@ from volstore.core.store.frozen import Frozen
 from volstore.core.store.tables import Table
 
 KEPT = 4096
-"""The most departures remembered. A query that waits since before the oldest one is answered without need."""
+"""The most tombstones remembered. A query that waits since before the oldest one is answered without need."""
 
 VOLUME = "volume"
 PLUGIN = "plugin"
@@ -26,7 +26,7 @@ GROUP_CLAIM = "group_claim"
 
 class Tombstone(Frozen, frozen=True, kw_only=True):
     """A removal at FSM index `index`: of a volume, plugin, node or allocation, or of a volume's last claims on some
-    nodes. `number` counts departures from 1. `plugin_id` and `node_ids`: the filters that the volume matched before.
+    nodes. `number` counts tombstones from 1. `plugin_id` and `node_ids`: the filters that the volume matched before.
     """
 
     number: int
@@ -39,7 +39,7 @@ class Tombstone(Frozen, frozen=True, kw_only=True):
 
 
 class Tombstones:
-    """The newest `KEPT` departures. `floor` is the index of the newest one dropped, 0 if none was."""
+    """The newest `KEPT` tombstones. `floor` is the index of the newest one dropped, 0 if none was."""
 
     __slots__ = ("_latest", "_latest_of", "_newest", "floor", "table")
 
@@ -89,7 +89,7 @@ class Tombstones:
         return max(self.floor, *(index for (of, _), index in self._latest_of.items() if of == kind), 0)
 
     def since(self, index: int) -> Iterator[Tombstone]:
-        """The known departures after `index`, newest first."""
+        """The known tombstones after `index`, newest first."""
         rows = self.table.rows
         for number in range(self._newest, self._newest - len(rows), -1):
             if rows[number].index <= index:

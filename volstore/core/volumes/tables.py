@@ -31,16 +31,16 @@ class ChangedRows:
 
 
 class Volumes:
-    """Volumes by namespace and ID. Volumes that leave the table or a filter's results are recorded in `departures`. A
+    """Volumes by namespace and ID. Volumes that leave the table or a filter's results are recorded in `tombstones`. A
     volume's answer also shows its plugin. So its last *touch* is the later one of its row's and its plugin's.
     """
 
     __slots__ = (
-        "_departures",
         "_earlier",
         "_index",
         "_plugins",
         "_recent",
+        "_tombstones",
         "_touched",
         "draining",
         "notes",
@@ -57,7 +57,7 @@ class Volumes:
         self._index = VolumeIndex()
         self._touched: dict[str, int] = {}
         self._plugins = plugins
-        self._departures = left
+        self._tombstones = left
         self._earlier: list[dict[Key, Volume | None]] = []
         self.draining = Draining()
         self.notes: ChangedRows | None = None
@@ -173,16 +173,16 @@ class Volumes:
         volume = self.table.get((namespace, id))
         if volume is not None:
             return self.touched(volume) > index
-        return self._departures.last(tombstones.VOLUME, id, namespace) > index
+        return self._tombstones.last(tombstones.VOLUME, id, namespace) > index
 
     def list_moved_since(self, query: VolumeQuery, index: int, plugins: bool) -> bool:
-        if self._departures.floor > index:
+        if self._tombstones.floor > index:
             return True
         if not self._whole_list_moved(query.namespace, index, plugins):
             return False
         if query.whole:
             return True
-        if any(_concerns(departure, query) for departure in self._departures.since(index)):
+        if any(_concerns(tombstone, query) for tombstone in self._tombstones.since(index)):
             return True
         keys = list(islice(self._index.candidates(self.indexed_part(query), None), recent.SHORT + 1))
         if len(keys) > recent.SHORT:
@@ -208,7 +208,7 @@ class Volumes:
             moved = any(touched > index for touched in self._touched.values())
         else:
             moved = self._touched.get(namespace, 0) > index
-        if moved or self._departures.last_of(tombstones.VOLUME, namespace) > index:
+        if moved or self._tombstones.last_of(tombstones.VOLUME, namespace) > index:
             return True
         return plugins and any(
             row.touch_index > index and self._index.uses_plugin(row.id, namespace) for row in self._plugins
@@ -221,15 +221,15 @@ class Volumes:
         """Record that the volume no longer matches some filters: it isn't claimed on `nodes` any more, or has another
         plugin."""
         self.draining.volume_left(nodes)
-        self._departures.record(
+        self._tombstones.record(
             index, tombstones.VOLUME, old.id, namespace=old.namespace, plugin_id=old.plugin_id, node_ids=nodes
         )
 
 
-def _concerns(departure: Tombstone, query: VolumeQuery) -> bool:
+def _concerns(tombstone: Tombstone, query: VolumeQuery) -> bool:
     """Whether a volume that may have matched `query` has left."""
     return (
-        departure.kind == tombstones.VOLUME
-        and query.fits(departure.namespace, departure.id, departure.plugin_id)
-        and (not query.node_id or any(node.startswith(query.node_id) for node in departure.node_ids))
+        tombstone.kind == tombstones.VOLUME
+        and query.fits(tombstone.namespace, tombstone.id, tombstone.plugin_id)
+        and (not query.node_id or any(node.startswith(query.node_id) for node in tombstone.node_ids))
     )

@@ -129,7 +129,7 @@ class HttpCaller:
     def rights_moved_since(self, state: State, index: int) -> bool:
         """Whether the rights may have changed since FSM index `index`; True when the token is gone."""
         try:
-            return any(state.access.moved_since(kind, index, id) for kind, id in self.sources(state))
+            return any(state.access.source_moved_since(source, index) for source in self.sources(state))
         except Denied:
             return True
 

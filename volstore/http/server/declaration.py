@@ -15,7 +15,7 @@ from volstore.http.json.replies import Reply
 from volstore.http.json.schema import Batch, Schema
 from volstore.http.server.call import Call
 from volstore.http.server.registry import Contact
-from volstore.http.watch.topics import Topic
+from volstore.http.watch.waiters import Topic
 
 
 class NotFound(ApiError):
@@ -29,7 +29,7 @@ class Query(Protocol):
     """A query of the state. Each method gets the present state, and must not store it."""
 
     def topic(self, state: State) -> tuple[Topic, str]:
-        """The topic of a blocking query, and the plugin whose changes also wake it ("" for none)."""
+        """The topic of a blocking query, and its parent ("" for none), as in `Watch.wait`."""
         ...
 
     def moved_since(self, state: State, index: int) -> bool: ...

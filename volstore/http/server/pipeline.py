@@ -159,10 +159,10 @@ class Pipeline:
             moved = question.moved_since(registry.state, index)
             if moved and contact is not None:
                 break
-            topic, plugin_id = question.topic(registry.state)
-            if moved and not registry.watch.defers(registry.state, topic, plugin_id, index):
+            topic, parent = question.topic(registry.state)
+            if moved and not registry.watch.defers(registry.state, topic, parent, index):
                 break
-            await registry.watch.wait(topic, until, plugin_id, caller.sources(registry.state))
+            await registry.watch.wait(topic, until, parent, caller.sources(registry.state))
             if registry.watch.cut_off and not _takes_any_age(call):
                 raise NoLeader
             # Any barrier since the query began makes its answer linearizable. "Nothing changed" gets a new one, and so

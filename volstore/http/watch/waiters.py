@@ -1,15 +1,10 @@
 """Waiters of blocking queries, grouped by topic and woken by the events of applied commands.
 
 After a wake-up the waiter checks in the state whether its answer changed. Wake-ups may be spurious but are never lost.
-They are exact for one volume, plugin or node, and as exact for lists as the event allows. Waiters wake in FIFO order
-(dicts keep order; sets don't across processes).
+Waiters wake in FIFO order (dicts keep order; sets don't across processes).
 
-Each volume shows its plugin's version and its counts of instances. An update of the plugin changes them twice for each
-host, and would wake all waiters of all its volumes each time. So these *recounts* wake at a limited rate. A change of
-the volume itself, or of whether it is schedulable, wakes at once.
-
-Nothing here knows HTTP. All methods belong to one event loop, and nothing is awaited between the check of the state and
-joining a group.
+Nothing here knows HTTP or a resource. All methods belong to one event loop, and nothing is awaited between the check of
+the state and joining a group.
 """
 
 from __future__ import annotations
@@ -18,51 +13,46 @@ import asyncio
 import heapq
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Hashable, Iterable, Iterator
 from typing import Generic, TypeVar
+
+from msgspec import Struct
 
 from volstore.core.acl.tables import Source
 from volstore.core.events import (
-    AccessChanged,
-    AllocationChanged,
     Event,
-    GroupClaimChanged,
-    HostChanged,
-    HostVolumeChanged,
-    NamespacesChanged,
-    NodeChanged,
-    PluginChanged,
-    PoolChanged,
     Restored,
-    VolumeChanged,
 )
-from volstore.core.model import Volume
 from volstore.core.state import State
 from volstore.core.store.errors import Overloaded
-from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
-from volstore.http.limits.pacing import Pacer
-from volstore.http.watch.topics import (
-    ALL_PLUGINS,
-    AccessTopic,
-    AllocationsTopic,
-    AllocationTopic,
-    GroupClaimsTopic,
-    HostVolumesTopic,
-    HostVolumeTopic,
-    NamespacesTopic,
-    NodesTopic,
-    NodeTopic,
-    PluginTopic,
-    PoolsTopic,
-    Topic,
-    VolumeTopic,
-    WorkTopic,
-)
+from volstore.core.store.rows import RowChanged
 
-# An index of members by prefix: finds the members whose prefix begins a given text.
+MAX_WAITERS = 50_000
 
-
+Key = TypeVar("Key")
 Member = TypeVar("Member")
+
+
+class RowTopic(Struct, frozen=True):
+    """One row of the resource `kind`, existing or not."""
+
+    kind: str
+    id: str
+
+
+class ListTopic(Struct, frozen=True):
+    """The rows of the resource `kind` whose ID begins with `prefix`, in one namespace or (None) in all."""
+
+    kind: str
+    prefix: str = ""
+    namespace: str | None = None
+
+
+Topic = Hashable
+"""What a query waits for: a `RowTopic`, a `ListTopic`, or a topic that a subclass of `Watch` knows."""
+
+NOTHING: Topic = RowTopic("", "")
+"""No event wakes its waiters."""
 
 
 class ByPrefixes(Generic[Member]):
@@ -163,12 +153,6 @@ class InNamespaces(Generic[Member]):
                 yield from members.matching_any(firsts, *texts)
 
 
-# The deadlines of waiters: any number of them on one timer of the loop.
-#
-# Deadlines are rounded up to buckets of time, and the waiters of a bucket wake together. All methods belong to one
-# event loop.
-
-
 BUCKETS_PER_SECOND = 32
 """The resolution of deadlines."""
 
@@ -176,7 +160,8 @@ Waiter = asyncio.Future[None]
 
 
 class Deadlines:
-    """Waiters by deadline, in seconds of the loop's clock."""
+    """Any number of waiters on one timer of the loop. Their deadlines, in seconds of the loop's clock, are rounded up
+    to buckets, and the waiters of a bucket wake together."""
 
     def __init__(self) -> None:
         self._buckets: dict[int, dict[Waiter, None]] = {}
@@ -239,59 +224,14 @@ def _bucket(until: float) -> int:
     return math.ceil(until * BUCKETS_PER_SECOND)
 
 
-# Waiters of blocking queries, grouped by topic and woken by the events of applied commands.
-
-
-Key = TypeVar("Key")
-
-
-MAX_WAITERS = 50_000
-
-
 class _Group:
-    """The waiters of one topic. `plugin_id`: the plugin whose changes also show in the volume's answer."""
+    """The waiters of one topic. `parent`: as in `Watch.wait`."""
 
-    __slots__ = ("plugin_id", "waiters")
+    __slots__ = ("parent", "waiters")
 
-    def __init__(self, plugin_id: str) -> None:
-        self.plugin_id = plugin_id
+    def __init__(self, parent: str) -> None:
+        self.parent = parent
         self.waiters: dict[asyncio.Future[None], None] = {}
-
-
-class _VolumeLists:
-    """An index of waited-for lists of volumes: finds the lists that show a given volume."""
-
-    def __init__(self) -> None:
-        self._plain: InNamespaces[VolumeQuery] = InNamespaces()
-        self._of_nodes: InNamespaces[VolumeQuery] = InNamespaces()
-        """Lists with a filter for nodes."""
-        self._by_plugin: ByPrefixes[VolumeQuery] = ByPrefixes()
-
-    def __len__(self) -> int:
-        return len(self._by_plugin)
-
-    def add(self, query: VolumeQuery) -> None:
-        if query.node_id:
-            self._of_nodes.add(query, query.namespace, query.node_id, query.prefix, query.plugin_id)
-        else:
-            self._plain.add(query, query.namespace, query.prefix, query.plugin_id)
-        self._by_plugin.add(query, query.plugin_id)
-
-    def discard(self, query: VolumeQuery) -> None:
-        if query.node_id:
-            self._of_nodes.discard(query, query.namespace, query.node_id, query.prefix, query.plugin_id)
-        else:
-            self._plain.discard(query, query.namespace, query.prefix, query.plugin_id)
-        self._by_plugin.discard(query, query.plugin_id)
-
-    def showing(self, volume: Volume) -> Iterator[VolumeQuery]:
-        yield from self._plain.matching(volume.namespace, volume.id, volume.plugin_id)
-        if self._of_nodes and (nodes := claimed_nodes(volume)):
-            yield from self._of_nodes.matching_any(volume.namespace, nodes, volume.id, volume.plugin_id)
-
-    def over(self, plugin_id: str) -> Iterator[VolumeQuery]:
-        """The lists that may show volumes of the plugin."""
-        return self._by_plugin.matching(plugin_id)
 
 
 class Watch:
@@ -304,15 +244,9 @@ class Watch:
         self._count = 0
         self._closed = False
         self._groups: dict[Topic, _Group] = {}
-        self._volumes_of_plugin: dict[str, dict[VolumeTopic, None]] = {}
-        self._lists = _VolumeLists()
-        self._node_lists: ByPrefixes[NodesTopic] = ByPrefixes()
-        self._allocation_lists: InNamespaces[AllocationsTopic] = InNamespaces()
+        self._lists: dict[str, InNamespaces[ListTopic]] = {}
         self._readers: dict[Source, dict[asyncio.Future[None], None]] = {}
         self._deadlines = Deadlines()
-        self._recounts: Pacer[str | Topic, Topic] = Pacer(self._showing, self._wake)
-        self._only_recounts_after = math.inf
-        """An FSM index after which plugins had no other changes that volumes show."""
 
     def __len__(self) -> int:
         """The number of waiters."""
@@ -320,13 +254,13 @@ class Watch:
 
     @property
     def closed(self) -> bool:
-        """True once the node stops, so that nobody may wait any more."""
+        """True once the server stops, so that nobody may wait any more."""
         return self._closed
 
-    async def wait(self, topic: Topic, until: float, plugin_id: str = "", sources: tuple[Source, ...] = ()) -> None:
+    async def wait(self, topic: Topic, until: float, parent: str = "", sources: tuple[Source, ...] = ()) -> None:
         """Wait for the next change that may concern `topic`, or until soon after `until` (seconds of the loop's clock).
-        `plugin_id`: an existing volume's plugin, whose changes also show in its answer. `sources`: the policies and
-        tokens on which the reader's rights depend; a change there may reveal or hide objects. The caller is registered
+        `parent`: the ID of another row whose changes show in the answer, for a subclass. `sources`: the rows
+        on which the reader's rights depend; a change there may reveal or hide objects. The caller is registered
         before this first yields, so that no change after its check of the state is missed. A cancelled waiter (its
         client hung up) leaves at once. Raises `Overloaded` at the limit.
         """
@@ -335,7 +269,7 @@ class Watch:
         if self._count >= self._limit:
             raise Overloaded(f"too many blocking queries: this node serves at most {self._limit} at a time")
         waiter = asyncio.get_running_loop().create_future()
-        self._join(topic, plugin_id, waiter)
+        self._join(topic, parent, waiter)
         for source in sources:
             self._readers.setdefault(source, {})[waiter] = None
         self._deadlines.add(until, waiter)
@@ -346,62 +280,26 @@ class Watch:
             self._count -= 1
             self._leave(topic, waiter)
             for source in sources:
-                _discard(self._readers, source, waiter)
+                discard_from(self._readers, source, waiter)
             self._deadlines.discard(until, waiter)
 
     def notify(self, events: Iterable[Event]) -> None:
         """Wake the groups that these events may concern."""
         for event in events:
-            if type(event) is PluginChanged:
-                self._wake_volumes_of(event)
-            elif type(event) is Restored:
-                self.wake_all()
+            self._notice(event)
             if not self._groups and not self._readers:
                 continue
             for topic in list(self._concerned(event)):
                 self._wake(topic)
-            if isinstance(event, AccessChanged):
+            if isinstance(event, RowChanged):
                 wake(self._readers.get((event.kind, event.id), ()))
 
-    def defers(self, state: State, topic: Topic, plugin_id: str, index: int) -> bool:
-        """Whether a query whose answer has changed since `index` must `wait` all the same: only recounts changed it,
-        and their rate is used up. Otherwise clients that are slower than the recounts would never wait again."""
-        if index < self._only_recounts_after:
-            return False
-        match topic:
-            case VolumeTopic() if plugin_id:
-                volume = state.volume(topic.namespace, topic.id)
-                urgent = volume is None or volume.touch_index > index
-                urgent = urgent or state.attachments.moved_since(topic.namespace, topic.id, index)
-            case VolumeQuery():
-                urgent = state.volumes_moved_since(topic, index, plugins=False)
-            case _:
-                urgent = True
-        return not urgent and self._recounts.defers(topic)
-
-    def _wake_volumes_of(self, event: PluginChanged) -> None:
-        old, new = event.old, event.new
-        if old and new and old.touch_index == new.touch_index:
-            return  # no change that shows in its volumes
-        if old and new and (old.schedulable, old.controller_required) == (new.schedulable, new.controller_required):
-            self._only_recounts_after = min(self._only_recounts_after, new.touch_index)
-            if self._groups:
-                self._recounts.owe(new.id)
-        elif plugin := new or old:
-            self._only_recounts_after = math.inf
-            for topic in self._showing(plugin.id):
-                self._wake(topic)
-
-    def _showing(self, cause: str | Topic) -> list[Topic]:
-        """For a plugin's ID, the topics that show its volumes. A topic stands for itself."""
-        if isinstance(cause, str):
-            return [*self._volumes_of_plugin.get(cause, ()), *self._lists.over(cause)]
-        return [cause]
+    def defers(self, state: State, topic: Topic, parent: str, index: int) -> bool:
+        """Whether a query whose answer has changed since `index` must `wait` all the same."""
+        return False
 
     def wake_all(self) -> None:
         """Wake all waiters: any answer may have changed, as when a snapshot replaced the state."""
-        self._only_recounts_after = math.inf
-        self._recounts.clear()
         for topic in list(self._groups):
             self._wake(topic)
 
@@ -411,56 +309,28 @@ class Watch:
         self.wake_all()
         self._deadlines.close()
 
+    def _notice(self, event: Event) -> None:
+        """Gets each event, also while nobody waits."""
+        if type(event) is Restored:
+            self.wake_all()
+
     def _concerned(self, event: Event) -> Iterator[Topic]:
-        match event:
-            case VolumeChanged():
-                volume = event.new or event.old
-                if volume is None:
-                    return
-                yield VolumeTopic(volume.namespace, volume.id)
+        if isinstance(event, RowChanged):
+            yield RowTopic(event.kind, event.id)
+            if lists := self._lists.get(event.kind):
                 for row in (event.old, event.new):
                     if row is not None:
-                        yield from self._lists.showing(row)
-            case PluginChanged():
-                plugin = event.new or event.old
-                if plugin is None:
-                    return
-                yield PluginTopic(plugin.id)
-                yield ALL_PLUGINS
-            case NodeChanged():
-                node = event.new or event.old
-                if node is None:
-                    return
-                yield NodeTopic(node.id)
-                yield from self._node_lists.matching(node.id)
+                        yield from lists.matching(getattr(row, "namespace", ""), event.id)
 
-            case NamespacesChanged():
-                yield NamespacesTopic()
+    def _index(self, topic: Topic, parent: str) -> None:
+        """A topic gets its first waiter."""
+        if isinstance(topic, ListTopic):
+            self._lists.setdefault(topic.kind, InNamespaces()).add(topic, topic.namespace, topic.prefix)
 
-            case HostVolumeChanged():
-                volume_on_host = event.new or event.old
-                if volume_on_host is not None:
-                    yield HostVolumeTopic(volume_on_host.id)
-                    yield HostVolumesTopic()
-
-            case GroupClaimChanged():
-                yield GroupClaimsTopic()
-
-            case PoolChanged():
-                yield PoolsTopic()
-
-            case HostChanged():
-                yield WorkTopic(event.id)
-                yield from (VolumeTopic(*key) for key in event.volumes)
-
-            case AccessChanged():
-                yield AccessTopic(event.kind)
-
-            case AllocationChanged():
-                rows = [row for row in (event.old, event.new) if row is not None]
-                yield AllocationTopic(rows[0].id)
-                for allocation in rows:
-                    yield from self._allocation_lists.matching(allocation.namespace, allocation.id)
+    def _unindex(self, topic: Topic, parent: str) -> None:
+        """A topic has no waiter any more."""
+        if isinstance(topic, ListTopic):
+            self._lists[topic.kind].discard(topic, topic.namespace, topic.prefix)
 
     def _wake(self, topic: Topic) -> int:
         """Returns the number of waiters."""
@@ -471,23 +341,15 @@ class Watch:
         wake(group.waiters)
         return len(group.waiters)
 
-    def _join(self, topic: Topic, plugin_id: str, waiter: asyncio.Future[None]) -> None:
+    def _join(self, topic: Topic, parent: str, waiter: asyncio.Future[None]) -> None:
         group = self._groups.get(topic)
-        if group is not None and group.plugin_id != plugin_id:
-            # The volume was made again with another plugin. This group's own wake-up is already in progress.
+        if group is not None and group.parent != parent:
+            # The row was made again with another parent. This group's own wake-up is already in progress.
             self._wake(topic)
             group = None
         if group is None:
-            group = self._groups[topic] = _Group(plugin_id)
-            match topic:
-                case VolumeTopic() if plugin_id:
-                    self._volumes_of_plugin.setdefault(plugin_id, {})[topic] = None
-                case VolumeQuery():
-                    self._lists.add(topic)
-                case NodesTopic():
-                    self._node_lists.add(topic, topic.prefix)
-                case AllocationsTopic():
-                    self._allocation_lists.add(topic, topic.namespace, topic.prefix)
+            group = self._groups[topic] = _Group(parent)
+            self._index(topic, parent)
         group.waiters[waiter] = None
 
     def _leave(self, topic: Topic, waiter: asyncio.Future[None]) -> None:
@@ -500,18 +362,10 @@ class Watch:
 
     def _forget(self, topic: Topic, group: _Group) -> None:
         del self._groups[topic]
-        match topic:
-            case VolumeTopic() if group.plugin_id:
-                _discard(self._volumes_of_plugin, group.plugin_id, topic)
-            case VolumeQuery():
-                self._lists.discard(topic)
-            case NodesTopic():
-                self._node_lists.discard(topic, topic.prefix)
-            case AllocationsTopic():
-                self._allocation_lists.discard(topic, topic.namespace, topic.prefix)
+        self._unindex(topic, group.parent)
 
 
-def _discard(groups: dict[Key, dict[Member, None]], key: Key, member: Member) -> None:
+def discard_from(groups: dict[Key, dict[Member, None]], key: Key, member: Member) -> None:
     members = groups.get(key)
     if members is not None:
         members.pop(member, None)

@@ -1,0 +1,231 @@
+"""The declaration of a resource for the API. Its reads, lists and blocking queries follow from it here; the event
+stream and the search find it in `api/resources.py`."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Generic, Protocol, TypeVar
+
+from msgspec import Struct
+
+from volstore.api.common.paging import Order, answer, wanted
+from volstore.api.common.views import encode
+from volstore.core.acl.callers import Rights
+from volstore.core.acl.rights import Acl
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.store.rows import Row, RowChanged
+from volstore.formats.filter.schema import Record
+from volstore.http.auth.rights import EVERY, Need, allows_somewhere, must_be_on
+from volstore.http.json.replies import Json, Reply
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import NotFound, Query
+from volstore.http.server.registry import Contact
+from volstore.http.watch.waiters import NOTHING, ListTopic, RowTopic, Topic
+
+Found = TypeVar("Found", covariant=True)
+
+Answer = Callable[[State], Awaitable[Reply]]
+"""Makes a query's answer. It must read the state before it first yields. Raises NotFound."""
+
+
+class Watched(Struct, frozen=True):
+    """A query made of functions: it waits for the topic `about` until `moved` says that its answer changed."""
+
+    about: Topic
+    moved: Callable[[State, int], bool]
+    reply: Answer
+
+    def topic(self, state: State) -> tuple[Topic, str]:
+        return self.about, ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return self.moved(state, index)
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        return await self.reply(state)
+
+
+def showing(view: Callable[[State], object]) -> Answer:
+    """The answer with this view as JSON."""
+
+    async def reply(state: State) -> Reply:
+        return Reply(json=Json(encode(view(state))))
+
+    return reply
+
+
+def immediate(view: Callable[[State], object]) -> Query:
+    """A query that never waits."""
+    return Watched(NOTHING, lambda state, index: True, showing(view))
+
+
+class Right(Need, frozen=True):
+    """Who may see a resource. Without capabilities and without an area, only management tokens may."""
+
+    def somewhere(self, state: State, acl: Acl, namespace: str) -> bool:
+        """Whether `acl` may see any rows of the namespace (EVERY: of any)."""
+        if acl.management or (self.area is not None and acl.allows_area(*self.area)):
+            return True
+        return bool(self.one_of) and allows_somewhere(state, acl, self.one_of, namespace)
+
+    def inside(self, acl: Acl, namespace: str) -> bool:
+        """For a caller with the right somewhere: whether it may see the rows of this namespace."""
+        return not self.one_of or acl.allows_one(self.one_of, namespace)
+
+
+MANAGEMENT = Right()
+
+
+class Readable(Protocol[Found]):
+    """What the API needs of a table. `core.store.rows.Rows` has it."""
+
+    @property
+    def get(self) -> Callable[[str], Found | None]: ...
+
+    def __iter__(self) -> Iterator[Found]: ...
+
+    def moved_since(self, id: str, index: int, /) -> bool: ...
+
+    def any_moved_since(self, index: int, /) -> bool: ...
+
+
+def _what_happened(event: RowChanged[Any]) -> str:
+    return "removed" if event.new is None else "made" if event.old is None else "changed"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Events(Generic[Row]):
+    """A resource in the event stream."""
+
+    topic: str
+    right: Right
+    payload: str = ""
+    """The row's name in the payload, if it isn't the topic."""
+    view: Callable[[Row], object] | None = None
+    """The row in the payload, if it isn't as in a read."""
+    keys: Callable[[Row], tuple[str, ...]] = lambda row: ()
+    """By what a stream may ask for a row, besides its ID."""
+    type: Callable[[RowChanged[Row], str], str] | None = None
+    """The event's type, if it isn't the topic with `Upserted` or `Deleted`. It also gets the type of the command's
+    first event."""
+    summary: Callable[[RowChanged[Row]], str] = _what_happened
+
+
+@dataclass(frozen=True, kw_only=True)
+class Search(Generic[Row]):
+    """A resource in searches."""
+
+    context: str
+    texts: Callable[[Row], tuple[str, ...]]
+    """Where a fuzzy search looks."""
+    found: Callable[[Row], tuple[str, list[str] | None]]
+    """`ID` and `Scope` of a fuzzy match."""
+    matching: Callable[[State, str, str | None], Iterable[Row]] | None = None
+    """For a large table: the rows with a prefix of the ID, in a namespace (None: in all), in order, from an index."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Resource(Generic[Row]):
+    """`read` and `list` are the `ask` of its endpoints. One with rules of its own builds on `watch_row`, `list_where`
+    or `watch_list`."""
+
+    kind: str
+    """As in its table."""
+    rows: Callable[[State], Readable[Row]]
+    id: Callable[[Row], str]
+    namespace: Callable[[Row], str] = lambda row: ""
+    right: Right
+    needs_acl: bool = False
+    """It is refused while access control is off."""
+    view: Callable[[State, Row], object]
+    item: Callable[[Row], object] | None = None
+    """The row in a list, if it isn't as in a read."""
+    schema: Record
+    """The fields that `filter` knows."""
+    filtered: Callable[[Row], object] | None = None
+    """The value with these fields, if it isn't the list's item."""
+    order: Order | None = None
+    """Of lists, if they aren't by ID."""
+    missing_id: str
+    """The error for a path without an ID."""
+    not_found: str
+    events: Events[Row] | None
+    search: Search[Row] | None
+
+    def read(self, call: Call) -> Query:
+        """The row whose ID is in the path."""
+        if self.needs_acl:
+            must_be_on(call)
+        id = call.path_id(self.missing_id)
+
+        async def reply(state: State) -> Reply:
+            return Reply(json=Json(encode(self.view(state, self.find(state, id)))))
+
+        return self.watch_row(id, reply)
+
+    def list(self, call: Call) -> Query:
+        """The rows whose ID begins with the request's `prefix`."""
+        prefix = call.query.text("prefix")
+        return self.list_where(call, lambda row: self.id(row).startswith(prefix))
+
+    def list_where(
+        self,
+        call: Call,
+        only: Callable[[Row], bool] = lambda row: True,
+        among: Callable[[State], Iterable[Row]] | None = None,
+    ) -> Query:
+        """The rows (`among` these, if given) that pass `only`, are in the request's namespace, and that the caller may
+        see. `only` must not read the state: it runs in slices."""
+        if self.needs_acl:
+            must_be_on(call)
+        namespace = call.query.namespace if self.right.one_of else EVERY
+        want = wanted(call.query, self.schema)
+
+        def reply(state: State) -> Awaitable[Reply]:
+            # Lists of access control have rules of their own: that of the ways to log in needs no valid token.
+            acl = call.caller.rights(state).acl if self.right != MANAGEMENT else None
+
+            def is_listed(row: Row) -> bool:
+                home = self.namespace(row)
+                return namespace in (EVERY, home) and only(row) and (acl is None or self.right.inside(acl, home))
+
+            rows, shown = (among or self.rows)(state), self.item or partial(self.view, state)
+            return answer(rows, want, self.list_order, shown, self.schema, self.filtered, only=is_listed)
+
+        return self.watch_list(reply)
+
+    def watch_row(self, id: str, reply: Answer) -> Query:
+        """A query whose answer changes with one row."""
+        return Watched(RowTopic(self.kind, id), lambda state, index: self.rows(state).moved_since(id, index), reply)
+
+    def watch_list(self, reply: Answer) -> Query:
+        """A query whose answer may change with any row."""
+        return Watched(ListTopic(self.kind), lambda state, index: self.rows(state).any_moved_since(index), reply)
+
+    @property
+    def list_order(self) -> Order:
+        return self.order or Order(self.id, sort=True)
+
+    def find(self, state: State, id: str) -> Row:
+        """Raises NotFound."""
+        row = self.rows(state).get(id)
+        if row is None:
+            raise NotFound(self.not_found)
+        return row
+
+    def made(self, state: State, id: str, index: int) -> Row:
+        """The row that the command at `index` made or changed. A repeated request with an Idempotency-Key has drawn
+        another ID: it gets the row of the first request. Raises ApiError 404."""
+        rows: Readable[Any] = self.rows(state)
+        row: Row | None = rows.get(id) or next((row for row in rows if row.create_index == index), None)
+        if row is None:
+            raise ApiError(404, f"{self.not_found}: somebody else has removed it meanwhile")
+        return row
+
+    def may_read(self, call: Call, state: State, rights: Rights) -> bool:
+        """The `need` of `read`: the right in the row's own namespace; for an unknown row, in any."""
+        row = self.rows(state).get(call.ids[0])
+        return self.right.somewhere(state, rights.acl, EVERY if row is None else self.namespace(row))
