@@ -13,8 +13,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from structlog.testing import capture_logs
 
-from volstore.server.config.tls import Tls, TlsError, TlsFiles, load_tls
+from volstore.server.config import config
+from volstore.server.config.tls import Tls, TlsError, TlsFiles, load_tls, tls_of
 from volstore.tls.certificates import CertificateError, Role, create_authority, create_certificate
 from volstore.tls.revocation import Revocations, revoke
 
@@ -154,13 +156,15 @@ class OwnPki:
             builder = builder.add_extension(extension, critical=False)
         return builder.sign(self.keys[issuer], hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
-    def load(self, trusted, shown):
+    def load(self, trusted, shown, before=None, **flags):
         key = self.keys["s1"].private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
         for name, content in (("ca", trusted), ("server-s1", shown), ("server-s1-key", key)):
             (self.folder / f"{name}.pem").write_bytes(content)
-        return load(self.folder)
+        for setting, name in (("tls_ca_file", "ca"), ("tls_cert_file", "server-s1"), ("tls_key_file", "server-s1-key")):
+            flags[setting] = str(self.folder / f"{name}.pem")
+        return tls_of(config.load({"data_dir": str(self.folder), **flags}, {}, hostname="s1")[0], before)
 
 
 def days_left(tls):
@@ -197,14 +201,33 @@ def test_a_renewed_root_counts_instead_of_the_old_one(tmp_path, old_ends) -> Non
         ("root", {"more": [x509.NameConstraints([x509.DNSName("example.com")], None)]}, "would refuse .*subtree"),
     ],
 )
-def test_a_path_that_members_would_refuse_is_refused(tmp_path, name, fault, expected) -> None:
+def test_a_path_that_members_would_refuse_only_starts_a_single_server(tmp_path, name, fault, expected) -> None:
     pki = OwnPki(tmp_path)
     root, middle, own = (pki.pem(one, **(fault if one == name else {})) for one in pki.keys)
-    with pytest.raises(TlsError, match=expected):
+    for others in ({"servers": ["s1=127.0.0.1:4647", "s2=127.0.0.1:4747"]}, {"join": ["127.0.0.1:4746"]}):
+        with pytest.raises(TlsError, match=expected):
+            pki.load(root, own + middle, **others)
+    with capture_logs() as logged:
         pki.load(root, own + middle)
+    [warning] = logged
+    assert warning["event"] == "certificate_unfit_for_cluster"
+    assert re.search(expected, warning["reason"])
 
 
-def test_an_intermediate_authority_alone_is_not_enough(tmp_path) -> None:
+def test_a_single_server_renews_an_unfit_certificate_but_reloads_no_new_fault(tmp_path) -> None:
+    pki = OwnPki(tmp_path)
+    root, middle = pki.pem("root"), pki.pem("middle")
+    fit, unfit = pki.load(root, pki.pem("s1") + middle), pki.load(root, pki.pem("s1", more=[SERVER_AUTH]) + middle)
+    renewed = pki.pem("s1", ends=200, more=[SERVER_AUTH]) + middle
+    assert days_left(pki.load(root, renewed, unfit)) == 200
+    with pytest.raises(TlsError, match="lacks the extended key usage clientAuth"):
+        pki.load(root, renewed, fit)
+    with pytest.raises(TlsError, match="is not valid before"):
+        pki.load(root, pki.pem("s1", begins=1, more=[SERVER_AUTH]) + middle, unfit)
+
+
+def test_an_intermediate_authority_alone_is_not_enough_for_a_cluster(tmp_path) -> None:
     pki = OwnPki(tmp_path)
     with pytest.raises(TlsError, match=r"ca\.pem lacks the root authority"):
-        pki.load(pki.pem("middle"), pki.pem("s1"))
+        pki.load(pki.pem("middle"), pki.pem("s1"), join=["127.0.0.1:4746"])
+    assert days_left(pki.load(pki.pem("middle"), pki.pem("s1"))) == 365

@@ -60,6 +60,8 @@ class Tls(Struct, frozen=True):
     the authority that ends then; it is "" if all outlast our certificate.
 
     `members_host` is the DNS name in every member's certificate. HTTPS requests to members check it, not the host.
+
+    `objection` says why other members would refuse these files; it is "" if they wouldn't.
     """
 
     raft: TlsContexts
@@ -70,6 +72,7 @@ class Tls(Struct, frozen=True):
     revocations: Revocations
     revoked: frozenset[CertificateId]
     expiring_authority: str = ""
+    objection: str = ""
 
     def enforce(self) -> None:
         """Refuse revoked certificates from now on, also on open connections."""
@@ -87,7 +90,14 @@ def tls_of(config: AgentConfig, before: Tls | None = None) -> Tls | None:
     now = datetime.datetime.now(datetime.UTC)
     verify, files = config.tls_verify_https_client, TlsFiles(authorities, certificate, key, config.tls_crl_file)
     revocations = before.revocations if before is not None else Revocations()
-    return load_tls(files, revocations, name=config.name, region=config.region, verify_https_client=verify, now=now)
+    tls = load_tls(files, revocations, name=config.name, region=config.region, verify_https_client=verify, now=now)
+    if tls.objection:
+        # A single server meets no member, and may serve HTTPS with such files. But a reload brings in no new fault.
+        is_single = len(config.servers) == 1 and not config.join
+        if not is_single or (before is not None and before.objection != tls.objection):
+            raise TlsError(tls.objection)
+        _log.warning("certificate_unfit_for_cluster", reason=tls.objection)
+    return tls
 
 
 def warn_of_expiry(tls: Tls, config: AgentConfig) -> None:
@@ -122,12 +132,12 @@ def load_tls(
     verify_https_client: bool,
     now: datetime.datetime,
 ) -> Tls:
-    """Read the files of the member `name`. Raises TlsError, also for files that other members would refuse."""
+    """Read the files of the member `name`. Raises TlsError."""
     member = role_name(Role.SERVER, region)
-    path, revoked = _check(files, name, region, member, now)
+    path, revoked, objection = _check(files, name, region, member, now)
     contexts = [_context(files, server=server) for server in (True, False, True, False)]
     serving, dialling, https, client = contexts
-    _rehearse(files, serving, dialling, member)
+    objection = objection or _rehearse(files, serving, dialling, member)
     for context in contexts:
         revocations.guard(context)
     raft = TlsContexts(serving, dialling, member, ROLES)
@@ -138,13 +148,13 @@ def load_tls(
     expires = _end(path)
     first = next(one for one in reversed(path) if one.not_valid_after_utc == expires)
     authority = "" if first == path[0] else first.subject.rfc4514_string()
-    return Tls(raft, https, client, member, expires, revocations, revoked, authority)
+    return Tls(raft, https, client, member, expires, revocations, revoked, authority, objection)
 
 
 def _check(
     files: TlsFiles, name: str, region: str, member: str, now: datetime.datetime
-) -> tuple[list[x509.Certificate], frozenset[CertificateId]]:
-    """Check the files. Returns the path from our certificate to its root, and the revoked certificates."""
+) -> tuple[list[x509.Certificate], frozenset[CertificateId], str]:
+    """Check the files. Returns the path from our certificate to its root, the revoked certificates, and `objection`."""
     try:
         authorities = read_certificates(files.authorities)
         chain = read_certificates(files.certificate)
@@ -162,27 +172,36 @@ def _check(
             raise TlsError(f"{files.certificate} proves {shown}, but not {wanted!r}, {why}: {how}")
     if not issued_by(chain, authorities):
         raise TlsError(f"{files.certificate} is not signed by an authority in {files.authorities}: {how}")
+    if chain[0].not_valid_after_utc <= now:
+        raise TlsError(f"{files.certificate} {_out_of_date(chain[0], now)}: {how}")
+    if id_of(chain[0]) in revoked:
+        raise TlsError(f"{files.certificate} was revoked: {how}")
     paths = list(paths_of(chain[0], chain[1:], authorities))
     if not paths:
-        raise TlsError(f"{files.authorities} lacks the root authority of {files.certificate}: add its certificate")
+        objection = f"{files.authorities} lacks the root authority of {files.certificate}: add its certificate"
+        return chain, revoked, objection
     path = max(paths, key=lambda path: (not any(_out_of_date(one, now) for one in path), _end(path)))
+    return path, revoked, _objection(files, path, authorities, how, now)
+
+
+def _objection(
+    files: TlsFiles, path: list[x509.Certificate], authorities: list[x509.Certificate], how: str, now: datetime.datetime
+) -> str:
     for authority in path[1:]:
         if why := _out_of_date(authority, now):
-            raise TlsError(
+            return (
                 f"the authority {authority.subject.rfc4514_string()} in "
                 f"{files.authorities if authority in authorities else files.certificate} {why}, so members refuse "
                 f"{files.certificate}: use a valid authority"
             )
-    if why := _out_of_date(chain[0], now):
-        raise TlsError(f"{files.certificate} {why}: {how}")
-    if lacking := _lacking_uses(chain[0]):
-        raise TlsError(
+    if why := _out_of_date(path[0], now):
+        return f"{files.certificate} {why}: {how}"
+    if lacking := _lacking_uses(path[0]):
+        return (
             f"{files.certificate} lacks the extended key usage {' and '.join(lacking)}; a server needs both "
             f"{' and '.join(_USES)}: {how}"
         )
-    if id_of(chain[0]) in revoked:
-        raise TlsError(f"{files.certificate} was revoked: {how}")
-    return path, revoked
+    return ""
 
 
 def _end(path: Sequence[x509.Certificate]) -> datetime.datetime:
@@ -206,8 +225,9 @@ def _lacking_uses(certificate: x509.Certificate) -> list[str]:
     return [name for name, use in _USES.items() if use not in uses]
 
 
-def _rehearse(files: TlsFiles, serving: ssl.SSLContext, dialling: ssl.SSLContext, member: str) -> None:
-    """Shake hands with ourselves, in memory, so that OpenSSL makes every check that it makes at another member."""
+def _rehearse(files: TlsFiles, serving: ssl.SSLContext, dialling: ssl.SSLContext, member: str) -> str:
+    """Shake hands with ourselves, in memory, so that OpenSSL makes every check that it makes at another member. Returns
+    why that fails; "" if it doesn't."""
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     waiting = [dialling.wrap_bio(back, there, server_hostname=member), serving.wrap_bio(there, back, server_side=True)]
     while waiting:
@@ -218,7 +238,8 @@ def _rehearse(files: TlsFiles, serving: ssl.SSLContext, dialling: ssl.SSLContext
             waiting.append(side)
         except ssl.SSLError as error:
             why = error.verify_message if isinstance(error, ssl.SSLCertVerificationError) else error.reason
-            raise TlsError(f"members that trust {files.authorities} would refuse {files.certificate}: {why}") from None
+            return f"members that trust {files.authorities} would refuse {files.certificate}: {why}"
+    return ""
 
 
 def _context(files: TlsFiles, *, server: bool) -> ssl.SSLContext:
