@@ -12,8 +12,8 @@ from tests.http.cluster_admin import OneNode
 from tests.http.conftest import Api
 from tests.http.guarded import MANAGEMENT, make_token, with_token
 from tests.http.registry import InProcessRegistry
+from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.endpoints import operator_routes
-from volstore.api.operator.metrics import metrics_route
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 

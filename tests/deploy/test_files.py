@@ -23,8 +23,8 @@ from tests.core.attachments.test_attachments import fleet
 from tests.http.cluster_admin import ONE_NODE
 from tests.http.routes import API
 from volstore.api.attachments import health
+from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.endpoints import operator_routes
-from volstore.api.operator.metrics import metrics_route
 from volstore.api.unsupported import why_not
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError

@@ -24,9 +24,8 @@ from cluster.storage.kept import KeepingDisk
 from volstore.api.attachments import health
 from volstore.api.backups import make_backup
 from volstore.api.events.buffer import EventBuffer
+from volstore.api.operator.cluster import metrics_route, monitor_route
 from volstore.api.operator.endpoints import compact_route, gc_route, operator_routes
-from volstore.api.operator.metrics import metrics_route
-from volstore.api.operator.monitor import monitor_route
 from volstore.api.volumes.watch import VolumeWatch
 from volstore.backup.pruning import Owner
 from volstore.backup.sealed import BackupKeys

@@ -24,8 +24,8 @@ from tests.http.guarded import (
     with_token,
 )
 from tests.http.routes import API
+from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.endpoints import operator_routes
-from volstore.api.operator.metrics import metrics_route
 from volstore.api.unsupported import EMPTY_LISTS
 from volstore.core.acl.commands import OfferSession, PutAclPolicy, PutAclRole
 from volstore.core.acl.methods import PutAuthMethod, PutBindingRule

@@ -10,7 +10,7 @@ import pytest
 from tests.http.conftest import Api
 from tests.http.guarded import client, with_token
 from tests.http.registry import InProcessRegistry
-from volstore.api.operator.monitor import monitor_route
+from volstore.api.operator.cluster import monitor_route
 from volstore.core.acl.commands import DeleteAclToken
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings

@@ -14,9 +14,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from cluster.storage.sealing import Keyring, key_id_of, key_name
 from tests.http.cluster_admin import NODE, OneNode, cut_off
 from tests.http.registry import SERVER, InProcessRegistry
+from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.cluster_admin import NewPeer
 from volstore.api.operator.endpoints import operator_routes
-from volstore.api.operator.metrics import metrics_route
 from volstore.backup.archive import digest_header, pack, unpack
 from volstore.backup.sealed import BackupKeys
 from volstore.core.legacy.commands import PutAclToken, PutNode

@@ -11,8 +11,8 @@ from tests.http.cluster_admin import ONE_NODE
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import client, served, with_token
 from tests.http.routes import API
+from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.endpoints import operator_routes
-from volstore.api.operator.metrics import metrics_route
 from volstore.http.auth.rights import Need, management, nothing
 
 NODES = 'node { policy = "write" }, or the secret of the node'

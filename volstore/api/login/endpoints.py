@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 import uuid
 from collections.abc import Mapping
-from importlib import import_module
 from typing import Any
 
 import msgspec
@@ -18,6 +16,7 @@ from volstore.api.acl.views import AclTokenView, token_view
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import bind, known_of, token_name
 from volstore.api.login.provider import ProviderError
+from volstore.api.login.signed import Unverified, address, claims_for, verified
 from volstore.core.acl.methods import JWT, OIDC, LogIn
 from volstore.core.acl.rows import AuthMethod
 from volstore.core.store.errors import ApiError
@@ -85,9 +84,7 @@ class AddressView(View):
 
 
 async def _ready_to_verify(call: Call) -> None:
-    """Load the modules that logins need, in a thread. A server without logins never needs them, and loading them in the
-    loop would block it for 80 ms at the first login. In a crowd, also wait for a turn: signatures are costly."""
-    await asyncio.to_thread(import_module, "volstore.api.login.oidc")
+    """In a crowd, wait for a turn: signatures are costly."""
     if call.is_in_a_crowd():
         await call.turn()
 
@@ -97,8 +94,6 @@ async def _login(call: Call) -> Reply:
     body = read_json(call.body, _LOGIN)
     method = await _method(call, body.method, JWT)
     await _ready_to_verify(call)
-    from volstore.api.login.signed import Unverified, verified
-
     try:
         claims = await verified(body.token, method.config, call.service.settings.providers, time.time_ns())
     except (Unverified, ProviderError) as error:
@@ -113,9 +108,6 @@ async def _begin(call: Call) -> Reply:
     if not body.nonce:
         raise ApiError(400, "missing client nonce")
     await _ready_to_verify(call)
-    from volstore.api.login.oidc import address
-    from volstore.api.login.signed import Unverified
-
     try:
         url = await address(method, body.redirect_uri, body.nonce, call.service.settings.providers, time.time_ns())
     except Unverified as error:
@@ -130,9 +122,6 @@ async def _complete(call: Call) -> Reply:
     body = read_json(call.body, _COMPLETE)
     method = await _method(call, body.method, OIDC)
     await _ready_to_verify(call)
-    from volstore.api.login.oidc import claims_for
-    from volstore.api.login.signed import Unverified
-
     try:
         claims = await claims_for(
             method,

@@ -1,22 +1,31 @@
-"""Endpoints about this server and its cluster: leader, peers, members, health, regions."""
+"""Endpoints about this server and its cluster: leader, members, health, regions, host, metrics and log."""
 
 from __future__ import annotations
 
 import os
+import time
+from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 from msgspec import Struct
 
 from volstore.api.common.parameters import NODE_ID, SERVER_ID, TYPE
 from volstore.api.common.views import View, encode
+from volstore.core.acl.callers import Rights
+from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader
+from volstore.http.auth.authorize import authorize
+from volstore.http.auth.caller import Denied
 from volstore.http.auth.rights import Need, nothing
-from volstore.http.json.replies import Json, Reply
+from volstore.http.json.parameters import BOOLEAN, Parameter
+from volstore.http.json.replies import Json, Reply, Stream
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
-from volstore.http.server.declaration import Local
+from volstore.http.server.declaration import Local, Streaming
+from volstore.http.server.metrics import CONTENT_TYPE_LATEST, Metric, as_json, as_text
 from volstore.http.server.registry import ClusterView, ServerView
+from volstore.http.server.router import Route, route_of
 
 
 class MemberView(View):
@@ -238,7 +247,7 @@ _KIB, _MIB = 1 << 10, 1 << 20
 _NOT_OF_NODES = "volstore doesn't ask its nodes for figures of their hosts; without node_id, it tells its own"
 
 
-def check_asked_here(call: Call, what: str, of_nodes: str) -> None:
+def _check_asked_here(call: Call, what: str, of_nodes: str) -> None:
     """Raises ApiError if the query names another server (`server_id`) or a node (`node_id`; `of_nodes` is the text).
     Nomad's agents forward such requests.
     """
@@ -258,7 +267,7 @@ def check_asked_here(call: Call, what: str, of_nodes: str) -> None:
 
 def _host(call: Call) -> Reply:
     """Without the environment and the hosts file: they reveal more than a diagnosis needs."""
-    check_asked_here(call, "its host", _NOT_OF_NODES)
+    _check_asked_here(call, "its host", _NOT_OF_NODES)
     disk, system = _disk(call.service.settings.data_dir), os.uname()
     body = {
         "AgentID": call.service.registry.cluster().name,
@@ -337,3 +346,123 @@ STATS = Local(
     statuses=(404,),
     reply=_host_stats,
 )
+
+
+# `GET /v1/metrics`: this server's metrics, as Nomad's JSON or as Prometheus' text.
+
+
+def _may_read(call: Call, state: State, rights: Rights) -> bool:
+    return not call.service.settings.metrics_require_token or rights.acl.allows_area("agent", "read")
+
+
+def _is_scraper(accept: str) -> bool:
+    """Whether an `Accept` header asks for Prometheus' text. Clients that name JSON, too, get JSON."""
+    kinds = {one.partition(";")[0].strip() for one in accept.lower().split(",")}
+    return "application/json" not in kinds and not kinds.isdisjoint(("text/plain", "application/openmetrics-text"))
+
+
+def metrics_route(families: Callable[[], Iterable[Metric]]) -> Route:
+    def reply(call: Call) -> Reply:
+        kind = call.query.text("format")
+        if kind == "prometheus" or (not kind and _is_scraper(call.origin.headers.get("Accept", ""))):
+            return Reply(content=as_text(families()), headers={"Content-Type": CONTENT_TYPE_LATEST})
+        if kind:
+            raise ApiError(400, f'Invalid format: "{printable(kind, 32)}"; expected prometheus, or none for JSON')
+        return Reply(json=Json(encode(as_json(families(), time.time()))))
+
+    endpoint = Local(
+        route="GET /v1/metrics",
+        name="metrics",
+        need=_may_read,
+        denial='agent { policy = "read" }',
+        summary="This server's figures since it started",
+        answer=dict[str, Any],
+        parameters=(Parameter("format", "prometheus, or absent for JSON."),),
+        reply=reply,
+        is_costly=True,
+    )
+    return route_of(endpoint)
+
+
+# `GET /v1/agent/monitor`: this server's log, line by line as it is written.
+
+
+_LEVELS = {
+    "trace": "debug",
+    "debug": "debug",
+    "info": "info",
+    "warn": "warning",
+    "warning": "warning",
+    "error": "error",
+}
+_ORDER = ("debug", "info", "warning", "error")
+
+
+class OpenTail(Protocol):
+    def __call__(self, level: str, *, framed: bool) -> Stream: ...
+
+
+class _WhileAllowed:
+    """Ends the stream if the reader's token was removed or lost the right. `allow` raises Denied then."""
+
+    __slots__ = ("_allow", "_lines")
+
+    def __init__(self, lines: Stream, allow: Callable[[], None]) -> None:
+        self._lines = lines
+        self._allow = allow
+
+    async def read(self) -> bytes:
+        piece = await self._lines.read()
+        try:
+            self._allow()
+        except Denied:
+            return b""
+        return piece
+
+    def close(self) -> None:
+        self._lines.close()
+
+
+def monitor_route(open_tail: OpenTail, written: Callable[[], tuple[str, str]]) -> Route:
+    """`written`: the lowest level that the server logs, and its format (console or json)."""
+
+    def open_(call: Call) -> Reply:
+        query, (least, format_) = call.query, written()
+        asked = query.text("log_level").lower()
+        level = _LEVELS.get(asked) if asked else least
+        if level is None:
+            raise ApiError(400, f'Unknown log level: "{printable(asked, 32)}"; expected one of {", ".join(_ORDER)}')
+        if level in _ORDER and _ORDER.index(level) < _ORDER.index(least):
+            raise ApiError(
+                400, f"this server logs from level {least} on (log_level; SIGHUP has it read its settings again)"
+            )
+        if query.flag("log_json") and format_ != "json":
+            raise ApiError(400, 'this server logs text; log_format = "json" changes that, and takes a restart')
+        if query.flag("log_include_location"):
+            raise ApiError(400, "lines of this log don't say where in the program they are from")
+        _check_asked_here(call, "its log", "client nodes keep their logs themselves: look at theirs on their hosts")
+        plain = query.flag("plain")
+        kind = "text/plain; charset=utf-8" if plain else "application/json"
+        stream = _WhileAllowed(open_tail(level, framed=not plain), lambda: allow(call))
+        return Reply(stream=stream, headers={"Content-Type": kind, "Cache-Control": "no-cache"})
+
+    def allow(call: Call) -> None:
+        authorize(call, endpoint, call.service.registry.state)
+
+    endpoint = Streaming(
+        route="GET /v1/agent/monitor",
+        name="monitor",
+        need=Need(area=("agent", "read")),
+        summary="Follow this server's log, in frames or (plain) as text",
+        parameters=(
+            Parameter("log_level", "Lines of this level and above: debug, info, warn, error."),
+            Parameter("log_json", "Lines as JSON, where the server logs so.", BOOLEAN),
+            Parameter("log_include_location", "There are none.", BOOLEAN),
+            Parameter("plain", "Lines as they are, not in frames.", BOOLEAN),
+            NODE_ID,
+            SERVER_ID,
+        ),
+        statuses=(429,),
+        open=open_,
+    )
+    return route_of(endpoint)
