@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from volstore.api.acl.views import go_time
-from volstore.api.common.filter_schemas import VOLUME
-from volstore.api.common.paging import Asked, Order, answer
+from volstore.api.common.paging import Order, PageRequest, answer
 from volstore.api.common.views import View, encode
 from volstore.api.events.summaries import change_words, shown, who_words
+from volstore.api.volumes.lists import VOLUME
 from volstore.api.volumes.views import nobody, volume_view
 from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.history.changes import NODE, RESTORED, TOKEN, Change
@@ -161,7 +161,7 @@ class ReadHistory(Struct, frozen=True):
     namespace: str
     id: str
     since: Moment
-    want: Asked
+    want: PageRequest
 
     def topic(self, state: State) -> tuple[Topic, str]:
         volume = state.volume(self.namespace, self.id)
@@ -185,7 +185,7 @@ class ListHistory(Struct, frozen=True):
 
     namespace: str
     since: Moment
-    want: Asked
+    want: PageRequest
     caller: HttpCaller
 
     def topic(self, state: State) -> tuple[Topic, str]:
@@ -280,8 +280,8 @@ class ReadPast(Struct, frozen=True):
         return Reply(json=Json(encode(volume_view(state, row, None, nobody))))
 
 
-def _asked(call: Call) -> Asked:
-    return Asked(call.query.per_page, call.query.text("next_token"), call.query.reverse)
+def _asked(call: Call) -> PageRequest:
+    return PageRequest(call.query.per_page, call.query.text("next_token"), call.query.reverse)
 
 
 def _since(call: Call) -> Moment:

@@ -17,8 +17,8 @@ from tests.http.guarded import ids as ids_of
 from tests.http.routes import API
 from tests.process.agents import until
 from volstore.api.common import filters, paging
-from volstore.api.common.filter_schemas import LISTED_VOLUME, NODE, VOLUME
-from volstore.api.nodes.views import NodeView, node_view
+from volstore.api.nodes.views import NODE, NodeView, node_view
+from volstore.api.volumes.lists import LISTED_VOLUME, VOLUME
 from volstore.api.volumes.views import VolumeItem, nobody, volume_item, volume_view
 from volstore.core.model import Capability, Claim, Node, Plugin, Topology, TopologyRequest, Volume
 from volstore.core.nodes.rows import FullFingerprint, ReportedNode

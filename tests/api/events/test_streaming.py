@@ -236,7 +236,7 @@ async def test_one_stream_too_many_is_refused(api: Api, monkeypatch: pytest.Monk
     async with listen(api) as stream:
         await stream.line()
         status, _, text = await api.get(STREAM)
-    assert (status, text) == (429, "too many event streams: this node serves at most 1 at a time")
+    assert (status, text) == (429, "too many event streams: this server takes at most 1 at a time")
 
 
 async def test_a_stopping_node_ends_its_streams(api: Api) -> None:

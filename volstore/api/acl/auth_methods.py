@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import Any
 
-from volstore.api.acl.bodies import LINE, ROW, TtlKind
+from volstore.api.acl.bodies import LINE, ROW, TtlSchema
 from volstore.api.acl.views import access_summary, go_duration, go_time, hashed
-from volstore.api.common.filters import shape_of
+from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import MANAGEMENT, Events, Resource
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import DEFAULT_NAME, check_template
@@ -49,14 +49,14 @@ FIELDS: dict[str, tuple[str, Schema[Any]]] = {
     "BoundAudiences": ("audiences", _TEXTS),
     "BoundIssuer": ("issuers", _TEXTS),
     "ClaimMappings": ("claims", MapOf(LINE, most=256)),
-    "ClockSkewLeeway": ("clock_leeway", TtlKind()),
+    "ClockSkewLeeway": ("clock_leeway", TtlSchema()),
     "DiscoveryCaPem": ("discovery_ca", ListOf(_PEM, most=16)),
-    "ExpirationLeeway": ("expiration_leeway", TtlKind()),
+    "ExpirationLeeway": ("expiration_leeway", TtlSchema()),
     "JWKSCACert": ("jwks_ca", _PEM),
     "JWKSURL": ("jwks_url", LINE),
     "JWTValidationPubKeys": ("public_keys", ListOf(_PEM, most=16)),
     "ListClaimMappings": ("list_claims", MapOf(LINE, most=256)),
-    "NotBeforeLeeway": ("not_before_leeway", TtlKind()),
+    "NotBeforeLeeway": ("not_before_leeway", TtlSchema()),
     "OIDCClientID": ("client_id", LINE),
     "OIDCClientSecret": ("client_secret", LINE),
     "OIDCDisableUserInfo": ("no_user_info", Boolean()),
@@ -88,7 +88,7 @@ BODY: Object[MethodBody] = Object(
         "Type": ("type", LINE),
         "TokenLocality": ("locality", LINE),
         "TokenNameFormat": ("name_format", LINE),
-        "MaxTokenTTL": ("max_ttl", TtlKind()),
+        "MaxTokenTTL": ("max_ttl", TtlSchema()),
         "Default": ("default", Boolean()),
         "Config": ("config", Object(_CONFIG, FIELDS)),
     },
@@ -118,9 +118,6 @@ class MethodView(View):
     token_locality: str
     token_name_format: str
     type: str
-
-
-SHAPE = shape_of(MethodItem, "structs.ACLAuthMethodStub")
 
 
 def method_item(method: AuthMethod) -> MethodItem:
@@ -172,7 +169,7 @@ METHODS = Resource[AuthMethod](
     needs_acl=True,
     view=lambda state, method: method_view(method),
     item=method_item,
-    schema=SHAPE,
+    schema=schema_of(MethodItem, "structs.ACLAuthMethodStub"),
     missing_id=_MISSING,
     not_found=METHOD_NOT_FOUND.text,
     events=Events(topic="ACLAuthMethod", right=MANAGEMENT, payload="AuthMethod", summary=access_summary),

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from volstore.api.acl.bodies import LINE, ROW
 from volstore.api.acl.views import access_summary, go_time, hashed
-from volstore.api.common.filters import shape_of
+from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import MANAGEMENT, Events, Resource
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import check_selector, check_template
@@ -68,9 +68,6 @@ class RuleView(View):
     selector: str
 
 
-SHAPE = shape_of(RuleView, "structs.ACLBindingRule")
-
-
 def rule_view(rule: BindingRule) -> RuleView:
     return RuleView(
         auth_method=rule.method,
@@ -94,7 +91,7 @@ RULES = Resource[BindingRule](
     right=MANAGEMENT,
     needs_acl=True,
     view=lambda state, rule: rule_view(rule),
-    schema=SHAPE,
+    schema=schema_of(RuleView, "structs.ACLBindingRule"),
     missing_id=_MISSING,
     not_found=RULE_NOT_FOUND.text,
     events=Events(topic="ACLBindingRule", right=MANAGEMENT, keys=lambda rule: (rule.method,), summary=access_summary),

@@ -37,7 +37,7 @@ def secret_as(name: str) -> Object[SecretBody]:
     return Object(SecretBody, {name: ("secret", Text(longest=1024, one_line=True))}, passed=REQUESTS)
 
 
-class TtlKind:
+class TtlSchema:
     """A duration in Go's notation ("8h") or in nanoseconds, as Go's clients send it. Read as nanoseconds."""
 
     def read(self, value: object) -> int:
@@ -56,7 +56,7 @@ class TtlKind:
         return {"type": ["string", "integer", "null"], "pattern": "^([0-9]+h)?$", "minimum": 0, "maximum": LONGEST_TTL}
 
 
-class DateKind:
+class DateSchema:
     """A date in RFC 3339, read as nanoseconds since 1970. Go's zero time, "" and null are 0."""
 
     def read(self, value: object) -> int:
@@ -75,7 +75,7 @@ class DateKind:
         return {"type": ["string", "null"], "format": "date-time"}
 
 
-class UuidKind:
+class UuidSchema:
     """A UUID in the form that Nomad accepts; "" for none."""
 
     def read(self, value: object) -> str:
@@ -111,14 +111,14 @@ TOKEN: Object[TokenBody] = Object(
     TokenBody,
     {
         "AccessorID": ("accessor_id", LINE),
-        "SecretID": ("secret", UuidKind()),
+        "SecretID": ("secret", UuidSchema()),
         "Name": ("name", LINE),
         "Type": ("type", Text(longest=64, one_line=True)),
         "Policies": ("policies", ListOf(NAME, most=MOST_POLICIES)),
         "Roles": ("roles", ListOf(Object(RoleName, {"ID": ("id", LINE), "Name": ("name", NAME)}), most=MOST_ROLES)),
         "Global": ("global_", Boolean()),
-        "ExpirationTTL": ("ttl", TtlKind()),
-        "ExpirationTime": ("expiration_time", DateKind()),
+        "ExpirationTTL": ("ttl", TtlSchema()),
+        "ExpirationTime": ("expiration_time", DateSchema()),
         "NodeID": ("node_id", LINE),
     },
     passed=(*ROW, "Parent", "Warnings"),

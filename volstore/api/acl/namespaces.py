@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from volstore.api.acl.bodies import LINE
 from volstore.api.acl.views import NamespaceView, namespace_view
-from volstore.api.common.filter_schemas import NAMESPACE
+from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import Events, Resource, Right, Search
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.namespaces import DeleteNamespace, StoreNamespace, namespace_refusal
@@ -52,7 +52,7 @@ NAMESPACES = Resource[Namespace](
     namespace=attrgetter("name"),
     right=_AnyRight(),
     view=lambda state, namespace: namespace_view(namespace),
-    schema=NAMESPACE,
+    schema=schema_of(NamespaceView, "structs.Namespace"),
     missing_id=_MISSING,
     not_found="Namespace not found",
     events=Events(topic="Namespace", right=_AnyRight()),

@@ -8,7 +8,7 @@ from operator import attrgetter
 
 from volstore.api.acl import bodies
 from volstore.api.acl.views import AclPolicyItem, AclPolicyView, access_summary, policy_item, policy_view
-from volstore.api.common.filter_schemas import ACL_POLICY
+from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import MANAGEMENT, Events, Resource
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import DeleteAclPolicy, PutAclPolicy, PutJobPolicy, job_refusal, policy_refusal
@@ -39,7 +39,7 @@ POLICIES = Resource[AclPolicy](
     needs_acl=True,
     view=lambda state, policy: policy_view(policy),
     item=policy_item,
-    schema=ACL_POLICY,
+    schema=schema_of(AclPolicyItem, "structs.ACLPolicy"),
     missing_id=_MISSING,
     not_found="ACL policy not found",
     events=Events(topic="ACLPolicy", right=MANAGEMENT, summary=access_summary),

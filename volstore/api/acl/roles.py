@@ -8,7 +8,7 @@ from operator import attrgetter
 from volstore.api.acl import bodies
 from volstore.api.acl.bodies import RoleBody
 from volstore.api.acl.views import AclRoleView, access_summary, role_view
-from volstore.api.common.filter_schemas import ACL_ROLE
+from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import MANAGEMENT, Events, Resource, Watched, showing
 from volstore.api.common.views import encode
 from volstore.core.acl.callers import Rights
@@ -42,7 +42,7 @@ ROLES = Resource[AclRole](
     right=MANAGEMENT,
     needs_acl=True,
     view=lambda state, role: role_view(role),
-    schema=ACL_ROLE,
+    schema=schema_of(AclRoleView, "structs.ACLRole"),
     missing_id=_MISSING,
     not_found=ROLE_NOT_FOUND.text,
     events=Events(topic="ACLRole", right=MANAGEMENT, keys=lambda role: (role.name,), summary=access_summary),

@@ -12,9 +12,9 @@ from functools import partial
 from operator import attrgetter
 
 from volstore.api.acl import bodies
-from volstore.api.acl.bodies import LONGEST_TTL, TokenBody, UuidKind, secret_as
+from volstore.api.acl.bodies import LONGEST_TTL, TokenBody, UuidSchema, secret_as
 from volstore.api.acl.views import AclTokenView, access_summary, go_time, token_view
-from volstore.api.common.filter_schemas import ACL_TOKEN
+from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import answer, by_index_and, wanted
 from volstore.api.common.resource import MANAGEMENT, Events, Resource, Watched, showing
 from volstore.api.common.views import View, encode
@@ -66,7 +66,7 @@ TOKENS = Resource[AclToken](
     right=MANAGEMENT,
     needs_acl=True,
     view=lambda state, token: token_view(state.access, token),
-    schema=ACL_TOKEN,
+    schema=schema_of(AclTokenView, "structs.ACLToken"),
     missing_id=_MISSING,
     not_found="ACL token not found",
     events=Events(topic="ACLToken", right=MANAGEMENT, summary=access_summary),
@@ -86,7 +86,7 @@ def _list_tokens(call: Call) -> Query:
     must_be_on(call)
     query = call.query
     only_global = query.flag("global") or (query.given("global") and not query.text("global"))  # `?global` asks for it
-    prefix, want = query.text("prefix"), wanted(query, ACL_TOKEN)
+    prefix, want = query.text("prefix"), wanted(query, TOKENS.schema)
 
     def reply(state: State) -> Awaitable[Reply]:
         access, now = state.access, call.caller.now(state)
@@ -96,7 +96,7 @@ def _list_tokens(call: Call) -> Query:
             return fits and not access.expired(token, now)
 
         order = TOKENS.list_order if prefix or only_global else _AS_MADE
-        return answer(access.tokens, want, order, partial(token_view, access), ACL_TOKEN, only=is_listed)
+        return answer(access.tokens, want, order, partial(token_view, access), TOKENS.schema, only=is_listed)
 
     return TOKENS.watch_list(reply)
 
@@ -216,7 +216,7 @@ def _check_own_id(accessor_id: str) -> None:
     """Check that a chosen accessor is a UUID, like all others: a token named "self" could never be read. Raises
     InvalidBody."""
     try:
-        UuidKind().read(accessor_id)
+        UuidSchema().read(accessor_id)
     except SchemaError as error:
         raise InvalidBody(f"AccessorID: {error}") from None
 
@@ -331,7 +331,7 @@ async def _bootstrap(call: Call) -> Reply:
     secret = read_json(call.body or b"{}", _BOOTSTRAP).secret
     if secret:
         try:
-            UuidKind().read(secret)
+            UuidSchema().read(secret)
         except SchemaError:
             raise ApiError(400, "invalid acl token: BootstrapSecret must be a UUID") from None
         call.drawn.append(secret)
@@ -357,7 +357,9 @@ def _reset_index(call: Call) -> int:
         if found is None:
             raise ValueError("it must hold an index and nothing else")
         if not hmac.compare_digest(text, call.service.settings.reset_text(int(found[1]))):
-            raise ValueError("this node's present key didn't sign it: write it with volstore operator reset-bootstrap")
+            raise ValueError(
+                "this server's present key didn't sign it: write it with volstore operator reset-bootstrap"
+            )
         return int(found[1])
     except FileNotFoundError:
         return 0

@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from volstore.api.common.schemas import IDENTIFIER, NAME, TimeKind
+from volstore.api.common.schemas import IDENTIFIER, NAME, TimeSchema
 from volstore.core.model import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
 from volstore.http.json.reader import DEEPEST, PIECE_WEIGHT, read_json, weight_at_most
 from volstore.http.json.schema import (
@@ -82,7 +82,7 @@ class AnythingKind:
 class GoTimeKind:
     """A time in RFC 3339, or null. Go doesn't accept an empty text."""
 
-    _time = TimeKind()
+    _time = TimeSchema()
 
     def read(self, value: object) -> str:
         if value == "":

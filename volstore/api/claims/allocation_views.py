@@ -5,9 +5,22 @@ These commands don't check whether the fields exist, and panic without them.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from operator import methodcaller
 from typing import Any
 
 from volstore.core.model import DEFAULT_NAMESPACE, Allocation
+from volstore.formats.filter.schema import (
+    DYNAMIC,
+    INT64,
+    STRING,
+    UINT64,
+    Getter,
+    Record,
+    Schema,
+    Sequence,
+    Table,
+)
 
 _TRANSITION = {
     "ForceReschedule": None,
@@ -84,3 +97,49 @@ def stub_of(allocation: Allocation) -> dict[str, Any]:
         "ModifyIndex": allocation.modify_index,
         "Namespace": allocation.namespace or DEFAULT_NAMESPACE,
     }
+
+
+def _allocation_schema() -> Record:
+    texts = (
+        "ID",
+        "EvalID",
+        "Name",
+        "Namespace",
+        "NodeID",
+        "NodeName",
+        "JobID",
+        "JobType",
+        "TaskGroup",
+        "DesiredStatus",
+        "DesiredDescription",
+        "ClientStatus",
+        "ClientDescription",
+        "FollowupEvalID",
+        "NextAllocation",
+    )
+    fields: dict[str, tuple[Schema, Getter]] = {name: (STRING, _member(name, "")) for name in texts}
+    for name in ("JobVersion", "CreateIndex", "ModifyIndex"):
+        fields[name] = UINT64, _member(name, 0)
+    for name in ("CreateTime", "ModifyTime"):
+        fields[name] = INT64, _member(name, 0)
+    fields["TaskStates"] = Table(DYNAMIC), _member("TaskStates", {})
+    fields["PreemptedAllocations"] = Sequence(STRING), _member("PreemptedAllocations", [])
+    fields["PreemptedByAllocation"] = STRING, _member("PreemptedByAllocation", "")
+    for name in ("AllocatedResources", "DeploymentStatus", "RescheduleTracker"):
+        fields[name] = DYNAMIC, methodcaller("get", name)
+    return Record(fields, "structs.Allocation")
+
+
+def _member(name: str, absent: str | int | dict[str, Any] | list[str]) -> Callable[[dict[str, Any]], Any]:
+    """Stubs are kept as reported. A filter treats a value of another type than `absent` as absent."""
+    kind = type(absent)
+
+    def get(stub: dict[str, Any]) -> Any:
+        found = stub.get(name)
+        return found if isinstance(found, kind) else absent
+
+    return get
+
+
+ALLOCATION = _allocation_schema()
+"""The fields of an allocation that a filter can use."""

@@ -12,8 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from volstore.api.claims.allocation_body import MANY, ONE, Listed, Malformed, read_allocation, read_allocations
-from volstore.api.claims.allocation_views import allocation_view, stub_of
-from volstore.api.common.filter_schemas import ALLOCATION
+from volstore.api.claims.allocation_views import ALLOCATION, allocation_view, stub_of
 from volstore.api.common.paging import SORTED, answer, by_index_and, wanted
 from volstore.api.common.parameters import RESOURCES
 from volstore.api.common.resource import Events, Resource, Right, Search, Watched

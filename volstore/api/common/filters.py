@@ -33,8 +33,8 @@ from volstore.formats.filter.schema import (
     Record,
     Schema,
 )
-from volstore.formats.filter.schema import Sequence as ListShape
-from volstore.formats.filter.schema import Table as MapShape
+from volstore.formats.filter.schema import Sequence as ListSchema
+from volstore.formats.filter.schema import Table as MapSchema
 from volstore.http.limits.scheduler import next_slice
 from volstore.http.limits.table import SLICE
 
@@ -59,26 +59,26 @@ _BY_TYPE: dict[Any, Schema] = {
     None: Nullable(DYNAMIC),
 }
 
-TOPOLOGY = Record({"Segments": (MapShape(STRING), lambda seen: seen.get("Segments", seen))}, "structs.CSITopology")
-_TOPOLOGIES = ListShape(Nullable(TOPOLOGY))
+TOPOLOGY = Record({"Segments": (MapSchema(STRING), lambda seen: seen.get("Segments", seen))}, "structs.CSITopology")
+_TOPOLOGIES = ListSchema(Nullable(TOPOLOGY))
 _BY_NAME: dict[str, Schema] = {
     **dict.fromkeys(("Topologies", "Required", "Preferred"), _TOPOLOGIES),
     "AccessibleTopology": Nullable(TOPOLOGY),
 }
 
 
-def compiled(text: str, shape: Record) -> Predicate:
+def compiled(text: str, schema: Record) -> Predicate:
     """Compile a request's filter. Raises ApiError 400 with Nomad's text."""
-    found = _compiled(text, shape)
+    found = _compiled(text, schema)
     if isinstance(found, SyntaxFault):
         raise ApiError(400, f"failed to create result paginator: failed to read filter expression: {found}")
     return found
 
 
 @lru_cache(KEPT)
-def _compiled(text: str, shape: Record) -> Predicate | SyntaxFault:
+def _compiled(text: str, schema: Record) -> Predicate | SyntaxFault:
     try:
-        return filter.compile_filter(text, shape)
+        return filter.compile_filter(text, schema)
     except SyntaxFault as fault:
         return fault
 
@@ -112,13 +112,13 @@ async def chosen(rows: Sequence[T], test: Callable[[T], bool], predicate: Predic
     return found
 
 
-def shape_of(view: type[msgspec.Struct], name: str = "") -> Record:
+def schema_of(view: type[msgspec.Struct], name: str = "") -> Record:
     """A view's fields with Go's types, without the hidden ones."""
     fields: dict[str, tuple[Schema, Getter]] = {}
     for field in msgspec.structs.fields(view):
         if field.encode_name not in HIDDEN:
-            shape = _BY_NAME.get(field.encode_name) or _shape(field.type, field.encode_name)
-            fields[field.encode_name] = shape, _getter(field.name, field.type)
+            schema = _BY_NAME.get(field.encode_name) or _schema(field.type, field.encode_name)
+            fields[field.encode_name] = schema, _getter(field.name, field.type)
     return Record(fields, name or f"structs.{view.__name__.removesuffix('View')}")
 
 
@@ -129,7 +129,7 @@ def _getter(name: str, type_: Any) -> Getter:
     return lambda view: None if (found := get(view)) is UNSET else found
 
 
-def _shape(type_: Any, name: str) -> Schema:
+def _schema(type_: Any, name: str) -> Schema:
     if type_ is int:
         return _integer(name)
     if type_ in _BY_TYPE:
@@ -137,13 +137,13 @@ def _shape(type_: Any, name: str) -> Schema:
     origin, arguments = get_origin(type_), get_args(type_)
     if origin in (UnionType, Union):
         (target,) = [argument for argument in arguments if argument not in (None, NoneType, UnsetType)]
-        shape = _shape(target, name)
-        return shape if isinstance(shape, ListShape | MapShape) else Nullable(shape)
+        schema = _schema(target, name)
+        return schema if isinstance(schema, ListSchema | MapSchema) else Nullable(schema)
     if origin in (list, tuple):
-        return ListShape(_shape(arguments[0], name))
+        return ListSchema(_schema(arguments[0], name))
     if origin is dict:
-        return MapShape(_shape(arguments[1], name))
-    return Nullable(shape_of(type_))
+        return MapSchema(_schema(arguments[1], name))
+    return Nullable(schema_of(type_))
 
 
 def _integer(name: str) -> Schema:

@@ -36,7 +36,7 @@ _BRACKET, _COMMA = b"[,"
 NEXT = "X-Nomad-NextToken"
 
 
-class Asked(Struct, frozen=True):
+class PageRequest(Struct, frozen=True):
     """The requested page: at most `size` rows (0: all) from `token` on that pass `filter`."""
 
     size: int = 0
@@ -45,12 +45,12 @@ class Asked(Struct, frozen=True):
     filter: str = ""
 
 
-def wanted(query: Parameters, shape: Record) -> Asked:
+def wanted(query: Parameters, schema: Record) -> PageRequest:
     """Read the page's parameters from the query. An invalid filter is refused here, before any waiting. Raises
     ApiError."""
-    want = Asked(query.per_page, query.text("next_token"), query.reverse, query.text("filter"))
+    want = PageRequest(query.per_page, query.text("next_token"), query.reverse, query.text("filter"))
     if want.filter:
-        compiled(want.filter, shape)
+        compiled(want.filter, schema)
     return want
 
 
@@ -95,20 +95,20 @@ def _index_and_id(token: str) -> tuple[int, str]:
 
 async def answer(
     rows: Iterable[Row],
-    want: Asked,
+    want: PageRequest,
     order: Order,
     shown: Callable[[Row], Any],
-    shape: Record,
+    schema: Record,
     seen: Callable[[Row], Any] | None = None,
     *,
     only: Callable[[Row], bool] | None = None,
 ) -> Reply:
     """The page as a reply. `shown` makes a row's view; `seen` makes the value for filters (None: the same), of type
-    `shape`. It copies `rows` before it first yields: pass a large table as it is, and pick rows by `only`. Raises
+    `schema`. It copies `rows` before it first yields: pass a large table as it is, and pick rows by `only`. Raises
     ApiError 400.
     """
     start = order.read(want.token) if want.token else None
-    predicate = compiled(want.filter, shape) if want.filter else None
+    predicate = compiled(want.filter, schema) if want.filter else None
     most = want.size + 1 if want.size else sys.maxsize
     found = list(rows) if only is None else await picked(list(rows), only)
     if start is not None:
@@ -155,7 +155,7 @@ async def in_order(
 
 
 def itself(row: Row) -> Row:
-    """The value for filters if the shape is that of the row itself, not of its view."""
+    """The value for filters if the schema is that of the row itself, not of its view."""
     return row
 
 

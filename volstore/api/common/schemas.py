@@ -1,4 +1,4 @@
-"""Kinds of JSON values used by several resources."""
+"""Schemas of JSON values used by several resources."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ IDENTIFIER = Text(longest=LONGEST_ID, one_line=True)
 TEXT_MAP = MapOf(Text())
 
 
-class TopologyKind:
+class TopologySchema:
     """`{"Segments": {…}}`, or flat: `{"foo": "bar"}`. Answers have it in the same form."""
 
     typed = dict[str, str | dict[str, str] | None]
@@ -46,7 +46,7 @@ class TopologyKind:
         }
 
 
-TOPOLOGY = TopologyKind()
+TOPOLOGY = TopologySchema()
 MOUNT_OPTIONS: Object[MountOptions] = Object(
     MountOptions, {"FSType": ("fs_type", NAME), "MountFlags": ("mount_flags", ListOf(Text(longest=4096)))}
 )
@@ -61,7 +61,7 @@ TOPOLOGY_REQUEST: Object[TopologyRequest] = Object(
 _RFC3339 = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[+-]\d\d:\d\d)", re.ASCII)
 
 
-class TimeKind:
+class TimeSchema:
     """A time in RFC 3339, stored as given. It is checked because Go's clients reject a whole answer with an invalid
     time."""
 

@@ -53,7 +53,7 @@ class Rendered(NamedTuple):
 class Entry(Struct, gc=False):
     """The changes of one command. `events` are rows until the entry is rendered. Then `line` has all of it as JSON, and
     `rendered` its events. `date`: the command's, in nanoseconds since 1970. `plugins`: those of its volumes, at that
-    time. The garbage collector doesn't see it: it would pause the node to walk through a full buffer.
+    time. The garbage collector doesn't see it: it would pause the server to walk through a full buffer.
     """
 
     index: int
@@ -174,7 +174,7 @@ class EventBuffer:
     def check_room(self) -> None:
         """Raises Overloaded if one more stream would exceed the limit."""
         if self.streams >= MOST_STREAMS:
-            raise Overloaded(f"too many event streams: this node serves at most {MOST_STREAMS} at a time")
+            raise Overloaded(f"too many event streams: this server takes at most {MOST_STREAMS} at a time")
 
     def wait(
         self, subjects: frozenset[Subject], subjects_of: Callable[[Entry], Iterable[Subject] | None], until: float
@@ -189,7 +189,7 @@ class EventBuffer:
         self._sleepers.wake_all()
 
     def close(self) -> None:
-        """End all streams: the node stops."""
+        """End all streams: the server stops."""
         self.closed = True
         self._sleepers.close()
 

@@ -17,7 +17,7 @@ from volstore.http.server.declaration import Streaming
 
 _SERVER_SENT = "text/event-stream"
 FIRST_INDEX = "X-Volstore-First-Index"
-"""Header with the first index whose events this node still has."""
+"""Header with the first index whose events this server still has."""
 
 
 def _topics(call: Call) -> Topics:

@@ -54,7 +54,7 @@ class EventView(View):
 
 
 class MissedView(View, kw_only=True):
-    """A range of indexes whose events this node doesn't have, both ends included. `UnknownIndex`: the client has
+    """A range of indexes whose events this server doesn't have, both ends included. `UnknownIndex`: the client has
     seen this index, but the cluster has never had it. So the client's data are another cluster's, or lost."""
 
     from_: int = field(name="From")
@@ -146,7 +146,7 @@ def line_of(entry: Entry, shown: list[Rendered]) -> bytes:
 
 
 def missed_line(first: int, last: int) -> bytes:
-    """The line about indexes that aren't in this node's buffer, from `first` to `last`."""
+    """The line about indexes that aren't in this server's buffer, from `first` to `last`."""
     return b'{"Events":[],"Index":%d,"Missed":{"From":%d,"To":%d}}\n' % (last, first, last)
 
 

@@ -215,7 +215,7 @@ class EventStream:
         entry_at, lacks = self._buffer.entry, self._topics.marks.isdisjoint
         for number in range(self._next, last):
             entry = entry_at(number)
-            if entry.index > self._seen:  # Otherwise this node lags behind the reader's previous one.
+            if entry.index > self._seen:  # Otherwise this server lags behind the reader's previous one.
                 if entry.marks is None or not lacks(entry.marks):
                     self._next = number
                     return entry

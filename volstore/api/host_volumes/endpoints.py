@@ -19,7 +19,7 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from volstore.api.attachments.views import Body, HostVolumeBody, ReportedView
-from volstore.api.common.filters import shape_of
+from volstore.api.common.filters import schema_of
 from volstore.api.common.large_views import AT_ONCE_BYTES, Render, encoded, stubs, weight
 from volstore.api.common.paging import BY_NAMESPACE_AND_ID
 from volstore.api.common.parameters import FORCE
@@ -92,7 +92,7 @@ def _volume(override: bool = False, **members: Any) -> HostVolume:
     return HostVolume(**{"id": "", "namespace": "", "node_pool": "", "plugin_id": plugin_id, **members})
 
 
-class _VolumeKind(Object[HostVolume]):
+class _VolumeSchema(Object[HostVolume]):
     """A volume; null is none."""
 
     __slots__ = ()
@@ -103,7 +103,7 @@ class _VolumeKind(Object[HostVolume]):
         return Object.read(self, value)
 
 
-HOST_VOLUME_BODY = _VolumeKind(
+HOST_VOLUME_BODY = _VolumeSchema(
     _volume,
     {
         "ID": ("id", IDENTIFIER),
@@ -173,7 +173,7 @@ def found_in(pattern: str, text: str) -> bool:
 T = TypeVar("T")
 MISSING = "missing volume ID"
 _LONGEST = 4096
-"""The most bytes of a path or an error reported by an agent."""
+"""The most bytes of a path or an error reported by a node agent."""
 _REPORT = Body(HostVolumeBody)
 
 
@@ -200,7 +200,7 @@ HOST_VOLUMES = Resource[HostVolume](
     right=READS_HOST_VOLUMES,
     view=lambda state, volume: host_volume_view(volume),
     item=host_volume_item,
-    schema=shape_of(HostVolumeView, "structs.HostVolume"),
+    schema=schema_of(HostVolumeView, "structs.HostVolume"),
     filtered=host_volume_view,
     order=BY_NAMESPACE_AND_ID,
     missing_id=MISSING,

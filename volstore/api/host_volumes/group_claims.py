@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from operator import attrgetter
 
-from volstore.api.common.filters import shape_of
+from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import BY_NAMESPACE_AND_ID
 from volstore.api.common.resource import Resource
 from volstore.api.common.views import View
@@ -58,7 +58,7 @@ GROUP_CLAIMS = Resource[GroupClaim](
     namespace=attrgetter("namespace"),
     right=READS_HOST_VOLUMES,
     view=lambda state, claim: claim_view(claim),
-    schema=shape_of(GroupClaimView, "structs.TaskGroupHostVolumeClaim"),
+    schema=schema_of(GroupClaimView, "structs.TaskGroupHostVolumeClaim"),
     order=BY_NAMESPACE_AND_ID,
     missing_id="missing claim ID",
     not_found="task group volume claim does not exist",

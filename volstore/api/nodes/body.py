@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from volstore.api.claims.allocation_body import Checked, GoTimeKind
-from volstore.api.common.schemas import IDENTIFIER, LONGEST_NAME, NAME, TOPOLOGY, TimeKind
+from volstore.api.common.schemas import IDENTIFIER, LONGEST_NAME, NAME, TOPOLOGY, TimeSchema
 from volstore.core.model import NODE_STATUSES
 from volstore.core.nodes.rows import DEFAULT_POOL, ControllerFlags, FullFingerprint, NodeFlags, ReportedNode, SeenVolume
 from volstore.http.json.reader import read_json
@@ -34,7 +34,7 @@ from volstore.http.json.schema import (
 _STATUS = Text(longest=LONGEST_NAME, one_line=True, one_of=NODE_STATUSES)
 
 
-class SecretKind:
+class SecretSchema:
     """A node's SecretID, as its SHA-256 (empty for none): the secret itself is dropped here."""
 
     _text = Text(longest=4096)
@@ -110,7 +110,7 @@ FINGERPRINT: Object[FullFingerprint] = Object(
         "AllocID": ("alloc_id", IDENTIFIER),
         "Healthy": ("healthy", _BOOLEAN),
         "HealthDescription": ("health_description", _TEXT),
-        "UpdateTime": ("update_time", TimeKind()),
+        "UpdateTime": ("update_time", TimeSchema()),
         "Provider": ("provider", NAME),
         "ProviderVersion": ("provider_version", NAME),
         "RequiresControllerPlugin": ("requires_controller_plugin", _BOOLEAN),
@@ -242,7 +242,7 @@ def _report(manages: bool = False, **members: Any) -> NodeReport:
     return NodeReport(node, manages, bool(details) or manages or any(v for k, v in members.items() if k != "id"))
 
 
-class _NodeKind(Object[NodeReport]):
+class _NodeSchema(Object[NodeReport]):
     """A node; null is not one."""
 
     __slots__ = ()
@@ -253,7 +253,7 @@ class _NodeKind(Object[NodeReport]):
         return Object.read(self, value)
 
 
-NODE = _NodeKind(
+NODE = _NodeSchema(
     _report,
     {
         "ID": ("id", IDENTIFIER),
@@ -261,7 +261,7 @@ NODE = _NodeKind(
         "Datacenter": ("datacenter", NAME),
         "NodeClass": ("node_class", NAME),
         "NodePool": ("node_pool", NAME),
-        "SecretID": ("secret_hash", SecretKind()),
+        "SecretID": ("secret_hash", SecretSchema()),
         "Status": ("status", _STATUS),
         "HTTPAddr": ("http_addr", NAME),
         "TLSEnabled": ("tls_enabled", _BOOLEAN),

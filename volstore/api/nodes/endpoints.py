@@ -13,9 +13,8 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from volstore.api.claims.allocation_views import allocation_view
+from volstore.api.claims.allocation_views import ALLOCATION, allocation_view
 from volstore.api.claims.allocations import ALLOCATIONS
-from volstore.api.common.filter_schemas import ALLOCATION, NODE
 from volstore.api.common.paging import Order, answer, by_index_and, itself, wanted
 from volstore.api.common.parameters import NODE_ID, OS, RESOURCES
 from volstore.api.common.resource import Events, Resource, Right, Search, Watched, immediate
@@ -23,6 +22,7 @@ from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.common.views import encode
 from volstore.api.nodes.body import REPORT, STATUS, TEXTS, read_node, read_status
 from volstore.api.nodes.views import (
+    NODE,
     NodeItem,
     NodeMetaView,
     NodeReportedView,
@@ -369,7 +369,7 @@ _SPEC: Object[Drain] = Object(
 )
 
 
-class _DrainKind(Object[DrainRequest]):
+class _DrainSchema(Object[DrainRequest]):
     """A body without DrainSpec is refused: treating it as null would end a drain that the caller wanted to begin."""
 
     __slots__ = ()
@@ -380,7 +380,7 @@ class _DrainKind(Object[DrainRequest]):
         return DrainRequest(request.node_id, request.spec, request.eligible, request.meta, asks)
 
 
-DRAIN_REQUEST = _DrainKind(
+DRAIN_REQUEST = _DrainSchema(
     DrainRequest,
     {
         "NodeID": ("node_id", IDENTIFIER),

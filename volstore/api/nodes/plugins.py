@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Iterator
 from functools import partial
 from operator import attrgetter
 
-from volstore.api.common.filter_schemas import PLUGIN
+from volstore.api.common.filters import schema_of
 from volstore.api.common.parameters import TYPE
 from volstore.api.common.resource import Resource, Right, Search
 from volstore.api.nodes.plugin_views import PluginItem, PluginView, plugin_item, plugin_view
@@ -40,7 +40,7 @@ PLUGINS = Resource[Plugin](
     id=attrgetter("id"),
     right=Right(area=("plugin", "list")),
     view=lambda state, plugin: plugin_item(plugin),
-    schema=PLUGIN,
+    schema=schema_of(PluginItem, "structs.CSIPlugin"),
     missing_id="missing plugin ID",
     not_found="plugin not found",
     events=None,

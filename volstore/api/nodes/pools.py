@@ -8,10 +8,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from volstore.api.acl.bodies import TtlKind
+from volstore.api.acl.bodies import TtlSchema
 from volstore.api.acl.views import go_duration
 from volstore.api.claims.allocation_body import Checked
-from volstore.api.common.filters import shape_of
+from volstore.api.common.filters import schema_of
 from volstore.api.common.parameters import OS, RESOURCES
 from volstore.api.common.resource import MANAGEMENT, Events, Resource, Search
 from volstore.api.common.schemas import IDENTIFIER, NAME
@@ -73,7 +73,7 @@ BODY: Object[NodePool] = Object(
         "Name": ("name", IDENTIFIER),
         "Description": ("description", NAME),
         "Meta": ("meta", TEXTS),
-        "NodeIdentityTTL": ("identity_ttl", TtlKind()),
+        "NodeIdentityTTL": ("identity_ttl", TtlSchema()),
         "SchedulerConfiguration": (
             "scheduler",
             Nullable(Checked({"SchedulerAlgorithm": Text(longest=64), "MemoryOversubscriptionEnabled": Boolean()})),
@@ -89,7 +89,7 @@ POOLS = Resource[NodePool](
     id=attrgetter("name"),
     right=READS_NODES,
     view=lambda state, pool: pool_view(pool),
-    schema=shape_of(NodePoolView, "structs.NodePool"),
+    schema=schema_of(NodePoolView, "structs.NodePool"),
     missing_id=_MISSING,
     not_found="node pool not found",
     events=Events(topic="NodePool", right=MANAGEMENT),

@@ -5,14 +5,23 @@ These clients fail if resources are null, so answers always have some, possibly 
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from operator import attrgetter
 from typing import Any
 
+import msgspec
 from msgspec import UNSET, UnsetType
 
 from volstore.api.acl.views import go_time
+from volstore.api.common.filters import schema_of
 from volstore.api.common.views import ZERO_TIME, View
 from volstore.core.model import Fingerprint, Node, Topology
 from volstore.core.nodes.rows import Drain, LastDrain, ReportedNode, SeenVolume, full, reported
+from volstore.formats.filter.schema import (
+    Getter,
+    Record,
+    Schema,
+)
 
 TopologyView = dict[str, Any]
 """`{"Segments": {…}}` or flat, as given."""
@@ -315,3 +324,42 @@ def fingerprint_view(seen: Fingerprint) -> FingerprintView:
 
 def topology_view(topology: Topology) -> TopologyView:
     return dict(topology.segments or {}) if topology.flat else {"Segments": topology.segments}
+
+
+_NODES = frozenset({"create_index", "datacenter", "id", "modify_index", "name", "node_class", "status"})
+_REPORTED = frozenset({"attributes", "http_addr", "meta", "node_pool"})
+"""Fields that a filter reads directly from a node's row and its report."""
+_NODES_PLUGINS = {"csi_controller_plugins": "controller_plugins", "csi_node_plugins": "node_plugins"}
+"""Maps fields of the view to fields of the row."""
+
+
+def _node_schema() -> Record:
+    names = {field.encode_name: field.name for field in msgspec.structs.fields(NodeView)}
+    fields: dict[str, tuple[Schema, Getter]] = {}
+    for name, (schema, of_view) in schema_of(NodeView).fields.items():
+        get = attrgetter(names[name])
+        if names[name] in _NODES:
+            fields[name] = schema, get
+        elif names[name] in _REPORTED:
+            fields[name] = schema, _of_reported(get)
+        elif names[name] in _NODES_PLUGINS:
+            fields[name] = schema, _fingerprints(attrgetter(_NODES_PLUGINS[names[name]]))
+        else:
+            fields[name] = schema, _of_node_view(of_view)
+    return Record(fields, "structs.Node")
+
+
+def _of_reported(get: Getter) -> Getter:
+    return lambda node: get(reported(node))
+
+
+def _fingerprints(get: Getter) -> Getter:
+    return lambda node: {id: fingerprint_view(seen) for id, seen in get(node).items()}
+
+
+def _of_node_view(of_view: Getter) -> Callable[[Node], Any]:
+    return lambda node: of_view(node_view(node))
+
+
+NODE = _node_schema()
+"""The fields of a node that a filter can use."""

@@ -8,7 +8,6 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from volstore.api.common.filter_schemas import VOLUME
 from volstore.api.common.large_views import AT_ONCE_BYTES
 from volstore.api.common.paging import NEXT, wanted
 from volstore.api.common.parameters import AS_OF, FORCE, NODE_ID, PLUGIN_ID, TYPE
@@ -18,7 +17,7 @@ from volstore.api.host_volumes.endpoints import list_host_volumes
 from volstore.api.volumes import body as volume_body
 from volstore.api.volumes.body import REGISTER, WithEmpty, read_volumes
 from volstore.api.volumes.changes import ChangesView
-from volstore.api.volumes.lists import Page, VolumeLists
+from volstore.api.volumes.lists import VOLUME, Page, VolumeLists
 from volstore.api.volumes.views import (
     AttachedVolumeView,
     RegisteredView,

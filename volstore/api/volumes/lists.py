@@ -13,18 +13,34 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from operator import attrgetter
 
+import msgspec
 from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
-from volstore.api.common.filter_schemas import LISTED_VOLUME, VOLUME
-from volstore.api.common.filters import chosen, compiled
+from volstore.api.common.filters import chosen, compiled, schema_of
 from volstore.api.common.paging import RENDERED, in_order, itself, rendered
+from volstore.api.common.views import ZERO_TIME
+from volstore.api.nodes.views import TopologyView, topology_view
 from volstore.api.volumes.changes import left_out, moved, picked_volumes, removed_items
-from volstore.api.volumes.views import VolumeItem, volume_item
-from volstore.core.model import Key, Plugin, Volume
+from volstore.api.volumes.views import (
+    TopologyRequestView,
+    VolumeItem,
+    VolumeView,
+    plugin_of,
+    topology_request_view,
+    volume_item,
+)
+from volstore.core.model import Key, Plugin, Volume, dates, shown_modes, shows_controller
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.formats.filter.schema import (
+    STRING,
+    Getter,
+    Nullable,
+    Record,
+    Schema,
+)
 from volstore.http.json.replies import Json
 from volstore.http.limits.scheduler import next_slice
 
@@ -42,6 +58,81 @@ KEPT_BYTES = 32 * 1024 * 1024
 """The most bytes of cached answers."""
 
 _key: Callable[[Volume], Key] = attrgetter("namespace", "id")
+
+
+VolumeRow = tuple[Volume, Plugin | None]
+"""A volume with its plugin. A filter reads its fields here: making each volume's view would take ten times as long."""
+
+_OPTIONS = Record({"FSType": (STRING, attrgetter("fs_type"))}, "structs.CSIMountOptions")
+
+
+def _of_volume(name: str) -> Getter:
+    get = attrgetter(name)
+    return lambda row: get(row[0])
+
+
+def _of_plugin(name: str) -> Getter:
+    get = attrgetter(name)
+    return lambda row: get(row[1] or plugin_of(row[0]))
+
+
+def _controller_required(row: VolumeRow) -> bool:
+    return row[1] is not None and shows_controller(row[1])
+
+
+def _topologies(row: VolumeRow) -> list[TopologyView]:
+    return [topology_view(topology) for topology in row[0].topologies]
+
+
+def _requested_topologies(row: VolumeRow) -> TopologyRequestView | None:
+    request = row[0].requested_topologies
+    return None if request is None else topology_request_view(row[0], request)
+
+
+_COMPUTED: dict[str, Getter] = {
+    "access_mode": lambda row: shown_modes(row[0])[0],
+    "attachment_mode": lambda row: shown_modes(row[0])[1],
+    "controller_required": _controller_required,
+    "create_time": lambda row: dates(row[0])[0],
+    "current_readers": lambda row: len(row[0].read_claims),
+    "current_writers": lambda row: len(row[0].write_claims),
+    "modify_time": lambda row: dates(row[0])[1],
+    "provider_version": _of_plugin("version"),
+    "read_allocs": lambda row: dict.fromkeys(row[0].read_claims),
+    "requested_topologies": _requested_topologies,
+    "resource_exhausted": lambda row: ZERO_TIME,
+    "topologies": _topologies,
+    "version": _of_plugin("version"),
+    "write_allocs": lambda row: dict.fromkeys(row[0].write_claims),
+}
+_PLUGINS = frozenset(
+    {"controllers_expected", "controllers_healthy", "nodes_expected", "nodes_healthy", "provider", "schedulable"}
+)
+"""Fields that are computed, and fields of the plugin. All others are the volume's."""
+
+
+def _volume_schema() -> Record:
+    fields: dict[str, tuple[Schema, Getter]] = {}
+    for view in (VolumeItem, VolumeView):
+        schemas = schema_of(view).fields
+        for field in msgspec.structs.fields(view):
+            if field.encode_name in schemas:
+                of = _of_plugin if field.name in _PLUGINS else _of_volume
+                fields[field.encode_name] = schemas[field.encode_name][0], _COMPUTED.get(field.name) or of(field.name)
+    fields["MountOptions"] = Nullable(_OPTIONS), _of_volume("mount_options")
+    return Record(fields, "structs.CSIVolume")
+
+
+VOLUME = _volume_schema()
+LISTED_VOLUME = Record(
+    {
+        field.encode_name: VOLUME.fields[field.encode_name]
+        for field in msgspec.structs.fields(VolumeItem)
+        if field.encode_name in VOLUME.fields
+    },
+    "structs.CSIVolume",
+)
+"""For callers that may list a namespace's volumes but not read them."""
 
 
 class Page(Struct, frozen=True):

@@ -267,7 +267,7 @@ class Watch:
         if self._closed:
             return
         if self._count >= self._limit:
-            raise Overloaded(f"too many blocking queries: this node serves at most {self._limit} at a time")
+            raise Overloaded(f"too many blocking queries: this server takes at most {self._limit} at a time")
         waiter = asyncio.get_running_loop().create_future()
         self._join(topic, parent, waiter)
         for source in sources:
