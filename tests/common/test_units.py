@@ -48,6 +48,9 @@ def test_a_duration_that_is_written_out_reads_back(milliseconds: int) -> None:
         ("20G", 20 * 10**9),
         ("20 gb", 20 * 10**9),
         ("1.5KiB", 1536),
+        ("1,500MB", 1500 * 10**6),
+        ("1,048,576", 1024**2),
+        ("10,48,576", 1024**2),
         ("5", 5),
         ("5B", 5),
         ("1ki", 1024),
@@ -61,4 +64,10 @@ def test_a_size_reads_as_nomad_reads_it(text: str, size: int) -> None:
 @pytest.mark.parametrize("text", ["", "GiB", "-1", "1 XB", "10 GiB each", str(MAX_INT64 + 1), "16EiB", "٣", "1" * 200])
 def test_input_that_is_no_size_is_refused_with_an_example(text: str) -> None:
     with pytest.raises(ValueError, match="size"):
+        parse_size(text)
+
+
+@pytest.mark.parametrize("text", ["1,5GiB", "1,25 GB", "0,500GiB", ",5G", "1.024,5MiB", "1,0245GiB"])
+def test_a_decimal_comma_is_refused(text):
+    with pytest.raises(ValueError, match="a comma only separates thousands"):
         parse_size(text)

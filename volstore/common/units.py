@@ -19,6 +19,7 @@ _DURATION_PART = re.compile(r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h)", re.ASC
 _DURATION = re.compile(rf"(?:{_DURATION_PART.pattern})+", re.ASCII)
 
 _SIZE = re.compile(r"([\d,]+\.?[\d,]*|[\d,]*\.[\d,]+)\s*([a-z]*)", re.ASCII | re.IGNORECASE)
+_GROUPED = re.compile(r"[1-9]\d*(,\d{2,3})*,\d{3}(\.\d*)?")
 _BYTES = {"": 1, "b": 1}
 for _power, _letter in enumerate("kmgtpe", start=1):
     _BYTES |= {_letter: 1000**_power, f"{_letter}b": 1000**_power}
@@ -55,14 +56,16 @@ def format_duration(seconds: float) -> str:
 def parse_size(text: str) -> int:
     """The bytes of a size: `10GiB` = 10·1024³, `20G` = `20GB` = 20·1000³, in upper or lower case, or without a unit.
 
-    These are Nomad's rules for `capacity_min`; commas between digits are ignored. Raises ValueError for anything else,
-    and for more than 2⁶³-1 bytes.
+    These are Nomad's rules for `capacity_min`, but commas may only separate thousands: Nomad reads `1,5GiB` as 15 GiB.
+    Raises ValueError for anything else, and for more than 2⁶³-1 bytes.
     """
     found = _SIZE.fullmatch(text.strip()) if len(text) <= 100 else None
     factor = _BYTES.get(found[2].lower()) if found else None
     digits = found[1].replace(",", "") if found else ""
     if found is None or factor is None or not digits.strip("."):
         raise ValueError(f'{text[:100]!r} is not a size; write one like "10GiB", "500MB" or 1048576')
+    if "," in found[1] and not _GROUPED.fullmatch(found[1]):
+        raise ValueError(f'{text!r} is not a size: a comma only separates thousands; write a fraction like "1.5GiB"')
     size = int(Decimal(digits) * factor)
     if size > MAX_INT64:
         raise ValueError(f"{text!r} is too large for a size: at most {MAX_INT64} bytes")
