@@ -249,3 +249,13 @@ async def test_a_controller_that_attaches_nothing_shows_and_no_mount_needs_it(ap
     (plugin,), (listed,) = (await api.get("/v1/plugins?type=csi"))[2], (await api.get("/v1/volumes?type=csi"))[2]
     for shown in (plugin, (await api.get("/v1/plugin/csi/plugin-id1"))[2], listed, await read(api)):
         assert (shown["ControllerRequired"], shown["Schedulable"]) == (True, True)
+
+
+@pytest.mark.parametrize("order", [1, -1])
+async def test_a_top_level_mode_that_other_capabilities_widen_is_warned_of(ready: Api, order):
+    single = MODES | {"AccessMode": "single-node-writer"}
+    given = volume("v", **single, RequestedCapabilities=[MODES, single][::order])
+    assert 'mode "single-node-writer" is ignored' in await warnings(ready, given)
+    assert await warnings(ready, volume("w", **single, RequestedCapabilities=[single])) == ""
+    assert (await ready.do("PUT", f"{V}/claim", json={"AllocationID": "a1", "Mode": "write"}))[0] == 200
+    assert await warnings(ready, await read(ready)) == ""

@@ -254,7 +254,7 @@ def of(state: State, given: Volume, row: Volume, visible: Visible, schedulable: 
     if reads_as_init_writes(given):
         yield f'access mode "{READER_AS_INIT_WRITES}" is none of CSI\'s, and is read as "{READER_ONLY}"'
     if given.requested_capabilities and (given.access_mode or given.attachment_mode) and not is_top_level(row):
-        yield from _ignored_modes(given)
+        yield from _ignored_modes(given, row)
     if given.requested_topologies is not None and given.requested_topologies != row.requested_topologies:
         yield "its topology request is ignored: a volume that exists stays where it is"
     if given.topologies and given.topologies != row.topologies:
@@ -300,12 +300,13 @@ def _bytes_of(values: Mapping[str, str]) -> int:
     return len("".join((*values, *values.values())).encode()) if values else 0
 
 
-def _ignored_modes(given: Volume) -> Iterator[str]:
+def _ignored_modes(given: Volume, row: Volume) -> Iterator[str]:
+    """A top-level mode doesn't narrow the capabilities. The read of a claimed volume has one of them there."""
     for mode, known in (
         (given.access_mode, [one.access_mode for one in given.requested_capabilities]),
         (given.attachment_mode, [one.attachment_mode for one in given.requested_capabilities]),
     ):
-        if mode and mode not in known:
+        if mode and (mode not in known if row.in_use else set(known) != {mode}):
             yield f'mode "{mode}" is ignored: its capabilities say how it can be used'
 
 
