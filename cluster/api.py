@@ -32,7 +32,7 @@ class NotApplied:
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """The deadline passed (or the node stopped) first: the command may or may not be applied, now or later."""
+    """The deadline passed (or the member stopped) first: the command may or may not be applied, now or later."""
 
     why: str
 
@@ -41,18 +41,18 @@ Outcome = Applied | NotApplied | Unknown
 
 
 class ReadMode(enum.Enum):
-    """How fresh a read must be: LINEARIZABLE (ReadIndex, Raft dissertation §6.4) or STALE (what this node has)."""
+    """How fresh a read must be: LINEARIZABLE (ReadIndex, Raft dissertation §6.4) or STALE (what this member has)."""
 
     LINEARIZABLE = "linearizable"
     STALE = "stale"
 
 
 class Barrier(NamedTuple):
-    """A read may be answered from this node's state now.
+    """A read may be answered from this member's state now.
 
-    `last_contact`: seconds since this node's state matched the leader's commit index (0.0 on the leader and for
-    linearizable reads). `known_leader`: the node knows a leader and has caught up with one since it started. Otherwise
-    it can't tell how old its state is.
+    `last_contact`: seconds since this member's state matched the leader's commit index (0.0 on the leader and for
+    linearizable reads). `known_leader`: the member knows a leader and has caught up with one since it started.
+    Otherwise it can't tell how old its state is.
     """
 
     last_contact: float
@@ -89,7 +89,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """A member as this node sees it. The next four fields are known on the leader only (None elsewhere).
+    """A member as this member sees it. The next four fields are known on the leader only (None elsewhere).
 
     `last_contact` is in seconds; `lag` counts the log entries that the member has not confirmed.
     """
@@ -101,19 +101,19 @@ class MemberStatus:
     last_contact: float | None = None
     snapshot_progress: float | None = None
     last_meta: Mapping[str, str] = field(default_factory=dict)
-    """Its `meta` from its last connection since this node started. Stays while the member is away; empty if it never
+    """Its `meta` from its last connection since this member started. Stays while the member is away; empty if it never
     came."""
     refused: str = ""
-    """Why this node refuses the member's connections: its disk went back in time."""
+    """Why this member refuses the member's connections: its disk went back in time."""
     moves_to: str = ""
     """The address at which the member says that it has started, if the log has another one. It isn't validated."""
     obstacle: str = ""
-    """Why this node can't connect to the member, or can't send it the snapshot that it needs."""
+    """Why this member can't connect to the member, or can't send it the snapshot that it needs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """This node's view of itself and of the cluster. `leader` is a member's name, None when none is known."""
+    """This member's view of itself and of the cluster. `leader` is a member's name, None when none is known."""
 
     cluster_id: str
     name: str
@@ -129,16 +129,16 @@ class Status:
     last_contact: float
     members: tuple[MemberStatus, ...]
     fault: str | None = None
-    """Why this node acknowledges nothing at present (disk full, I/O error, slow disk); None if it does."""
+    """Why this member acknowledges nothing at present (disk full, I/O error, slow disk); None if it does."""
     last_sync_seconds: float = 0.0
     last_sync_age: float = 0.0
     """Seconds since the latest sync ended; 0 while one runs, and before the first."""
     has_reserve: bool = True
     """Whether the reserve file exists. It keeps room for the log on a full disk."""
     caught_up: bool = True
-    """Whether this node has caught up with the leader since it started, and isn't receiving a snapshot."""
+    """Whether this member has caught up with the leader since it started, and isn't receiving a snapshot."""
     snapshot_fault: str = ""
-    """Why the disk didn't take this node's last snapshot, its own or the leader's."""
+    """Why the disk didn't take this member's last snapshot, its own or the leader's."""
 
 
 class Captured(Protocol):
@@ -156,7 +156,7 @@ class StateMachine(Protocol):
     def apply(self, command: bytes) -> bytes:
         """Apply one committed command and return its outcome, small enough to be remembered for retries.
 
-        A refusal is an outcome, never an exception: an exception ends the node.
+        A refusal is an outcome, never an exception: an exception ends the member.
         """
         ...
 

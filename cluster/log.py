@@ -29,7 +29,7 @@ from cluster.ports import Disk, Network, Random
 
 
 class ReplicatedLog:
-    """One member. When a defect stops the node, `failed` ends with the exception. The application must then end,
+    """One member. When a defect stops the member, `failed` ends with the exception. The application must then end,
     too."""
 
     def __init__(
@@ -44,26 +44,26 @@ class ReplicatedLog:
         log: Logger,
     ) -> None:
         self.options = options
-        self._node = LocalMember(options, machine, disk, snapshot_disk, network, random, log)
+        self._local = LocalMember(options, machine, disk, snapshot_disk, network, random, log)
         self._started = self._stopping = False
 
     @property
     def incarnation(self) -> bytes:
         """Drawn when this member's data directory was made; known after `start`."""
-        return self._node.incarnation
+        return self._local.incarnation
 
     @property
     def failed(self) -> asyncio.Future[None]:
-        return self._node.failed
+        return self._local.failed
 
     def fail(self, error: BaseException) -> None:
         """Stop at once because of a defect in the application. `failed` ends with it, as with a defect of the log."""
-        self._node.fail(error)
+        self._local.fail(error)
 
     async def start(self) -> None:
         """Read the disk, restore the state machine, listen, and join the others. Raises LogError if the disk can't be
         used and OSError if the address can't. Lock and sockets are free again then."""
-        await self._node.start()
+        await self._local.start()
         self._started = True
 
     async def stop(self) -> None:
@@ -74,20 +74,20 @@ class ReplicatedLog:
         self._stopping = True
         if not self._started:
             return
-        node = self._node
-        if node.running and node.engine.leads and len(node.engine.configuration.voters) > 1:
+        local = self._local
+        if local.running and local.engine.leads and len(local.engine.configuration.voters) > 1:
             # Stop even if no other member takes over in time.
-            limit = node.loop.time() + 2 * self.options.timing.election_max
+            limit = local.loop.time() + 2 * self.options.timing.election_max
             try:
-                await node.changes.transfer(None, limit)
+                await local.changes.transfer(None, limit)
             except LogError as error:
-                node.log.warning("leadership_not_handed_over", reason=str(error))
+                local.log.warning("leadership_not_handed_over", reason=str(error))
 
         def outcome(pending: Pending) -> Outcome:
             return Unknown("this node stops") if pending.exposed else NotApplied("this node stops")
 
-        node.intake.proposals.end(outcome)
-        await node.stop()
+        local.intake.proposals.end(outcome)
+        await local.stop()
 
     async def propose(self, command: bytes, deadline: float) -> Outcome:
         """Have `command` applied once, from any member; `deadline` in the loop's time.
@@ -97,86 +97,86 @@ class ReplicatedLog:
         """
         if self._stopping:
             return NotApplied("this node stops")
-        pending = self._node.intake.proposals.add(command, deadline)
+        pending = self._local.intake.proposals.add(command, deadline)
         if isinstance(pending, NotApplied):
             return pending
-        self._node.intake.route(pending)
+        self._local.intake.route(pending)
         try:
             return await pending.answer
         except asyncio.CancelledError:
-            self._node.intake.proposals.give_up(pending)
+            self._local.intake.proposals.give_up(pending)
             raise
 
     async def read_barrier(self, mode: ReadMode, deadline: float, began: float = math.inf) -> Barrier:
         """Wait until a read of the state fits `mode`. Raises NoLeader past the deadline. `began`: the loop's time at
         which a read began that has waited since. It needs no round if a later read had one."""
-        node = self._node
+        local = self._local
         if mode is ReadMode.STALE:
-            return Barrier(node.last_contact(), node.knows_its_age)
+            return Barrier(local.last_contact(), local.knows_its_age)
         try:
-            asked_at, index = node.reads.confirmed
+            asked_at, index = local.reads.confirmed
             if asked_at <= began:
-                index = await node.reads.ask(deadline)
-            if index > node.applier.index:
+                index = await local.reads.ask(deadline)
+            if index > local.applier.index:
                 async with asyncio.timeout_at(deadline):
-                    await node.applier.reached(index)
+                    await local.applier.reached(index)
         except TimeoutError:
             raise NoLeader("no leader confirmed the read before its deadline") from None
         return Barrier(0.0, True)
 
     async def replayed(self) -> None:
         """Wait until the state has all entries of this disk that are known to be committed. Needs no leader."""
-        node = self._node
-        await node.applier.reached(min(node.engine.commit_index, node.journal.durable_index))
+        local = self._local
+        await local.applier.reached(min(local.engine.commit_index, local.journal.durable_index))
 
     async def ask_leader(self, question: bytes, deadline: float) -> bytes:
         """Send `question` to the leader's application and return its answer; not replicated. A question whose answer is
         lost is sent again, so it must be idempotent. Raises NoLeader past the deadline."""
-        return await self._node.leader_questions.ask(question, deadline)
+        return await self._local.leader_questions.ask(question, deadline)
 
     def on_ask(self, answer: Answer) -> None:
         """Set the callback that answers all members' questions while this member leads. Call this before `start`. The
         callback gets any bytes; an exception in it ends this member."""
-        self._node.answer = answer
+        self._local.answer = answer
 
     def status(self) -> Status:
-        return _describe(self._node)
+        return _describe(self._local)
 
     async def transfer_leadership(self, to: str | None, deadline: float) -> str:
-        return await self._node.changes.transfer(to, deadline)
+        return await self._local.changes.transfer(to, deadline)
 
     def introduce(self, members: Mapping[str, bytes]) -> None:
         """Name the other members to a started member without a log (name → incarnation, b"" for any). It listens to
-        these alone until its log names members. Otherwise any node could lead it, and use it against the cluster that
+        these alone until its log names members. Otherwise any member could lead it, and use it against the cluster that
         adds it."""
-        self._node.peers.outside.vouched.introduce(dict(members))
+        self._local.peers.outside.vouched.introduce(dict(members))
 
     async def add_member(self, member: Member, deadline: float) -> None:
-        await self._node.changes.add_member(member, deadline)
+        await self._local.changes.add_member(member, deadline)
 
     async def move_member(self, name: str, address: str, deadline: float) -> None:
         """Change the raft address ("HOST:PORT") of the member `name`, which keeps its disk. Raises LogError."""
-        await self._node.changes.move_member(name, address, deadline)
+        await self._local.changes.move_member(name, address, deadline)
 
     async def remove_member(self, name: str, deadline: float) -> str | None:
         """Remove a member and return None. A leader can't remove itself: it hands leadership over and returns the new
         leader's name. Ask that member again. Raises LogError with the reason."""
-        return await self._node.changes.remove_member(name, deadline)
+        return await self._local.changes.remove_member(name, deadline)
 
     async def snapshot_now(self) -> int:
         """Write a snapshot without waiting for the threshold. Returns its log index."""
-        return await self._node.snapshotting.write()
+        return await self._local.snapshotting.write()
 
     async def compact(self, *, trailing: bool = True) -> int:
         """Write a new snapshot, write the rest of the log again, and remove older files. Without `trailing`, only
         entries that a connected member lacks stay behind the snapshot; a member that is away will need the snapshot.
         Returns the snapshot's log index. Raises LogError."""
-        return await self._node.snapshotting.compact(trailing=trailing)
+        return await self._local.snapshotting.compact(trailing=trailing)
 
     @property
     def older_snapshots(self) -> int:
         """The number of snapshots besides the newest. One that is being sent to a member outlasts `compact`."""
-        return self._node.snapshotting.older_snapshots
+        return self._local.snapshotting.older_snapshots
 
     def on_leadership(
         self, notify: Callable[[], None] | None = None, *, told: Callable[[], None] | None = None
@@ -185,72 +185,72 @@ class ReplicatedLog:
         listener = notify or told
         if listener is None:
             raise TypeError("on_leadership needs a function to call")
-        self._node.leadership_listeners.append(listener)
+        self._local.leadership_listeners.append(listener)
 
 
-def _describe(node: LocalMember) -> Status:
-    engine, journal = node.engine, node.journal
+def _describe(local: LocalMember) -> Status:
+    engine, journal = local.engine, local.journal
     rests = journal.last_sync_at > 0 and journal.sync_started_at is None
     return Status(
-        cluster_id=node.options.cluster_id,
-        name=node.options.name,
+        cluster_id=local.options.cluster_id,
+        name=local.options.name,
         role=engine.role,
         term=engine.term,
         leader=engine.leader,
         first_index=journal.base_index + 1,
         last_index=journal.last_index,
         durable_index=journal.durable_index,
-        commit_index=max(engine.commit_index, node.applier.index),
-        applied_index=node.applier.index,
-        snapshot_index=node.snapshotting.snapshot_index,
-        last_contact=node.last_contact(),
-        members=tuple(_member(node, member) for member in engine.configuration.members),
-        fault=node.fault,
-        caught_up=node.caught_up,
-        snapshot_fault=node.snapshot_fault,
+        commit_index=max(engine.commit_index, local.applier.index),
+        applied_index=local.applier.index,
+        snapshot_index=local.snapshotting.snapshot_index,
+        last_contact=local.last_contact(),
+        members=tuple(_member(local, member) for member in engine.configuration.members),
+        fault=local.fault,
+        caught_up=local.caught_up,
+        snapshot_fault=local.snapshot_fault,
         has_reserve=journal.has_reserve,
         last_sync_seconds=journal.last_sync_seconds,
-        last_sync_age=node.loop.time() - journal.last_sync_at if rests else 0.0,
+        last_sync_age=local.loop.time() - journal.last_sync_at if rests else 0.0,
     )
 
 
-def _member(node: LocalMember, member: Member) -> MemberStatus:
-    engine = node.engine
-    asked = node.peers.moves.asked_by(member.name)
+def _member(local: LocalMember, member: Member) -> MemberStatus:
+    engine = local.engine
+    asked = local.peers.moves.asked_by(member.name)
     moves_to = asked if asked != member.address else ""
-    if member.name == node.options.name:
-        meta = dict(node.options.meta)
+    if member.name == local.options.name:
+        meta = dict(local.options.meta)
         known = Member(member.name, member.address, member.incarnation, member.voter, meta)
         leads = engine.role is Role.LEADER
         return MemberStatus(
             known,
             True,
-            node.journal.last_index if leads else None,
+            local.journal.last_index if leads else None,
             0 if leads else None,
             0.0 if leads else None,
             last_meta=meta,
             moves_to=moves_to,
         )
-    info = node.transport.peer_info(member.name)
+    info = local.transport.peer_info(member.name)
     known = Member(member.name, member.address, member.incarnation, member.voter, info.meta if info else {})
     connected = member.name in engine.connected
-    last_meta = known.meta or node.peers.last_meta(member.name)
-    refused = node.peers.refused.get(member.name, "")
-    obstacle = "" if connected else node.peers.wiped.get(member.name) or node.transport.obstacle(member.name)
+    last_meta = known.meta or local.peers.last_meta(member.name)
+    refused = local.peers.refused.get(member.name, "")
+    obstacle = "" if connected else local.peers.wiped.get(member.name) or local.transport.obstacle(member.name)
     if not engine.leads or (progress := engine.progress.get(member.name)) is None:
         return MemberStatus(
             known, connected, last_meta=last_meta, refused=refused, moves_to=moves_to, obstacle=obstacle
         )
     if connected and progress.needs_snapshot:
-        obstacle = node.snapshotting.unsent.get(member.name, "")
+        obstacle = local.snapshotting.unsent.get(member.name, "")
     match = engine.match_index(member.name)
     return MemberStatus(
         known,
         connected,
         match_index=match,
-        lag=node.journal.last_index - match,
-        last_contact=node.loop.time() - progress.contact,
-        snapshot_progress=node.snapshotting.progress_of(member.name),
+        lag=local.journal.last_index - match,
+        last_contact=local.loop.time() - progress.contact,
+        snapshot_progress=local.snapshotting.progress_of(member.name),
         last_meta=last_meta,
         refused=refused,
         moves_to=moves_to,

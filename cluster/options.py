@@ -13,7 +13,7 @@ from cluster.storage.sealing import Keyring
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """`members` are the first members, including this one. Only a node without a log reads them.
+    """`members` are the first members, including this one. Only a member without a log reads them.
 
     Times in seconds, sizes in bytes. `bind` and `advertise` are "HOST:PORT"; the members know the advertised one. A
     snapshot is written after `snapshot_entries` log entries, or after `snapshot_bytes` of them, but at least the last

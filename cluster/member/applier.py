@@ -26,7 +26,7 @@ Mark = tuple[int, bytes]
 
 
 class StateDiverged(SafetyViolation):
-    """This node's state differs from the leader's at the same log index. It must stop, and keep its data."""
+    """This member's state differs from the leader's at the same log index. It must stop, and keep its data."""
 
 
 class Applier:

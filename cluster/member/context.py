@@ -14,7 +14,8 @@ from cluster.raft.messages import Frame
 
 
 class MemberContext(Protocol):
-    """Don't store `engine`: after a disk failure the node replaces it. `running` is false once the node has stopped."""
+    """Don't store `engine`: after a disk failure the member replaces it. `running` is false once the member has
+    stopped."""
 
     options: Options
     engine: Engine
@@ -32,11 +33,11 @@ class MemberContext(Protocol):
         ...
 
     def soon(self, work: Callable[[], None]) -> None:
-        """Run `work` in the next turn of the loop; an exception in it ends the node."""
+        """Run `work` in the next turn of the loop; an exception in it ends the member."""
         ...
 
     def fail(self, error: BaseException) -> None:
-        """End the node."""
+        """End the member."""
         ...
 
 
@@ -44,7 +45,7 @@ class MemberContext(Protocol):
 
 
 class Conditions:
-    """Call `look` after each step while this is true, and `end` once when the node stops."""
+    """Call `look` after each step while this is true, and `end` once when the member stops."""
 
     def __init__(self) -> None:
         self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
@@ -54,7 +55,7 @@ class Conditions:
         return bool(self._waiting)
 
     async def until(self, condition: Callable[[], bool], deadline: float, what: str) -> None:
-        """Wait until `condition` holds. Raises LogError past `deadline` (loop time), or when the node stops.
+        """Wait until `condition` holds. Raises LogError past `deadline` (loop time), or when the member stops.
 
         The condition still holds when this returns. If it held for a moment only, the wait goes on."""
         try:
@@ -81,7 +82,7 @@ class Conditions:
                 future.set_result(None)
 
     def end(self) -> None:
-        """Wake all coroutines, as the node has stopped."""
+        """Wake all coroutines, as the member has stopped."""
         self._ended = True
         for _condition, future in self._waiting:
             if not future.done():

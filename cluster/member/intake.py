@@ -15,13 +15,13 @@ from cluster.member.context import MemberContext
 from cluster.member.sessions import Answer, Item, ReplicatedState, proposal
 from cluster.raft.engine import BATCH
 
-# This node's own proposals: numbered, sent to the leader, resent when the leader changes, ended at their deadline.
+# This member's own proposals: numbered, sent to the leader, resent when the leader changes, ended at their deadline.
 
 
 @dataclass(slots=True)
 class Pending:
     """One pending proposal. `exposed`: a copy may be in the log, now or later. `sent`: the leader has it, as far as
-    this node knows. `queued_in`: the last term in which this node led and queued it itself; 0 for none."""
+    this member knows. `queued_in`: the last term in which this member led and queued it itself; 0 for none."""
 
     number: int
     command: bytes
@@ -147,7 +147,7 @@ MAX_ENTRY_ITEMS = 512
 
 
 Waiting = tuple[int, Pending | None, str, Item | None]
-"""Size in bytes, and either a proposal of this node, or a member's name and the item that it sent."""
+"""Size in bytes, and either a proposal of this member, or a member's name and the item that it sent."""
 
 
 class Batching:
@@ -242,7 +242,7 @@ class Intake:
 
     @property
     def takes(self) -> bool:
-        """Whether this node takes proposals now: it leads, and its configuration binds the members to their disks."""
+        """Whether this member takes proposals now: it leads, and its configuration binds the members to their disks."""
         engine = self._host.engine
         return engine.takes_proposals and 0 < engine.configuration.index <= engine.commit_index
 
@@ -269,7 +269,7 @@ class Intake:
         members, self._members_in_it = self._members_in_it, set()
         return members
 
-    # This node's own proposals.
+    # This member's own proposals.
 
     def route(self, pending: Pending) -> None:
         """Queue a proposal here or forward it to the leader. Without a leader it waits."""
@@ -297,7 +297,7 @@ class Intake:
             self.proposals.resolve(pending.number, full)
 
     def _forward_own(self) -> None:
-        """Forward all proposals of one turn of the loop, in as few messages as possible: each costs both nodes a
+        """Forward all proposals of one turn of the loop, in as few messages as possible: each costs both members a
         step."""
         outgoing, self._outgoing = self._outgoing, {}
         engine = self._host.engine
@@ -340,7 +340,7 @@ class Intake:
             for peer, pairs, why in unsaid:
                 self._refuse(peer, pairs, why)
         if self._open_again_at and not self.open and self._state.session_of(self._host.options.name) != self._replaces:
-            # This node was behind when it asked, so that opening has no effect.
+            # This member was behind when it asked, so that opening has no effect.
             self._open_again_at = self._next_resend = 0.0
         if now < self._next_resend or self._host.engine.leader is None:
             return

@@ -7,13 +7,13 @@ member lets it in, for it may need this vote.
 
 Each member says in its handshakes how far its log goes. Two things prove that a disk went back:
 
-- Its log ends before an entry that it acknowledged while this node led. A committed entry counts for ever. Any other
+- Its log ends before an entry that it acknowledged while this member led. A committed entry counts for ever. Any other
   counts until a later term, in which another leader may have replaced it.
 - So many voters lacked a committed entry after it was committed that the others are no majority. A committed entry is
   on the disks of a majority and stays there, so at least one of those disks lost it. The last one to come is refused.
   If a disk admits an earlier refusal, that explains the loss: the others only lag.
 
-A handshake may take seconds to arrive, and the member's log grows meanwhile. So the proof uses only this node's
+A handshake may take seconds to arrive, and the member's log grows meanwhile. So the proof uses only this member's
 knowledge from before the handshake (`Known`).
 
 A member knows only the acknowledgements that it received since its start, and the commit index on its disk.
@@ -64,7 +64,7 @@ class Extent(NamedTuple):
 
 
 class _Lack(NamedTuple):
-    """A voter's log ended at `last_index` when this node knew that `committed` was committed."""
+    """A voter's log ended at `last_index` when this member knew that `committed` was committed."""
 
     last_index: int
     committed: int
@@ -79,9 +79,9 @@ def read(meta: Mapping[str, str]) -> Extent | None:
 
 
 class Known(NamedTuple):
-    """This node's knowledge at the start of a handshake.
+    """This member's knowledge at the start of a handshake.
 
-    `acknowledged`: up to where each member's log goes, if this node led, in `term`; `held`: as LostLogs has it.
+    `acknowledged`: up to where each member's log goes, if this member led, in `term`; `held`: as LostLogs has it.
     """
 
     term: int
@@ -91,7 +91,7 @@ class Known(NamedTuple):
 
 
 class LostLogs:
-    """The evidence about the other members' disks that this node has collected since it started."""
+    """The evidence about the other members' disks that this member has collected since it started."""
 
     def __init__(self) -> None:
         self._held: dict[str, tuple[bytes, int]] = {}

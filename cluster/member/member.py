@@ -1,7 +1,7 @@
 """One running member: wires Raft's engine to the journal, the transport and the state machine.
 
 Everything happens in steps on one event loop: a message, a tick or a sync moves the engine, and `FollowUp` does what
-follows from it. An exception in any step is a defect and ends the node (`fail`): acting on would risk the data.
+follows from it. An exception in any step is a defect and ends the member (`fail`): acting on would risk the data.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from cluster.storage.journal import Journal, JournalFailed
 
 
 class Inbox:
-    """Passes each message to the part of the node that handles it."""
+    """Passes each message to the part of the member that handles it."""
 
     def __init__(
         self,
@@ -83,7 +83,8 @@ class Inbox:
         }
 
     def take(self, peer: str, frame: Frame) -> None:
-        """Handle a frame that `messages.flaw` accepts. Call this in a step. LogError ends the node: it was removed."""
+        """Handle a frame that `messages.flaw` accepts. Call this in a step. LogError ends the member: it was
+        removed."""
         self._handlers[frame[0]](peer, frame)
 
     def _on_raft(self, peer: str, frame: Frame) -> None:
@@ -141,7 +142,7 @@ class Inbox:
         self._host.limited.warning(now, (peer, kind), "removal_not_believed", peer=peer, index=index)
 
 
-# The phases after each step of a node: send, lead, apply, wake. Their order matters.
+# The phases after each step of a member: send, lead, apply, wake. Their order matters.
 
 
 _TELL_AFTER = 0.005
@@ -168,7 +169,7 @@ class FollowUp:
         leadership_changed: Callable[[], None],
     ) -> None:
         """`has_this_term`: whether an entry of the present term is applied here. `leadership_changed` is called at each
-        change of term, leader or this node's role."""
+        change of term, leader or this member's role."""
         self._host = host
         self._journal = journal
         self._applier = applier
@@ -200,9 +201,9 @@ class FollowUp:
         2. Notice changes of leader, term, role or configuration. Proposals in flight are resent or refused before new
            entries are made.
         3. A leader makes and sends the next entry before it applies the last one: disks and followers then work while
-           this node applies.
+           this member applies.
         4. If there was no next entry, a leader sends the commit index to the members that wait for it. They answer
-           their clients while this node applies.
+           their clients while this member applies.
         5. Apply entries that are committed and on this disk. A follower postpones this once if step 1 began a sync: the
            leader waits for its acknowledgement.
         6. Update the age of the state, tell removed members, and wake operators' changes.
@@ -374,7 +375,7 @@ class LocalMember:
             self.step(lambda: self.engine.campaign_now(self.loop.time()))
 
     async def _begin(self, booted: Booted) -> None:
-        """Create the parts of this node, and listen."""
+        """Create the parts of this member, and listen."""
         self.incarnation = booted.identity.incarnation
         self.journal = booted.journal
         if self.journal.recovered_bytes_cut:
@@ -485,7 +486,7 @@ class LocalMember:
         async def write() -> None:
             try:
                 await self._disk.run(lambda: note_refusal(self._disk, refusal))
-            except OSError as error:  # The node still knows it until it stops.
+            except OSError as error:  # The member still knows it until it stops.
                 self.log.error("refusal_not_written", reason=str(error))
 
         self.spawn(write)
@@ -502,11 +503,11 @@ class LocalMember:
         self.log.error("node_failed", reason=str(error), **({} if said_all else {"exc_info": error}))
 
     def soon(self, work: Callable[[], None]) -> None:
-        """Run `work` in the next turn of the loop, outside of a step. An exception in it ends the node, too."""
+        """Run `work` in the next turn of the loop, outside of a step. An exception in it ends the member, too."""
         self.loop.call_soon(self._guarded, work)
 
     def later(self, seconds: float, work: Callable[[], None]) -> None:
-        """Run `work` after so many seconds, outside of a step. An exception in it ends the node, too."""
+        """Run `work` after so many seconds, outside of a step. An exception in it ends the member, too."""
         self.loop.call_later(seconds, self._guarded, work)
 
     def _guarded(self, work: Callable[[], None]) -> None:
@@ -561,7 +562,7 @@ class LocalMember:
 
     def _tick(self) -> None:
         if self.running:
-            # Most of an idle node's work is its ticks. A node alone sends no heartbeats, so it ticks rarely.
+            # Most of an idle member's work is its ticks. A member alone sends no heartbeats, so it ticks rarely.
             ticks = 0.5 if len(self.engine.configuration.members) == 1 else 3
             self._timer = self.loop.call_later(self.options.timing.heartbeat / ticks, self._tick)
             self.step(self._on_tick)
@@ -611,7 +612,7 @@ class LocalMember:
         self._inbox.take(peer, frame)
 
     def last_contact(self) -> float:
-        """Seconds since this node's state matched the leader's commit index; 0 on the leader."""
+        """Seconds since this member's state matched the leader's commit index; 0 on the leader."""
         now = self.loop.time()
         if not self.has_all:
             return self.freshness.age(now)
@@ -621,7 +622,7 @@ class LocalMember:
 
     @property
     def has_all(self) -> bool:
-        """Whether this node leads and has applied all committed entries. False while it stops."""
+        """Whether this member leads and has applied all committed entries. False while it stops."""
         return self.running and self.engine.leads and self._has_this_term
 
     @property
@@ -631,7 +632,7 @@ class LocalMember:
 
     @property
     def fault(self) -> str | None:
-        """Why this node acknowledges nothing at present."""
+        """Why this member acknowledges nothing at present."""
         return self.persistence.fault or (self.peers.lost_log[1] if self.peers.lost_log is not None else None)
 
     @property
@@ -640,10 +641,10 @@ class LocalMember:
 
     @property
     def caught_up(self) -> bool:
-        """Whether this node has caught up with the leader since it started, and isn't receiving a snapshot."""
+        """Whether this member has caught up with the leader since it started, and isn't receiving a snapshot."""
         return (self.has_all or self.freshness.known) and not self._receiving.busy(self.loop.time())
 
     @property
     def knows_its_age(self) -> bool:
-        """Whether there is a leader, and this node has caught up with it since it started."""
+        """Whether there is a leader, and this member has caught up with it since it started."""
         return self.has_all or (self.engine.leader is not None and self.freshness.known)

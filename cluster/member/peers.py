@@ -36,10 +36,10 @@ def second_copy(name: str, meta: Mapping[str, str], connected: Mapping[str, str]
 
 
 class Moves:
-    """The moves that members ask for, this node included. `card` is its meta for handshakes; it is changed in place.
+    """The moves that members ask for, this member included. `card` is its meta for handshakes; it is changed in place.
 
-    A node asks only until the log has named its address once since its start. A later change must not be undone: an
-    operator made it, and is about to restart the node there.
+    A member asks only until the log has named its address once since its start. A later change must not be undone: an
+    operator made it, and is about to restart the member there.
     """
 
     def __init__(self, name: str, advertised: str, card: dict[str, str]) -> None:
@@ -82,7 +82,7 @@ class Moves:
             self._card[MOVES_TO] = self._advertised
 
 
-# The outsiders that this node has admitted. `cluster.net.outsiders` has the rules, and the reasons for them.
+# The outsiders that this member has admitted. `cluster.net.outsiders` has the rules, and the reasons for them.
 
 
 _COMES_WITHIN = 4
@@ -93,7 +93,7 @@ class TransportHost(MemberContext, Protocol):
     transport: Transport
 
     def later(self, seconds: float, work: Callable[[], None]) -> None:
-        """Run `work` after so many seconds; an exception in it ends the node."""
+        """Run `work` after so many seconds; an exception in it ends the member."""
         ...
 
 
@@ -161,7 +161,7 @@ class OutsidePeers:
             self.vouched.add(index, name, incarnation)
 
     def _has_no_leader(self) -> bool:
-        """Whether this node has heard no leader for an election time-out. Its start counts as hearing one."""
+        """Whether this member has heard no leader for an election time-out. Its start counts as hearing one."""
         host, engine = self._host, self._host.engine
         if engine.leader is not None or engine.leads:
             return False
@@ -198,7 +198,7 @@ ECHOES = "echoes"
 
 
 class PeersHost(TransportHost, Protocol):
-    """`incarnation`: of this node's own disk."""
+    """`incarnation`: of this member's own disk."""
 
     incarnation: bytes
 
@@ -216,7 +216,7 @@ class PeersHost(TransportHost, Protocol):
 
 
 class Peers:
-    """`card` describes this node in handshakes. `adopted` is the last configuration passed to `adopt`.
+    """`card` describes this member in handshakes. `adopted` is the last configuration passed to `adopt`.
     `leaving` are members whose removal isn't known to be committed. `recognised`: see `Engine.recognised`."""
 
     def __init__(self, host: PeersHost, lost_log: Refusal | None) -> None:
@@ -232,15 +232,15 @@ class Peers:
         self._metas: dict[str, Mapping[str, str]] = {}
         self._connected_at: dict[str, float] = {}
         self._staying: dict[str, str] = {}
-        """Names and addresses of members whose removal is in this node's log but isn't committed."""
+        """Names and addresses of members whose removal is in this member's log but isn't committed."""
         self.outside = OutsidePeers(host, self._set_peers)
         self._lost_logs = lost_logs.LostLogs()
         self.refused: dict[str, str] = {}
         """Members whose disks went back in time, with the proof, until they are accepted again."""
         self.wiped: dict[str, str] = {}
-        """The refusals of absent members that last came with another disk. Their nodes end, and can't be asked."""
+        """The refusals of absent members that last came with another disk. Their processes end, and can't be asked."""
         self.lost_log = lost_log
-        """The proof that this node's own disk went back in time, until a leader accepts it again."""
+        """The proof that this member's own disk went back in time, until a leader accepts it again."""
         if lost_log is not None:
             self.card[lost_logs.VOTES_ONLY_FOR] = lost_log.by
         self.inside: frozenset[str] = frozenset()
@@ -325,7 +325,7 @@ class Peers:
     # Facts about members.
 
     def incarnation_of(self, name: str) -> bytes:
-        """The disk with which a member last connected since this node started. Raises LogError if it never did."""
+        """The disk with which a member last connected since this member started. Raises LogError if it never did."""
         if name not in self._incarnations:
             raise LogError(f"{name!r} was not connected to this node yet")
         return self._incarnations[name]
@@ -335,7 +335,7 @@ class Peers:
         return self._connected_at[name]
 
     def last_meta(self, name: str) -> Mapping[str, str]:
-        """A member's `meta` from its last connection since this node started; empty if it never came."""
+        """A member's `meta` from its last connection since this member started; empty if it never came."""
         return self._metas.get(name, {})
 
     # Callbacks of the transport.
@@ -435,7 +435,7 @@ class Peers:
         return engine.configurations.at(engine.commit_index).member(peer) is not None
 
     def believes_removal(self, peer: str, term: int, index: int) -> bool:
-        """Whether to believe `peer` that configuration `index` removed this node, which must then stop."""
+        """Whether to believe `peer` that configuration `index` removed this member, which must then stop."""
         host, engine = self._host, self._host.engine
         return term >= engine.term and outsiders.removal_counts(
             (host.options.name, host.incarnation),
@@ -467,7 +467,7 @@ class Peers:
         host.step(lambda: host.engine.peers_changed(host.loop.time(), host.transport.connected()))
 
     def on_refused(self, peer: str, reason: str, refuser: Identity | None) -> None:
-        """`refuser` is the identity that the peer sent before it refused this node."""
+        """`refuser` is the identity that the peer sent before it refused this member."""
         host = self._host
         if refuser is None:
             return

@@ -1,7 +1,7 @@
-"""Persist before send, in one place: messages that depend on this node's disk leave after the journal's sync.
+"""Persist before send, in one place: messages that depend on this member's disk leave after the journal's sync.
 
 Acknowledgements, votes and requests for votes are held until then. A leader's append_entries need not wait, as it
-counts itself only for entries on its own disk (`Engine.countable`). With a failed or slow disk the node acknowledges
+counts itself only for entries on its own disk (`Engine.countable`). With a failed or slow disk the member acknowledges
 nothing.
 """
 
@@ -33,7 +33,7 @@ def _is_full(failure: JournalFailed) -> bool:
 
 class PersistenceHost(MemberContext, Protocol):
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run `work` as a task; an exception in it ends the node."""
+        """Run `work` as a task; an exception in it ends the member."""
         ...
 
     def restart_engine(self) -> None:
@@ -45,7 +45,7 @@ class Persistence:
     def __init__(self, host: PersistenceHost, journal: Journal, make_room: Callable[[], Awaitable[None]]) -> None:
         """`make_room` drops as much of the log as possible, so that a full disk works again."""
         self.fault: str | None = None
-        """Why this node acknowledges nothing at present, in words for the operator."""
+        """Why this member acknowledges nothing at present, in words for the operator."""
         self._host = host
         self._journal = journal
         self._let_log_go = make_room
@@ -153,7 +153,7 @@ class Persistence:
         await self._journal.keep_reserve(needed=True)
 
     def start(self) -> None:
-        """Call this when the node runs. If its disk was full at the start, it waits for room."""
+        """Call this when the member runs. If its disk was full at the start, it waits for room."""
         if self._journal.failed is not None:
             self._broke(JournalFailed(self._journal.failed))
 

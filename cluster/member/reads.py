@@ -30,7 +30,7 @@ Answer = Callable[[bytes], bytes | None]
 
 
 def _ask_leader(host: MemberContext, frame: Frame, here: Callable[[], None]) -> bool:
-    """Send `frame` to the leader, or call `here` if this node leads. False if neither is possible now."""
+    """Send `frame` to the leader, or call `here` if this member leads. False if neither is possible now."""
     leader = host.engine.leader
     if not host.running or leader is None:
         return False
@@ -149,7 +149,7 @@ class LeaderQuestions:
         self._number = 0
 
     async def ask(self, question: bytes, deadline: float) -> bytes:
-        """Ask the leader, which may be this node. `deadline` is in the loop's time. Raises NoLeader past it."""
+        """Ask the leader, which may be this member. `deadline` is in the loop's time. Raises NoLeader past it."""
         self._number += 1
         number, asked = self._number, _Asked(question, self._host.loop.create_future())
         self._asked[number] = asked
@@ -209,7 +209,7 @@ class Freshness:
     Contact alone isn't enough: a member that is catching up hears its leader all the time. A new leader doesn't know of
     all committed entries until one of its own term is committed (Raft §6.4). So its messages count only for a state
     that has such an entry applied: `same_term`. Times in seconds of one clock; indexes are the log's. `known` is False
-    until the node has caught up once: before that, the age of its state is unknown.
+    until the member has caught up once: before that, the age of its state is unknown.
     """
 
     def __init__(self, now: float, heartbeat: float) -> None:

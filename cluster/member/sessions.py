@@ -1,4 +1,4 @@
-"""Exactly once between our own nodes: the replicated sessions around a state machine (Raft dissertation §6.3).
+"""Exactly once between our own members: the replicated sessions around a state machine (Raft dissertation §6.3).
 
 Each run of each member is a session. A proposal is (session, number) and carries the number below which its sender has
 all answers. So the table keeps only the outcomes of proposals in flight. A proposal that is applied a second time gets
@@ -27,7 +27,7 @@ are 16 random bytes."""
 
 
 class NewerEntry(Exception):
-    """An entry from a newer version. The node must stop, as it would diverge."""
+    """An entry from a newer version. The member must stop, as it would diverge."""
 
 
 @dataclass(slots=True)
@@ -112,7 +112,7 @@ class ReplicatedState:
 
     def apply(self, log_index: int, batch: bytes) -> list[Answer]:
         """Apply one entry of the log. Raises NewerEntry and any exception of the state machine. Both must end the
-        node."""
+        member."""
         decoded = msgpack.unpackb(batch)
         if decoded[0] != _FORMAT:
             raise NewerEntry(f"log entry {log_index} has format {decoded[0]}, this version knows {_FORMAT}: upgrade it")

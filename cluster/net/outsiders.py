@@ -1,11 +1,11 @@
-"""Peers from outside this node's configuration: why they may connect, and which of their messages count.
+"""Peers from outside this member's configuration: why they may connect, and which of their messages count.
 
 A member that was away may meet a leader that it has never heard of, and must listen to it (Raft dissertation §4.1).
 Everything else is for members alone. A certificate of the cluster's authority proves a name, not membership, and a peer
-may claim anything about itself. So an outsider may connect only while this node has no leader, and only if a member
-vouches for its name and disk. This node takes only Raft's own messages from it, and disconnects it as soon as a member
-leads. If every member's disk was replaced meanwhile, a majority of the members' names can vouch instead. A node that
-waits to be added knows no members. The cluster that adds it names them (`introduce`).
+may claim anything about itself. So an outsider may connect only while this member has no leader, and only if a member
+vouches for its name and disk. This member takes only Raft's own messages from it, and disconnects it as soon as a
+member leads. If every member's disk was replaced meanwhile, a majority of the members' names can vouch instead. A
+member that waits to be added knows no members. The cluster that adds it names them (`introduce`).
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ MOST_OUTSIDERS = 16
 """Outsiders connected at a time. Each is dialled back at the address that it gives."""
 
 ADDRESS = "raft"
-"""Key in a node's `meta`: its raft address, from its log or from its settings."""
+"""Key in a member's `meta`: its raft address, from its log or from its settings."""
 
 HEARD = frozenset({"vote?", "app", "commit", "snap", "known"})
-"""Messages taken from an outsider while this node has no leader: it stands for election, leads, or vouches for
+"""Messages taken from an outsider while this member has no leader: it stands for election, leads, or vouches for
 another."""
 ANSWERS = frozenset({"no", "read", "told", "seen"})
-"""Further messages taken once this node follows it: answers to this node's own messages."""
+"""Further messages taken once this member follows it: answers to this member's own messages."""
 
 
 class Outsider(Struct, frozen=True):
@@ -71,7 +71,7 @@ class Vouched:
         """Members' names under which peers came with another disk and a later configuration."""
 
     def introduce(self, members: Mapping[str, bytes]) -> None:
-        """Name the members (name → disk, b"" for any) to a node that waits to be added."""
+        """Name the members (name → disk, b"" for any) to a member that waits to be added."""
         self._introduced = members
 
     def add(self, index: int, name: str, incarnation: bytes) -> None:
@@ -92,7 +92,7 @@ class Vouched:
         return len(self._claimants) >= majority(len(voters))
 
     def follow(self, index: int) -> None:
-        """The node has configuration `index` now, which decides about all disks of earlier ones."""
+        """The member has configuration `index` now, which decides about all disks of earlier ones."""
         self._disks = {disk: its for disk, its in self._disks.items() if its > index}
         self._claimants.clear()
 
@@ -100,12 +100,12 @@ class Vouched:
 def removal_counts(
     me: tuple[str, bytes], ours: Configuration, sender: str, index: int, *, follows: bool, rival: bool
 ) -> bool:
-    """Whether this node, `me` (its name and disk), must believe `sender` that configuration `index` is without it.
+    """Whether this member, `me` (its name and disk), must believe `sender` that configuration `index` is without it.
 
-    `follows`: this node follows the sender. `rival`: it follows another leader, in the term that the sender names. The
-    leader that removed a member tells it so once the removal is committed. That leader is a voter with a later
-    configuration than the one that names this node. If no known configuration names this node (a new disk that catches
-    up), only the leader that it follows counts.
+    `follows`: this member follows the sender. `rival`: it follows another leader, in the term that the sender names.
+    The leader that removed a member tells it so once the removal is committed. That leader is a voter with a later
+    configuration than the one that names this member. If no known configuration names this member (a new disk that
+    catches up), only the leader that it follows counts.
     """
     mine = ours.member(me[0])
     if mine is None or not is_disk_of(mine, me[1]):
@@ -123,20 +123,22 @@ def refusal_counts(
     known: bytes,
     accepted: frozenset[str],
 ) -> bool:
-    """Whether this node must believe `refuser` (name and disk), whose configuration is that of `index`, that another
+    """Whether this member must believe `refuser` (name and disk), whose configuration is that of `index`, that another
     disk has taken its place.
 
-    `known` is the refuser's disk as this node knows it, or empty. `accepted` are the members connected to this node:
-    they accepted it. Only a voter's refusal counts, since a voter had the whole log when it got its vote. It doesn't
-    count if the refuser's configuration is older than our own, or if a majority has accepted this node. If no
-    configuration in its log names this disk, a leader that knows the disk sent them. So this node catches up, and a
+    `known` is the refuser's disk as this member knows it, or empty. `accepted` are the members connected to this
+    member: they accepted it. Only a voter's refusal counts, since a voter had the whole log when it got its vote. It
+    doesn't count if the refuser's configuration is older than our own, or if a majority has accepted this member. If no
+    configuration in its log names this disk, a leader that knows the disk sent them. So this member catches up, and a
     member that refuses it lags, too.
     """
     voter = ours.member(refuser[0])
     if voter is None or not voter.voter or index < ours.index or known not in (b"", refuser[1]):
         return False
     if ours.index == 0:
-        return True  # This node has only the member list of its first start. It may be an empty disk under an old name.
+        return (
+            True  # This member has only the member list of its first start. It may be an empty disk under an old name.
+        )
     mine = ours.member(me[0])
     accepts = len(({me[0]} | accepted) & set(ours.voters)) >= majority(len(ours.voters))
     return mine is not None and mine.incarnation == me[1] and not accepts

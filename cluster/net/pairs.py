@@ -39,7 +39,7 @@ class Pairs:
         self._pairs: dict[str, Pair] = {}
         self._peers: Collection[str] = ()
         self.closing = False
-        """Set while this node stops: links that end now aren't logged."""
+        """Set while this member stops: links that end now aren't logged."""
 
     def set_peers(self, names: Collection[str]) -> None:
         """Let only `names` be connected, and end the connections of former peers."""

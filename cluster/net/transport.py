@@ -60,7 +60,7 @@ class Transport:
         gives False and True in a row. `on_refused(peer, reason, who)`: the peer introduced itself as `who` and refused
         our connection. `on_absent(peer)`: the peer isn't connected, and nobody listens at its address. Callbacks are
         synchronous, and may call any method but `stop`. `on_failure(exception)`: a callback raised or a task of ours
-        died. That is a defect: no other callback is called after it, and the node must end.
+        died. That is a defect: no other callback is called after it, and the member must end.
 
         `random` also makes the nonces: use `random.SystemRandom` in production. Raises ValueError if no handshake could
         carry the identity, or if the queue is too small for a frame.

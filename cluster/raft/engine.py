@@ -20,7 +20,7 @@ from cluster.raft.progress import Answer, Progress, ReadRounds, RoundTimes
 from cluster.raft.pysyncobj_adapter import Raft
 from cluster.raft.storage import LogStorage, Rejected, SafetyViolation, verify_append
 
-# Decides when a node stands for election and for whom it votes: PreVote, stickiness, votes as a set of members.
+# Decides when a member stands for election and for whom it votes: PreVote, stickiness, votes as a set of members.
 #
 # Raft §5.2, §5.4.1; dissertation §9.6 (PreVote), §4.2.3 (stickiness), §3.10 (transfer). pysyncobj counts the votes.
 
@@ -41,7 +41,7 @@ class Election:
         self._on_transfer = False
         self._quick_tries = 0
         self.led_until = -math.inf
-        """When this node's last leadership ended."""
+        """When this member's last leadership ended."""
 
     def tick(self) -> None:
         """Start a pre-vote when the election time-out has passed without a leader."""
@@ -79,7 +79,8 @@ class Election:
         self._deadline = engine.now + engine.timing.election_min + span * engine.draw()
 
     def stepped_down(self) -> None:
-        """Leadership ended. Others can be elected before this node stands again: it waits a full time-out (hole 21)."""
+        """Leadership ended. Others can be elected before this member stands again: it waits a full time-out (hole
+        21)."""
         self.restart_timer()
 
     def due_now(self) -> None:
@@ -119,7 +120,7 @@ class Election:
         fresh = engine.now < engine.last_contact + engine.timing.election_min
         return engine.leads or (engine.leader is not None and fresh)
 
-    # This node's own candidacy.
+    # This member's own candidacy.
 
     def _may_stand(self) -> bool:
         engine = self._engine
@@ -130,8 +131,8 @@ class Election:
     def _forming_incomplete(self) -> bool:
         """Whether a new cluster still waits for some of its first members.
 
-        Until a configuration is in this node's log, it can't tell a member's first disk from an empty one under an old
-        name (hole 23). So a cluster forms with all its first members connected."""
+        Until a configuration is in this member's log, it can't tell a member's first disk from an empty one under an
+        old name (hole 23). So a cluster forms with all its first members connected."""
         engine = self._engine
         if engine.configuration.index > 0 or engine.journal.base_index > 0:
             return False
@@ -203,7 +204,7 @@ WINDOW = 8
 
 
 class Leadership:
-    """While this node doesn't lead, only the names in `progress` are valid: the other members."""
+    """While this member doesn't lead, only the names in `progress` are valid: the other members."""
 
     def __init__(self, engine: Engine) -> None:
         self.progress: dict[str, Progress] = {}
@@ -402,7 +403,7 @@ class Timing:
 
 
 class Message(NamedTuple):
-    """`after_sync`: the message depends on this node's disk. The caller sends it after the next sync."""
+    """`after_sync`: the message depends on this member's disk. The caller sends it after the next sync."""
 
     peer: str
     frame: Frame
@@ -410,7 +411,7 @@ class Message(NamedTuple):
 
 
 class Engine:
-    """One member's Raft. SafetyViolation and AssertionError mean a defect: the node must stop."""
+    """One member's Raft. SafetyViolation and AssertionError mean a defect: the member must stop."""
 
     def __init__(
         self,
@@ -435,19 +436,19 @@ class Engine:
         self.configuration = configurations.latest
         self.connected: Collection[str] = frozenset()
         self.unable = False
-        """This node can't write now: it doesn't stand for election, vote or lead."""
+        """This member can't write now: it doesn't stand for election, vote or lead."""
         self.votes_only_for: str | None = None
-        """The one member that this node votes for, as its disk has lost a part of its log; None allows any
+        """The one member that this member votes for, as its disk has lost a part of its log; None allows any
         candidate."""
         self.recognised = False
-        """A member that knows the configuration accepted this node: its disk is the one named there."""
+        """A member that knows the configuration accepted this member: its disk is the one named there."""
         self.last_contact = now
-        """When this node last heard its leader (seconds)."""
+        """When this member last heard its leader (seconds)."""
         self.mark: Callable[[], Any] = lambda: None
         """Returns the leader's state digest. append_entries carries it, and members compare it with theirs."""
         self.acknowledged: Mapping[str, tuple[bytes, int]] = {}
         """The disks of the other members, and the last committed entry that each acknowledged, at the end of this
-        node's last leadership. Entries after that may have been replaced since."""
+        member's last leadership. Entries after that may have been replaced since."""
         self.sent = 0
         """Messages made so far."""
         self.outbox: list[Message] = []
@@ -496,14 +497,14 @@ class Engine:
 
     @property
     def takes_proposals(self) -> bool:
-        """Whether this node leads, isn't handing over, and has committed its no-op, so that it knows the commit
+        """Whether this member leads, isn't handing over, and has committed its no-op, so that it knows the commit
         index."""
         leadership = self._leadership
         return self.leads and leadership.transfer_to is None and self.commit_index >= leadership.first_index > 0
 
     @property
     def led_from(self) -> int:
-        """The log index of the no-op with which this node's leadership began; 0 while it doesn't lead."""
+        """The log index of the no-op with which this member's leadership began; 0 while it doesn't lead."""
         return self._leadership.first_index
 
     @property
@@ -601,9 +602,9 @@ class Engine:
         self._leadership.snapshot_installed(peer, index)
 
     def heard_in_term(self, now: float, peer: str, term: int) -> bool:
-        """Whether `peer` leads this node's term. It sent a piece of a snapshot in `term`, which only a leader does.
+        """Whether `peer` leads this member's term. It sent a piece of a snapshot in `term`, which only a leader does.
 
-        A node that has just started may be in an older term and doesn't know its leader yet.
+        A member that has just started may be in an older term and doesn't know its leader yet.
         """
         self.now = now
         if term > self.term:

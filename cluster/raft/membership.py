@@ -1,6 +1,6 @@
 """The members of the cluster: configurations as entries of the log, changed one member at a time.
 
-A node uses the latest configuration in its log, committed or not. Single-member changes keep every old majority
+A member uses the latest configuration in its log, committed or not. Single-member changes keep every old majority
 overlapping every new one (Raft dissertation §4.1). New members are learners first (§4.2.1).
 """
 
@@ -32,7 +32,7 @@ def majority_reached(values: Iterable[int], voters: int) -> int:
 class Configuration:
     """The members. `index` is the log index of its entry, 0 for the list of the first boot.
 
-    `removed` has the names and disks of former members, as far back as this node's log and its snapshots tell. It
+    `removed` has the names and disks of former members, as far back as this member's log and its snapshots tell. It
     isn't in the entry: it follows from the entries before it.
     """
 
@@ -128,7 +128,7 @@ class Configuration:
 
 
 class Configurations:
-    """The configurations in a node's log, newest last, after the one of its snapshot (or first boot)."""
+    """The configurations in a member's log, newest last, after the one of its snapshot (or first boot)."""
 
     def __init__(self, base: Configuration) -> None:
         self.latest = base
@@ -141,7 +141,7 @@ class Configurations:
     def staying(self, name: str, commit_index: int) -> Member | None:
         """`name` as a member whose removal, if there is one, isn't known to be committed.
 
-        As the last configuration has it that names it: the first members' own list names no disks, and a node that
+        As the last configuration has it that names it: the first members' own list names no disks, and a member that
         was started again knows of nothing later that it is committed.
         """
         if self.at(commit_index).member(name) is None:

@@ -165,7 +165,7 @@ class Owner(Protocol):
         ...
 
     def countable(self, index: int) -> bool:
-        """Whether this node may count itself for `index`: the entry is on its own disk."""
+        """Whether this member may count itself for `index`: the entry is on its own disk."""
         ...
 
 
@@ -195,7 +195,7 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         quorum_timeout: float,
         on_state: Callable[[bool], None],
     ) -> None:
-        """`on_state` is called with whether this node leads, whenever its role changes."""
+        """`on_state` is called with whether this member leads, whenever its role changes."""
         _clock[0] = now
         self._peers: dict[str, _Peer] = {"": _NOBODY}
         self._journal = journal
@@ -242,11 +242,12 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._owner.send_round()
 
     def _SyncObj__applyLogEntries(self) -> bool:
-        """Apply nothing: the node does, in bounded steps, with callbacks after its position moved (holes 9, 20, 25)."""
+        """Apply nothing: the member does, in bounded steps, with callbacks after its position moved (holes 9, 20,
+        25)."""
         return False
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """Compact nothing: the node does, off the loop (hole 13)."""
+        """Compact nothing: the member does, off the loop (hole 13)."""
 
     def _SyncObj__getCurrentLogIndex(self) -> int:
         return self._journal.last_index
@@ -266,7 +267,7 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     ) -> list[tuple[bytes, int, int]]:
         """Bounded slices of the log (hole 25).
 
-        Only the leader's commit rule calls this with `count` 1. It sees no more than this node's own disk has, since
+        Only the leader's commit rule calls this with `count` 1. It sees no more than this member's own disk has, since
         pysyncobj counts the leader into every majority (hole 4, dissertation §10.2.1). A follower calls it without
         `count`, to see whether `start` and an entry after it are there.
         """
@@ -346,7 +347,7 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def campaign(self, now: float) -> None:
         """Stand for election at once: enter the next term, vote for itself, ask the other voters (Raft §5.2)."""
         self._SyncObj__raftElectionDeadline = -math.inf
-        # pysyncobj campaigns only while a node is connected. The engine has had a majority's pre-votes already.
+        # pysyncobj campaigns only while a member is connected. The engine has had a majority's pre-votes already.
         self._SyncObj__connectedNodes.add(_NOBODY)
         try:
             self.tick(now)
@@ -368,7 +369,7 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self.deliver(now, "", {"type": "request_vote", "term": term, "last_log_index": -1, "last_log_term": -1})
 
     def append(self, now: float, data: bytes) -> None:
-        """Append `data` as the leader. AssertionError when this node doesn't lead.
+        """Append `data` as the leader. AssertionError when this member doesn't lead.
 
         pysyncobj would do the same after a way through its queue, with a callback whose answer means nothing (hole 8).
         """
@@ -379,7 +380,7 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     def acknowledged(self, now: float, peer: str, index: int, contact: float) -> int:
         """`peer` has the log up to `index`, and was in contact at `contact`. Returns its match index. AssertionError
-        when this node doesn't lead.
+        when this member doesn't lead.
 
         This has the effect of pysyncobj's message 'next_node_idx'.
         """

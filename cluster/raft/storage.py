@@ -73,7 +73,7 @@ class LogStorage(Protocol):
 
 
 class SafetyViolation(Exception):
-    """Raft proves this impossible, so there is a defect or a lying disk. The node must stop and keep its data."""
+    """Raft proves this impossible, so there is a defect or a lying disk. The member must stop and keep its data."""
 
 
 class LogView(Protocol):

@@ -163,12 +163,12 @@ class RealDisk:
     def lock(self) -> None:
         if self._lock_descriptor is not None:
             raise BlockingIOError(errno.EWOULDBLOCK, "this process has locked the data directory already", self.path)
-        # A shared lock keeps a node out, too. On NFS an exclusive one needs a descriptor that may write.
+        # A shared lock keeps a member out, too. On NFS an exclusive one needs a descriptor that may write.
         flags, kind = (os.O_RDWR | os.O_CREAT, fcntl.LOCK_EX) if self._create else (os.O_RDONLY, fcntl.LOCK_SH)
         try:
             descriptor = os.open(self._path(_LOCK), flags | os.O_CLOEXEC, 0o600)
         except FileNotFoundError:
-            return  # only without `create`: if there is no lock file, no node has ever run
+            return  # only without `create`: if there is no lock file, no member has ever run
         try:
             fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -193,9 +193,11 @@ class RealDisk:
             found = path.stat()
         except FileNotFoundError:
             what = "the lock file" if self.path.is_dir() else "the data directory"
-            raise FileNotFoundError(errno.ENOENT, f"{what} of this running node was removed", str(self.path)) from None
+            raise FileNotFoundError(
+                errno.ENOENT, f"{what} of this running server was removed", str(self.path)
+            ) from None
         if (found.st_dev, found.st_ino) != (taken.st_dev, taken.st_ino):
-            raise FileNotFoundError(errno.ENOENT, "the lock file of this running node was replaced", str(path))
+            raise FileNotFoundError(errno.ENOENT, "the lock file of this running server was replaced", str(path))
 
     def check_files(self, *others: str) -> None:
         """Raises FileNotFoundError if somebody else removed a file of the log, or one of `others`. Writes to a removed
@@ -205,7 +207,7 @@ class RealDisk:
             try:
                 path.stat()
             except FileNotFoundError:
-                raise FileNotFoundError(errno.ENOENT, "a file of this running node was removed", str(path)) from None
+                raise FileNotFoundError(errno.ENOENT, "a file of this running server was removed", str(path)) from None
 
     def unlock(self) -> None:
         if self._lock_descriptor is not None:

@@ -54,10 +54,10 @@ def claim(disk: Disk, cluster_id: str, name: str, random: Random) -> DataIdentit
     found = _read(disk)
     if found.cluster_id != cluster_id:
         raise LogError(
-            f"the data directory belongs to cluster {found.cluster_id!r}, this node is configured for {cluster_id!r}"
+            f"the data directory belongs to cluster {found.cluster_id!r}, this server is configured for {cluster_id!r}"
         )
     if found.name != name:
-        raise LogError(f"the data directory belongs to member {found.name!r}, this node is configured as {name!r}")
+        raise LogError(f"the data directory belongs to member {found.name!r}, this server is configured as {name!r}")
     return found
 
 
@@ -122,7 +122,7 @@ def _read(disk: Disk) -> DataIdentity:
             f"file {FILE!r} of the data directory can't be read ({error}); restore it or empty the directory"
         ) from None
     if format_ != _FORMAT:
-        raise LogError(f"the data directory has format {format_}, this version knows {_FORMAT}: upgrade this node")
+        raise LogError(f"the data directory has format {format_}, this version knows {_FORMAT}: upgrade this server")
     return DataIdentity(cluster_id, name, incarnation)
 
 

@@ -1,7 +1,7 @@
 """The log, term and vote of one member: in memory for Raft, and on disk before anything depends on them.
 
 Every change is made in memory at once and encoded into a buffer; `sync` hands the buffer to the disk's thread, which
-appends and syncs it as one. A message that depends on a change may leave the node only after that sync.
+appends and syncs it as one. A message that depends on a change may leave the member only after that sync.
 """
 
 from __future__ import annotations

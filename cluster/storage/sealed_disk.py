@@ -63,7 +63,7 @@ class SealedFile:
         if start and not MAGIC.startswith(start[: len(MAGIC)]):
             self._plain = True
             if not self._takes_old:
-                self._refused = "it isn't sealed, as all of this node's files are"
+                self._refused = "it isn't sealed, as all of this server's files are"
         elif len(start) == _header.size:
             self._read_header(start)
 

@@ -33,12 +33,12 @@ _old_place = struct.Struct("<BQQ")
 
 
 class KeyMissing(JournalError):
-    """Data is encrypted under a key that this node doesn't have."""
+    """Data is encrypted under a key that this member doesn't have."""
 
     def __init__(self, where: str, key_id: int, has: Sequence[int]) -> None:
         known = f"only {', '.join(map(key_name, has))}" if has else "none"
         super().__init__(
-            f"{where} encrypted under key {key_name(key_id)}, and this node has {known}: give it that key back. "
+            f"{where} encrypted under key {key_name(key_id)}, and this server has {known}: give it that key back. "
             "If the key is lost, this disk is too, and the others have it all: remove this member from the cluster, "
             "empty its data directory, and add it again"
         )
@@ -49,7 +49,7 @@ class NotSealed(JournalError):
 
     def __init__(self) -> None:
         super().__init__(
-            "this node has a key, and its log isn't encrypted, or only as older versions did it: anybody could have "
+            "this server has a key, and its log isn't encrypted, or only as older versions did it: anybody could have "
             "written it. If the key is new, or you have just upgraded, run once: volstore operator encrypt "
             "--encryption-key-file FILE DATA_DIR. Otherwise the data is forged: replace this member"
         )

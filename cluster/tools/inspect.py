@@ -1,4 +1,4 @@
-"""Reads a stopped node's journal for `volstore journal verify|dump`. Changes nothing."""
+"""Reads a stopped member's journal for `volstore journal verify|dump`. Changes nothing."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _DIGEST_CHARACTERS = 16
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """`file` is relative to the data directory, `offset` in bytes; `fatal`: a node would refuse to start."""
+    """`file` is relative to the data directory, `offset` in bytes; `fatal`: a member would refuse to start."""
 
     file: str
     offset: int
@@ -32,7 +32,7 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The journal as a starting node would find it. Indexes are 0 without entries, or after a fatal problem.
+    """The journal as a starting member would find it. Indexes are 0 without entries, or after a fatal problem.
     `entry_terms` are the terms of the entries in order; `term` and `voted_for` are the member's own. `keys` names the
     keys under which records are encrypted. `in_clear`: files of log and snapshots, also kept ones, that contain
     unencrypted data.
@@ -58,7 +58,7 @@ class Report:
 
 def verify(disk: Disk, keys: Keyring | None = None, owner: bytes = b"") -> Report:
     """Read the whole journal. With the `keys` of the directory `owner`, check its seals, too. Raises BlockingIOError if
-    a running node has the directory. Pass a `RealDisk(path, create=False)`, which changes nothing.
+    a running member has the directory. Pass a `RealDisk(path, create=False)`, which changes nothing.
     """
     disk.lock()
     try:

@@ -35,7 +35,7 @@ class Plan(Struct, frozen=True):
 
 
 async def plan(disk: Disk, keys: Keyring) -> Plan:
-    """Preview `recover`. Raises LogError if it is impossible, or if a node runs on the directory."""
+    """Preview `recover`. Raises LogError if it is impossible, or if a member runs on the directory."""
     return await _with_survivor(disk, keys, None, "", b"")
 
 
@@ -80,12 +80,12 @@ async def _survivor(
     last_index, last_term = journal.last_index, journal.last_term
     if random is not None:
         await journal.sync()  # fails on a full disk, before anything was changed
-        # The id first: a crash in between leaves a node that waits for its lost peers, and this can be repeated.
+        # The id first: a crash in between leaves a member that waits for its lost peers, and this can be repeated.
         who = DataIdentity(random.randbytes(8).hex(), who.name, who.incarnation)
         identity.replace(disk, who)
         alone = Configuration((Member(mine.name, address or mine.address, mine.incarnation),))
         journal.set_vote(journal.term + 1, None)
-        if first:  # before the configuration: with that, the node can serve
+        if first:  # before the configuration: with that, the member can serve
             journal.append(bytes([BATCH]) + first, journal.term)
         journal.append(bytes([CONFIGURATION]) + alone.encode(), journal.term)
         await journal.sync()
@@ -94,7 +94,7 @@ async def _survivor(
 
 
 def _newest_snapshot(disk: Disk, journal: Journal) -> SnapshotMeta | None:
-    """The newest snapshot, chosen as a starting node does, with the same errors."""
+    """The newest snapshot, chosen as a starting member does, with the same errors."""
     found = SnapshotStore(disk).load()
     snapshot = found.intact[0] if found.intact else None
     if journal.base_index > (snapshot.index if snapshot is not None else 0):
@@ -103,7 +103,7 @@ def _newest_snapshot(disk: Disk, journal: Journal) -> SnapshotMeta | None:
             "nothing can be recovered from this disk; restore a backup into a new cluster"
         )
     if snapshot is not None and journal.term_at(snapshot.index) != snapshot.term:
-        raise LogError("a received snapshot was not taken over yet: start this node once, stop it, and try again")
+        raise LogError("a received snapshot was not taken over yet: start this server once, stop it, and try again")
     return snapshot
 
 

@@ -16,7 +16,7 @@ from tests.forked import Forked
 from tests.process.agents import free_ports, server
 
 _START = """#!/bin/sh
-# A command that starts the node and returns, as systemctl does.
+# A command that starts the server and returns, as systemctl does.
 setsid {agent} >>{log} 2>&1 </dev/null &
 echo $! >{pid}
 """

@@ -180,7 +180,7 @@ def test_a_dry_run_shows_what_would_be_done_and_does_nothing(run: Run, tmp_path:
         (["leader-kil"], "there is no scenario 'leader-kil': did you mean leader-kill?"),
         (["leader-kill", "--minutes", "3"], "--minutes is for scenarios with a gauntlet"),
         (["leader-kill", "--local", "9"], "9 is not in the range 1<=x<=7"),
-        (["minority-partition", "--local", "2"], "partition of a minority needs 3 nodes at least, not 2"),
+        (["minority-partition", "--local", "2"], "partition of a minority needs 3 servers at least, not 2"),
         (["leader-kill", "--yes-break-it"], "--yes-break-it is for --cluster"),
         (["leader-kill", "--cluster", "c.toml"], "--cluster breaks c.toml on purpose: give --yes-break-it"),
         (["leader-kill", "--cluster", "c.toml", "--local", "3"], "give --local or --cluster, not both"),

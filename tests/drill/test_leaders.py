@@ -10,7 +10,7 @@ from tests.process.agents import until
 from volstore.drill.exchange import Exchange
 from volstore.drill.load import Leaders
 from volstore.drill.record import Event
-from volstore.drill.targets.target import Access, TargetNode
+from volstore.drill.targets.target import Access, TargetServer
 
 
 @dataclass
@@ -35,7 +35,7 @@ async def test_leaders_come_and_go_as_the_nodes_say() -> None:
     exchange, ended = Exchange(Access()), asyncio.Event()
     leaders = Leaders(lambda: 1.5, events.append)
     servers = {name: await asyncio.start_server(one.serve, "127.0.0.1", 0) for name, one in said.items()}
-    nodes = [TargetNode(n, f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}") for n, server in servers.items()]
+    nodes = [TargetServer(n, f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}") for n, server in servers.items()]
     following = [asyncio.create_task(leaders.follow(node, exchange, ended)) for node in nodes]
     try:
         await until(lambda: events == [Event(1.5, "leader", "s1 leads, term 3", "s1")], what="the first leader")
@@ -45,7 +45,7 @@ async def test_leaders_come_and_go_as_the_nodes_say() -> None:
         said["s1"].role, said["s2"].role = "follower", ""
         # That s1 follows now may be heard later than that s2 is gone: then s1 is taken for the leader once more.
         await until(
-            lambda: events[-1] == Event(1.5, "leader", "no node says that it leads", None), what="nobody leading"
+            lambda: events[-1] == Event(1.5, "leader", "no server says that it leads", None), what="nobody leading"
         )
     finally:
         ended.set()

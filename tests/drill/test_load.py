@@ -27,7 +27,7 @@ from volstore.drill.load import FIRST_WRITES, WRITES_PER_SECOND, Load, LoadFaile
 from volstore.drill.record import Event, Kind, Outcome, Recording
 from volstore.drill.run import wait_until_healthy
 from volstore.drill.scenario import LoadSettings
-from volstore.drill.targets.target import Access, TargetNode
+from volstore.drill.targets.target import Access, TargetServer
 from volstore.drill.volumes import NAMESPACE, prepare, remove_volumes, volume_body
 
 
@@ -36,8 +36,8 @@ def clock() -> Callable[[], float]:
     return lambda: time.monotonic() - began
 
 
-def as_nodes(nodes: list[Agent]) -> list[TargetNode]:
-    return [TargetNode(node.name, node.url) for node in nodes]
+def as_nodes(nodes: list[Agent]) -> list[TargetServer]:
+    return [TargetServer(node.name, node.url) for node in nodes]
 
 
 def by_name(nodes: list[Agent], name: str | None) -> Agent:
@@ -180,7 +180,7 @@ async def test_a_cluster_that_really_lost_writes_is_found_out(tmp_path: Path) ->
 
 
 async def test_a_cluster_that_does_not_answer_is_no_ground_for_a_load() -> None:
-    load = Load([TargetNode("s1", "http://127.0.0.1:9")], LoadSettings(), 1, clock())
+    load = Load([TargetServer("s1", "http://127.0.0.1:9")], LoadSettings(), 1, clock())
     with pytest.raises(LoadFailed, match=r"the load can't start: PUT /v1/namespace/.* was answered with nothing"):
         await load.start(0.1)
     await load.stop()
@@ -210,11 +210,11 @@ async def test_a_load_that_does_not_become_steady_says_how_it_goes(tmp_path: Pat
 )
 def test_a_load_of_nothing_is_refused(settings: LoadSettings) -> None:
     with pytest.raises(LoadFailed, match=r"a load needs|the mix of a load needs"):
-        Load([TargetNode("s1", "http://127.0.0.1:9")], settings, 1, clock())
+        Load([TargetServer("s1", "http://127.0.0.1:9")], settings, 1, clock())
 
 
 def test_a_load_never_writes_more_than_the_nodes_remember_keys_of() -> None:
-    nodes = [TargetNode(f"s{n}", "http://127.0.0.1:9") for n in range(7)]
+    nodes = [TargetServer(f"s{n}", "http://127.0.0.1:9") for n in range(7)]
     settings = LoadSettings(clients=20, pause=0.0, mix={Kind.REGISTER: 1, Kind.READ_DEFAULT: 1})
     pause = Load(nodes, settings, 1, clock()).pause
     assert 7 * 20 / pause * 0.5 == pytest.approx(WRITES_PER_SECOND)
@@ -225,8 +225,8 @@ def test_a_load_never_writes_more_than_the_nodes_remember_keys_of() -> None:
 
 
 def test_nothing_is_expected_of_a_node_that_is_not_there() -> None:
-    load = Load([TargetNode("s1", "http://127.0.0.1:9")], LoadSettings(), 1, clock())
-    with pytest.raises(KeyError, match="s2 is not a node of this load"):
+    load = Load([TargetServer("s1", "http://127.0.0.1:9")], LoadSettings(), 1, clock())
+    with pytest.raises(KeyError, match="s2 is not a server of this load"):
         load.expect_down("s2")
 
 
@@ -235,7 +235,7 @@ async def test_a_node_that_cannot_be_asked_at_the_end_is_told_of(tmp_path: Path)
         nodes[0].start()
         await must_be_whole(nodes)
         there, gone = await read_finals(
-            [*as_nodes(nodes), TargetNode("s2", "http://127.0.0.1:9")], Access(), "drill-x", seconds=0.1
+            [*as_nodes(nodes), TargetServer("s2", "http://127.0.0.1:9")], Access(), "drill-x", seconds=0.1
         )
     assert (there.error, there.volumes) == ("", {})
     assert len(there.digest) == 32

@@ -61,4 +61,4 @@ def test_a_member_without_a_vote_does_not_count() -> None:
 
 
 def test_without_a_leader_nothing_more_is_broken() -> None:
-    assert too_few(health(3, s1={"role": "candidate"}), ["s3"]) == "no node leads now: heal the cluster first"
+    assert too_few(health(3, s1={"role": "candidate"}), ["s3"]) == "no server leads now: heal the cluster first"

@@ -60,7 +60,7 @@ async def test_a_fault_that_fails_breaks_the_drill_off_and_the_result_says_so(tm
         ("The drill was carried out", "no pauses today")
     ]
     assert target.done == ["do restart of s1", "heal restart of s1", "heal pause of s1", "stop"]
-    assert result.events[-1].text.startswith("the nodes' data directories are kept in ")
+    assert result.events[-1].text.startswith("the servers' data directories are kept in ")
     assert {path.name for path in (tmp_path / "s1-data").iterdir()} >= {"journal"}
 
 

@@ -117,7 +117,7 @@ def test_parameters_of_a_fault_are_read() -> None:
             OBJECTIVE + KILL.replace("kill", "slow-link") + 'delay = "1s"\nloss = 1\n',
             "expected a share from 0 to below 1",
         ),
-        (OBJECTIVE + KILL.replace("kill", "replace").replace("leader", "all"), "replace is for one node at a time"),
+        (OBJECTIVE + KILL.replace("kill", "replace").replace("leader", "all"), "replace is for one server at a time"),
         (OBJECTIVE + KILL.replace("kill", "partition").replace("leader", "all"), "there are no others"),
         (OBJECTIVE + KILL.replace("leader", "each").replace('lasts = "2s"\n', ""), "steps[1].lasts: with target each"),
         (OBJECTIVE + KILL.replace('lasts = "2s"', "repeat = 2"), "must say how long it lasts"),

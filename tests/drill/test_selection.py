@@ -91,7 +91,7 @@ def test_a_step_that_has_no_nodes_to_break_is_told_before_anything_begins() -> N
         steps = (Step(None, lasts=1.0), Step(FaultKind.KILL, target, lasts=1.0))
         return Scenario("own", "a test", Objective(1, 1, 0, "a test"), steps, nodes, LoadSettings())
 
-    assert why_impossible(with_nodes("minority", 2)) == "kill of a minority needs 3 nodes at least, not 2"
+    assert why_impossible(with_nodes("minority", 2)) == "kill of a minority needs 3 servers at least, not 2"
     assert why_impossible(with_nodes("s5", 3)) == "kill of s5: there are s1, s2, s3 only"
     assert (
         why_impossible(with_nodes("minority", 3))

@@ -52,7 +52,7 @@ class OneNode:
         self.view = replace(self.view, applied_index=self.view.commit_index)
 
     async def as_of(self, index: int | None, time: int | None) -> Past:
-        raise ApiError(410, "this node's log doesn't reach back so far")
+        raise ApiError(410, "this server's log doesn't reach back so far")
 
     async def reach(self) -> Reach:
         return Reach(1, 0, 0)

@@ -252,7 +252,7 @@ async def digests_agree(session: aiohttp.ClientSession, nodes: list[Agent]) -> N
         found = [(await get(session, f"{node.url}/v1/operator/node"))[1] for node in nodes]
         return len({(one["fsm_index"], one["digest"]) for one in found}) == 1
 
-    await until(agree, what="equal states on all nodes")
+    await until(agree, what="equal states on all servers")
 
 
 async def ready(session: aiohttp.ClientSession, node: Agent) -> bool:

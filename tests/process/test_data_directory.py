@@ -89,7 +89,7 @@ async def test_a_node_whose_data_is_removed_ends_and_says_so(tmp_path: Path, fol
         shutil.rmtree(node.folder / node.name / folder)
         assert node.process is not None
         assert await asyncio.to_thread(node.process.wait, 120) == 1
-        assert f"{what} of this running node was removed" in node.output()
+        assert f"{what} of this running server was removed" in node.output()
 
 
 async def test_a_port_that_is_taken_is_named(tmp_path: Path) -> None:

@@ -58,7 +58,7 @@ async def test_a_nodes_files_hold_nothing_readable_and_its_keys_can_be_rotated(t
             node.start()
             assert node.process is not None
             assert await asyncio.to_thread(node.process.wait, 30) == 1
-            assert "this node has only" in node.output()
+            assert "this server has only" in node.output()
             assert "remove this member from the cluster, empty its data directory, and add it again" in node.output()
             for line in everything.splitlines():
                 if not line.startswith("#"):

@@ -117,7 +117,7 @@ async def test_a_pipe_gets_each_state_once_also_from_another_member(tmp_path: Pa
                 watching.send_signal(signal.SIGINT)
                 assert watching.wait() == 130
             told = complaints.read_text().splitlines()  # twice, if the other member lost its leader meanwhile
-            assert told[0] == f"# lost {nodes[0].url}; looking for a node that answers"
+            assert told[0] == f"# lost {nodes[0].url}; looking for a server that answers"
             assert told[-1].removeprefix("# found ").removesuffix(" again") in {nodes[1].url, nodes[2].url}
 
 

@@ -22,7 +22,9 @@ def configured(folder: Path, **flags: str | tuple[str, ...]) -> AgentConfig:
 
 async def test_a_member_that_moves_may_keep_its_old_address_in_servers(tmp_path: Path) -> None:
     config = configured(tmp_path, raft_advertise="10.0.0.7:4647")
-    with pytest.raises(LogError, match=r"is 10\.0\.0\.7:4647, and this node's address in servers is 10\.0\.0\.1:4647"):
+    with pytest.raises(
+        LogError, match=r"is 10\.0\.0\.7:4647, and this server's address in servers is 10\.0\.0\.1:4647"
+    ):
         await cluster_to_serve(config, MembersClient())
     disk = RealDisk(tmp_path)
     identity.claim(disk, "ours", "s1", Random(1))

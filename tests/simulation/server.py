@@ -136,7 +136,7 @@ class Server:
             random=Random(self.random.getrandbits(64)),
             log=world.trace.logger(self.name),
         )
-        self.node = self.log._node
+        self.node = self.log._local
         watched = isinstance(self.machine, WatchedFsm)
         self.front = Front(self, self.log, self.machine, Random(self.random.getrandbits(64))) if watched else None
         self.duties = Duties(self, self.log, self.machine) if watched else None
@@ -169,7 +169,7 @@ class Server:
 
     async def _ask_who_they_are(self, log: ReplicatedLog) -> None:
         """As an agent that waits to be added does, until its log names members."""
-        while not log._node.engine.configuration.members:
+        while not log._local.engine.configuration.members:
             leader = self.world.leader()
             if leader is not None and leader.node is not None:
                 log.introduce({m.name: m.incarnation for m in leader.node.engine.configuration.members})

@@ -74,7 +74,7 @@ def agent(
     except ConfigError as error:
         raise BadConfiguration(str(error)) from None
     if with_node and not config.dev:
-        raise BadConfiguration("--with-node is for --dev; elsewhere run volstore node run on each host")
+        raise BadConfiguration("--with-node is for --dev; elsewhere run volstore node run on each node")
     if with_node and os.geteuid() != 0:
         raise BadConfiguration("--with-node mounts file systems: run it as root, or leave it out for the sample plugin")
     for warning in warnings:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 DEFAULT_SCENARIO = "leader-kill"
 REPORTS = "volstore-drills"
-_DRAWN = "any node"
+_DRAWN = "any server"
 _INTERRUPTED = {signal.SIGINT: 130, signal.SIGTERM: 143}
 
 
@@ -44,7 +44,7 @@ def _complete_scenario(ctx: click.Context, parameter: click.Parameter, incomplet
     examples=["volstore drill --list", "volstore drill leader-kill"],
 )
 @click.argument("scenario", default=DEFAULT_SCENARIO, shell_complete=_complete_scenario)
-@click.option("--local", "nodes", type=click.IntRange(1, 7), metavar="N", help="Nodes of a throw-away cluster. [3]")
+@click.option("--local", "nodes", type=click.IntRange(1, 7), metavar="N", help="Servers of a throw-away cluster. [3]")
 @click.option(
     "--cluster",
     "cluster",
@@ -157,7 +157,7 @@ def _possible(scenario: Scenario, target: Target) -> Iterator[tuple[Step, list[F
     """Each step with all faults that it may inject, because the leader at that time is unknown."""
     from volstore.drill.scenario import Step, fault_of
 
-    names = [node.name for node in target.nodes]
+    names = [server.name for server in target.nodes]
     drawn = [Step(kind, _DRAWN, None) for kind in scenario.gauntlet.kinds] if scenario.gauntlet else []
     for step in (*scenario.steps, *drawn):
         groups = [tuple(names)] if step.target == "all" else [(name,) for name in names]
@@ -167,7 +167,7 @@ def _possible(scenario: Scenario, target: Target) -> Iterator[tuple[Step, list[F
 
 
 def _plan(scenario: Scenario, target: Target) -> None:
-    """Print every command, for every node that a fault may affect."""
+    """Print every command, for every server that a fault may affect."""
     echo(f"{scenario.name} on {target.describe()}: {scenario.about}")
     for step, faults in _possible(scenario, target):
         lasts = f" for {format_duration(step.lasts)}" if step.lasts else ""
@@ -235,7 +235,7 @@ def _run(scenario: Scenario, target: Target, seed: int, minutes: float | None, f
     except (TargetError, LoadFailed) as error:
         raise Failed(f"the drill could not run: {error}") from None
     except asyncio.CancelledError:
-        complain(f"Interrupted; everything is healed and stopped. The nodes' logs are in {folder}")
+        complain(f"Interrupted; everything is healed and stopped. The servers' logs are in {folder}")
         return _INTERRUPTED[interrupts[0]]
     except OSError as error:
         # Errors of whole folders have neither a file nor a text of the system's.

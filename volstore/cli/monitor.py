@@ -1,4 +1,4 @@
-"""`volstore monitor`: a node's log, as it is written."""
+"""`volstore monitor`: a server's log, as it is written."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from volstore.common.text import join_address
 @click.option(
     "--log-level",
     type=click.Choice(["debug", "info", "warn", "error"], case_sensitive=False),
-    help="Only lines of this level and above. [those that the node logs]",
+    help="Only lines of this level and above. [those that the server logs]",
 )
 @click.option("--json", "as_json", is_flag=True, help='Lines of JSON; the server needs log_format = "json".')
 @click.option("--server-id", metavar="NAME", help="The member with this name, or `leader`.")
@@ -37,7 +37,7 @@ def monitor(client: SyncClient, log_level: str | None, as_json: bool, server_id:
                 if data := json.loads(line).get("Data"):  # otherwise it says that it is alive
                     echo(b64decode(data).decode("utf-8", "replace").rstrip("\n"))
         except (OSError, HTTPException) as error:
-            raise Failed(f"the node ended the connection: {error}") from None
+            raise Failed(f"the server ended the connection: {error}") from None
 
 
 def _member(client: SyncClient, name: str) -> SyncClient:

@@ -38,7 +38,7 @@ class Answer:
 
     @property
     def staleness(self) -> float | None:
-        """The seconds in X-Nomad-LastContact; None if the node knows no leader, because then it claims nothing."""
+        """The seconds in X-Nomad-LastContact; None if the server knows no leader, because then it claims nothing."""
         contact = self._number("X-Nomad-LastContact")
         return contact / 1000 if contact is not None and self.headers.get("X-Nomad-KnownLeader", "") == "true" else None
 
@@ -52,7 +52,7 @@ class Answer:
 
 
 class Exchange:
-    """An HTTP client for the nodes of one cluster, with connections that stay open.
+    """An HTTP client for the servers of one cluster, with connections that stay open.
 
     Create it on the loop that uses it.
     """

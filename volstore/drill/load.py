@@ -1,4 +1,4 @@
-"""The load: clients of every node that write and read continuously, and record every request."""
+"""The load: clients of every server that write and read continuously, and record every request."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from random import Random
 from volstore.drill.exchange import Exchange, outcome_of
 from volstore.drill.record import Absence, Event, Kind, Moment, Outcome, Rate, Request
 from volstore.drill.scenario import LoadSettings
-from volstore.drill.targets.target import Access, TargetNode
+from volstore.drill.targets.target import Access, TargetServer
 from volstore.drill.volumes import NAMESPACE, VolumePool, prepare, value_of, volume_body
 
-# Watches the leader by polling every node, for faults that target it and for the report.
+# Watches the leader by polling every server, for faults that target it and for the report.
 
 
 _EVERY = 0.1
@@ -23,7 +23,7 @@ _WITHIN = 0.5
 
 
 class Leaders:
-    """Each node's role. `changed` is called with an event for every new leader, and when there is none."""
+    """Each server's role. `changed` is called with an event for every new leader, and when there is none."""
 
     def __init__(self, now: Callable[[], float], changed: Callable[[Event], None]) -> None:
         self._now = now
@@ -31,24 +31,24 @@ class Leaders:
         self._roles: dict[str, tuple[str, int]] = {}
         self._leader: str | None = None
 
-    async def follow(self, node: TargetNode, exchange: Exchange, ended: asyncio.Event) -> None:
-        """Poll `node` until `ended`. A node that doesn't answer counts as no leader."""
+    async def follow(self, server: TargetServer, exchange: Exchange, ended: asyncio.Event) -> None:
+        """Poll `server` until `ended`. A server that doesn't answer counts as no leader."""
         while not ended.is_set():
-            answer = await exchange.ask("GET", node.url, "/v1/operator/node", within=_WITHIN)
-            self._roles.pop(node.name, None)
+            answer = await exchange.ask("GET", server.url, "/v1/operator/node", within=_WITHIN)
+            self._roles.pop(server.name, None)
             if answer.status == 200:
                 said = answer.json()
-                self._roles[node.name] = said["role"], said["term"]
+                self._roles[server.name] = said["role"], said["term"]
             self._look()
             await rest(_EVERY, ended)
 
     def _look(self) -> None:
-        """If two nodes claim to lead, the one with the later term leads."""
+        """If two servers claim to lead, the one with the later term leads."""
         leading = [(term, name) for name, (role, term) in self._roles.items() if role == "leader"]
         term, leader = max(leading, default=(0, None))
         if leader != self._leader:
             self._leader = leader
-            text = f"{leader} leads, term {term}" if leader else "no node says that it leads"
+            text = f"{leader} leads, term {term}" if leader else "no server says that it leads"
             self._changed(Event(self._now(), "leader", text, leader))
 
 
@@ -67,7 +67,8 @@ async def rest(seconds: float, ended: asyncio.Event) -> None:
 WRITES_PER_SECOND = 140.0
 """The most writes per second of all clients, at first."""
 FIRST_WRITES = 6000
-"""After so many writes the rate halves: the nodes store 50,000 Idempotency-Keys of one caller, each for ten minutes."""
+"""After so many writes the rate halves: the servers store 50,000 Idempotency-Keys of one caller, each for ten
+minutes."""
 REPEATED = 0.05
 """The share of acknowledged writes that are sent again under their key, as by a client that lost the answer."""
 _ATTEMPTS = 3
@@ -86,7 +87,7 @@ class Load:
 
     def __init__(
         self,
-        nodes: Iterable[TargetNode],
+        servers: Iterable[TargetServer],
         settings: LoadSettings,
         seed: int,
         now: Callable[[], float],
@@ -105,7 +106,7 @@ class Load:
         """The time when the drill stopped its clients. Requests in flight were waited for."""
         self.prefix = f"drill-{secrets.token_hex(3)}"
         """Prefix of the volumes' IDs and the Idempotency-Keys; it differs in every drill, whatever the seed."""
-        self._nodes = {node.name: node for node in nodes}
+        self._servers = {server.name: server for server in servers}
         self._access = access or Access()
         self._seed = seed
         self._now = now
@@ -115,14 +116,14 @@ class Load:
         self._volumes = VolumePool(self.prefix, settings.volumes)
         self._kinds, self._weights = list(settings.mix), list(settings.mix.values())
         self._absent: dict[str, tuple[float, bool]] = {}
-        self._recent: dict[str, deque[tuple[float, Outcome]]] = {name: deque() for name in self._nodes}
+        self._recent: dict[str, deque[tuple[float, Outcome]]] = {name: deque() for name in self._servers}
         self._last = {True: 0.0, False: 0.0}
         self._leaders = Leaders(now, self._lead)
         self._exchange: Exchange | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._stopping = asyncio.Event()
-        if not self._nodes or settings.clients < 1 or settings.volumes < 1 or settings.timeout <= 0:
-            raise LoadFailed("a load needs at least one node, one client, one volume and a time-out")
+        if not self._servers or settings.clients < 1 or settings.volumes < 1 or settings.timeout <= 0:
+            raise LoadFailed("a load needs at least one server, one client, one volume and a time-out")
         if not any(weight > 0 for weight in self._weights) or min(self._weights) < 0:
             raise LoadFailed("the mix of a load needs one share above 0, and none below 0")
 
@@ -131,35 +132,35 @@ class Load:
         """Seconds between two requests of a client: as configured, or longer to stay below WRITES_PER_SECOND."""
         share = sum(self.settings.mix[kind] for kind in self._kinds if kind.writes) / sum(self._weights)
         rate = WRITES_PER_SECOND if self.writes < FIRST_WRITES else WRITES_PER_SECOND / 2
-        return max(self.settings.pause, len(self._nodes) * self.settings.clients * share / rate)
+        return max(self.settings.pause, len(self._servers) * self.settings.clients * share / rate)
 
     # Life cycle.
 
     async def start(self, seconds: float = 30.0) -> None:
         """Create namespace and plugin within `seconds`, and start the clients. Raises LoadFailed."""
         self._exchange = Exchange(self._access)
-        why = await prepare(self._exchange, list(self._nodes.values()), seconds, self.settings.filling)
+        why = await prepare(self._exchange, list(self._servers.values()), seconds, self.settings.filling)
         if why:
             raise LoadFailed(f"the load can't start: {why}")
         self._last = dict.fromkeys(self._last, self._now())
-        for node in self._nodes.values():
-            self._begin(node)
+        for server in self._servers.values():
+            self._begin(server)
 
-    def _begin(self, node: TargetNode) -> None:
+    def _begin(self, server: TargetServer) -> None:
         assert self._exchange is not None
-        watch = self._leaders.follow(node, self._exchange, self._stopping)
-        self._tasks.append(asyncio.create_task(watch, name=f"watch {node.name}"))
+        watch = self._leaders.follow(server, self._exchange, self._stopping)
+        self._tasks.append(asyncio.create_task(watch, name=f"watch {server.name}"))
         for _ in range(self.settings.clients):
             number = next(self._clients)
-            client = self._client(node, number, Random(f"{self._seed} {number}"))
-            self._tasks.append(asyncio.create_task(client, name=f"client {number} of {node.name}"))
+            client = self._client(server, number, Random(f"{self._seed} {number}"))
+            self._tasks.append(asyncio.create_task(client, name=f"client {number} of {server.name}"))
         if self.settings.mix.get(Kind.READ_STALE):
             number = next(self._clients)
-            client = self._stale_reader(node, number, Random(f"{self._seed} {number}"))
-            self._tasks.append(asyncio.create_task(client, name=f"client {number} of {node.name}"))
+            client = self._stale_reader(server, number, Random(f"{self._seed} {number}"))
+            self._tasks.append(asyncio.create_task(client, name=f"client {number} of {server.name}"))
 
     async def steady(self, seconds: float = 15.0) -> None:
-        """Wait until, for a second, a node led and all nodes that should answer did. Raises LoadFailed."""
+        """Wait until, for a second, a server led and all servers that should answer did. Raises LoadFailed."""
         end = self._now() + seconds
         since = self._now()
         while self._now() - since < 1:
@@ -169,12 +170,12 @@ class Load:
                 raise LoadFailed(
                     f"the load is not steady after {seconds:g} s: {self.leader or 'no node'} leads; {rates} done"
                 )
-            if self.leader is None or not all(self._goes(name) for name in self._nodes if name not in self._absent):
+            if self.leader is None or not all(self._goes(name) for name in self._servers if name not in self._absent):
                 since = self._now()
             await asyncio.sleep(0.05)
 
     def _goes(self, name: str) -> bool:
-        """Whether the node did most requests of the last second."""
+        """Whether the server did most requests of the last second."""
         rate = self._rate(name)
         return rate.done > 2 * (rate.refused + rate.unknown)
 
@@ -201,29 +202,29 @@ class Load:
                 raise result
 
     def raise_defects(self) -> None:
-        """Raise the error that ended a client, if any: our own defect must not look like a silent node."""
+        """Raise the error that ended a client, if any: our own defect must not look like a silent server."""
         for task in self._tasks:
             if task.done() and not task.cancelled() and (error := task.exception()) is not None:
                 raise error
 
     # Expectations.
 
-    def expect_down(self, node: str, *, restarts: bool = True) -> None:
-        """From now on `node` is broken on purpose: its clients go on, but their failures don't count.
+    def expect_down(self, server: str, *, restarts: bool = True) -> None:
+        """From now on `server` is broken on purpose: its clients go on, but their failures don't count.
 
         `restarts` False: its process survives, for example when it is cut off or stands still. A second
         call before `expect_up` adds to the first.
         """
-        if node not in self._nodes:
-            raise KeyError(f"{node} is not a node of this load")
-        before = self._absent.get(node, (self._now(), False))
-        self._absent[node] = before[0], before[1] or restarts
+        if server not in self._servers:
+            raise KeyError(f"{server} is not a server of this load")
+        before = self._absent.get(server, (self._now(), False))
+        self._absent[server] = before[0], before[1] or restarts
 
-    def expect_up(self, node: str) -> None:
-        """The node is healthy again, and must answer from now on."""
-        if node in self._absent:
-            start, restarts = self._absent.pop(node)
-            self.absences.append(Absence(node, start, self._now(), restarts))
+    def expect_up(self, server: str) -> None:
+        """The server is healthy again, and must answer from now on."""
+        if server in self._absent:
+            start, restarts = self._absent.pop(server)
+            self.absences.append(Absence(server, start, self._now(), restarts))
 
     # Rates.
 
@@ -231,7 +232,7 @@ class Load:
         at = self._now()
         return Moment(
             at,
-            {name: self._rate(name) for name in self._nodes},
+            {name: self._rate(name) for name in self._servers},
             self.leader,
             frozenset(self._absent),
             write_silence=at - self._last[True],
@@ -252,43 +253,43 @@ class Load:
 
     # Clients.
 
-    async def _client(self, node: TargetNode, client: int, random: Random) -> None:
+    async def _client(self, server: TargetServer, client: int, random: Random) -> None:
         while not self._stopping.is_set():
             (kind,) = random.choices(self._kinds, self._weights)
             volume = self._volumes.draw(random)
             if kind.writes:
-                await self._write(node, client, kind, volume, random)
+                await self._write(server, client, kind, volume, random)
             else:
-                await self._send(node, client, kind, volume)
+                await self._send(server, client, kind, volume)
             await rest(self.pause * (0.5 + random.random()), self._stopping)
 
-    async def _stale_reader(self, node: TargetNode, client: int, random: Random) -> None:
-        """Read stale only: on a node that is cut off other clients just wait, but the claimed age of stale reads
+    async def _stale_reader(self, server: TargetServer, client: int, random: Random) -> None:
+        """Read stale only: on a server that is cut off other clients just wait, but the claimed age of stale reads
         matters."""
         while not self._stopping.is_set():
-            await self._send(node, client, Kind.READ_STALE, self._volumes.draw(random))
+            await self._send(server, client, Kind.READ_STALE, self._volumes.draw(random))
             await rest(_STALE_EVERY, self._stopping)
 
-    async def _write(self, node: TargetNode, client: int, kind: Kind, volume: str, random: Random) -> None:
+    async def _write(self, server: TargetServer, client: int, kind: Kind, volume: str, random: Random) -> None:
         """Write until the outcome is known or the attempts are used up.
 
-        Retries go to other nodes, under the same key.
+        Retries go to other servers, under the same key.
         """
-        request = first = await self._send(node, client, kind, volume)
+        request = first = await self._send(server, client, kind, volume)
         for _ in range(_ATTEMPTS - 1):
             if request.outcome is not Outcome.UNKNOWN or self._stopping.is_set():
                 break
-            request = await self._send(self._other(node, random), client, kind, volume, first.number)
+            request = await self._send(self._other(server, random), client, kind, volume, first.number)
         if request.outcome is Outcome.DONE and random.random() < REPEATED:
-            await self._send(self._other(node, random), client, kind, volume, first.number)
+            await self._send(self._other(server, random), client, kind, volume, first.number)
 
-    def _other(self, node: TargetNode, random: Random) -> TargetNode:
-        """Any other node that should answer; the same node if there is none."""
-        others = [one for name, one in self._nodes.items() if name not in self._absent and name != node.name]
-        return random.choice(others) if others else node
+    def _other(self, server: TargetServer, random: Random) -> TargetServer:
+        """Any other server that should answer; the same server if there is none."""
+        others = [one for name, one in self._servers.items() if name not in self._absent and name != server.name]
+        return random.choice(others) if others else server
 
     async def _send(
-        self, node: TargetNode, client: int, kind: Kind, volume: str, repeats: int | None = None
+        self, server: TargetServer, client: int, kind: Kind, volume: str, repeats: int | None = None
     ) -> Request:
         number = next(self._numbers)
         first = repeats if repeats is not None else number
@@ -309,7 +310,7 @@ class Load:
         start = self._now()
         answer = await self._exchange.ask(
             method,
-            node.url,
+            server.url,
             f"/v1/volume/csi/{volume}",
             parameters,
             body,
@@ -325,7 +326,7 @@ class Load:
         request = Request(
             number=number,
             client=client,
-            node=node.name,
+            node=server.name,
             kind=kind,
             volume=volume,
             start=start,
@@ -339,7 +340,7 @@ class Load:
             repeats=repeats,
         )
         self.requests.append(request)
-        self._recent[node.name].append((end, outcome))
+        self._recent[server.name].append((end, outcome))
         if outcome is Outcome.DONE:
             self._last[kind.writes] = end
         self._note(request)

@@ -1,4 +1,4 @@
-"""Shows a running drill: its phase, the rates of each node, the leader, and the length of the current outage."""
+"""Shows a running drill: its phase, the rates of each server, the leader, and the length of the current outage."""
 
 from __future__ import annotations
 

@@ -59,7 +59,7 @@ class Request:
     staleness: float | None = None
     """X-Nomad-LastContact of a stale read in seconds: its claimed maximal age.
 
-    None: no claim, its node knew no leader.
+    None: no claim, its server knew no leader.
     """
     error: str = ""
     repeats: int | None = None
@@ -68,7 +68,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Absence:
-    """A time in which the drill had broken a node, so that nothing was expected of it.
+    """A time in which the drill had broken a server, so that nothing was expected of it.
 
     `restarts`: its process ended, and lost everything that is only in memory.
     """
@@ -91,17 +91,17 @@ class Event:
     text: str
     node: str | None = None
     nodes: tuple[str, ...] = ()
-    """All nodes that a fault or a heal affects."""
+    """All servers that a fault or a heal affects."""
 
     @property
     def affected(self) -> tuple[str, ...]:
-        """The affected nodes; empty for the whole cluster."""
+        """The affected servers; empty for the whole cluster."""
         return self.nodes or (() if self.node is None else (self.node,))
 
 
 @dataclass(frozen=True, slots=True)
 class Rate:
-    """The requests per second of one node's clients in the last second, by outcome."""
+    """The requests per second of one server's clients in the last second, by outcome."""
 
     done: float = 0.0
     refused: float = 0.0
@@ -110,21 +110,21 @@ class Rate:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """The load at one moment, for the display. `rates` has every node of the cluster, in order."""
+    """The load at one moment, for the display. `rates` has every server of the cluster, in order."""
 
     at: float
     rates: Mapping[str, Rate]
     leader: str | None = None
     down: frozenset[str] = frozenset()
-    """The nodes that the drill has broken."""
+    """The servers that the drill has broken."""
     write_silence: float = 0.0
-    """Seconds since the last successful write on a node that should answer."""
+    """Seconds since the last successful write on a server that should answer."""
     read_silence: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
 class Outage:
-    """The longest silence of writes or reads after one fault, on nodes that should have answered."""
+    """The longest silence of writes or reads after one fault, on servers that should have answered."""
 
     fault: str
     what: str
@@ -132,7 +132,7 @@ class Outage:
     start: float
     seconds: float
     node: str | None = None
-    """The node whose clients felt it; None: the clients of all nodes."""
+    """The server whose clients felt it; None: the clients of all servers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,14 +152,14 @@ class Result:
     scenario: str
     about: str
     target: str
-    """A description of the cluster, such as "3 nodes on this machine, each in a network namespace, with TLS"."""
+    """A description of the cluster, such as "3 servers on this machine, each in a network namespace, with TLS"."""
     seed: int
     started: float
     """The wall clock at the start, in seconds since 1970."""
     seconds: float
     nodes: list[str]
     configuration: dict[str, Any]
-    """The settings of the drill and of the nodes, as names and plain values."""
+    """The settings of the drill and of the servers, as names and plain values."""
     versions: dict[str, str]
     requests: list[Request]
     events: list[Event]

@@ -19,35 +19,37 @@ from volstore.drill.exchange import Exchange
 from volstore.drill.load import Load
 from volstore.drill.record import Check, Event, Moment, Request, Result
 from volstore.drill.scenario import Gauntlet, Scenario, Step, chosen, draw, fault_of
-from volstore.drill.targets.target import Fault, FaultKind, Target, TargetError, TargetNode
+from volstore.drill.targets.target import Fault, FaultKind, Target, TargetError, TargetServer
 
-# Waits until a cluster is healthy after a fault: all nodes answer, are connected, agree, and have caught up.
+# Waits until a cluster is healthy after a fault: all servers answer, are connected, agree, and have caught up.
 
 
 _LOOK_EVERY = 0.1
 _WITHIN = 2.0
 
 
-async def wait_until_healthy(exchange: Exchange, nodes: Sequence[TargetNode], seconds: float) -> str:
-    """Wait until all `nodes` are connected, agree on the leader, and have applied what is committed now.
+async def wait_until_healthy(exchange: Exchange, servers: Sequence[TargetServer], seconds: float) -> str:
+    """Wait until all `servers` are connected, agree on the leader, and have applied what is committed now.
 
     Returns "", or what is still wrong after `seconds`.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + seconds
-    least, names = 0, {node.name for node in nodes}
+    least, names = 0, {server.name for server in servers}
     while True:
         answers = await asyncio.gather(
-            *(exchange.ask("GET", node.url, "/v1/operator/node", within=_WITHIN) for node in nodes)
+            *(exchange.ask("GET", server.url, "/v1/operator/node", within=_WITHIN) for server in servers)
         )
-        said = {node.name: answer.json() for node, answer in zip(nodes, answers, strict=True) if answer.status == 200}
+        said = {
+            server.name: answer.json() for server, answer in zip(servers, answers, strict=True) if answer.status == 200
+        }
         least = least or max((one["commit_index"] for one in said.values()), default=0)
-        wrong = [f"{node.name} does not answer" for node in nodes if node.name not in said]
+        wrong = [f"{server.name} does not answer" for server in servers if server.name not in said]
         wrong += [line for name, one in said.items() for line in _wrong(name, one, least, names)]
         leaders = {one["leader"] for one in said.values()}
         if len(leaders) > 1:
             wrong.append(
-                f"the nodes disagree on the leader: {' and '.join(sorted(name or 'nobody' for name in leaders))}"
+                f"the servers disagree on the leader: {' and '.join(sorted(name or 'nobody' for name in leaders))}"
             )
         if not wrong:
             return ""
@@ -87,7 +89,7 @@ class Recovery:
 def conclude(
     scenario: Scenario,
     target: str,
-    nodes: Sequence[str],
+    servers: Sequence[str],
     seed: int,
     started: float,
     seconds: float,
@@ -112,7 +114,7 @@ def conclude(
         seed=seed,
         started=started,
         seconds=seconds,
-        nodes=list(nodes),
+        nodes=list(servers),
         configuration={
             "objective": asdict(scenario.objective),
             "load": asdict(scenario.load) | {"mix": {kind.value: n for kind, n in scenario.load.mix.items()}},
@@ -196,11 +198,11 @@ async def rehearse(
 
 
 def possible(gauntlet: Gauntlet, target: Target) -> list[FaultKind]:
-    """The kinds of faults of a gauntlet that are possible on `target`, for every node."""
+    """The kinds of faults of a gauntlet that are possible on `target`, for every server."""
     return [
         kind
         for kind in gauntlet.kinds
-        if all(target.cannot(Fault(kind, (node.name,))) is None for node in target.nodes)
+        if all(target.cannot(Fault(kind, (server.name,))) is None for server in target.nodes)
     ]
 
 
@@ -277,7 +279,7 @@ class _Drill:
             await self._heal_standing(load, at_last=True)
         self._phase("waiting for the last requests")
         await load.stop()
-        self._phase("reading the final state of every node")
+        self._phase("reading the final state of every server")
         finals = await read_finals(self.target.nodes, self.target.access, load.prefix)
         seconds = self.now()
         self._phase("checking the promises")
@@ -329,7 +331,9 @@ class _Drill:
             for fault, names in [one for one in self._standing if one[0].kind is step.kind]:
                 await self._heal(load, fault, names)
             return
-        groups = chosen(step.target, [node.name for node in self.target.nodes], await self._leader(load), self._random)
+        groups = chosen(
+            step.target, [server.name for server in self.target.nodes], await self._leader(load), self._random
+        )
         for names in groups:
             fault = fault_of(step, names)
             self._phase(f"{fault}")
@@ -360,7 +364,7 @@ class _Drill:
         await self.target.do(fault)
 
     async def _heal(self, load: Load, fault: Fault, names: tuple[str, ...]) -> None:
-        """Heal a fault and wait until the cluster is healthy. From then on the nodes should answer again."""
+        """Heal a fault and wait until the cluster is healthy. From then on the servers should answer again."""
         await self.target.heal(fault)
         self._standing.remove((fault, names))
         healed = self.now()
@@ -369,7 +373,7 @@ class _Drill:
         self._phase("waiting until the cluster is healthy")
         broken = {name for other, others in self._standing if other.kind.silences for name in others}
         assert self._exchange is not None
-        left = [node for node in self.target.nodes if node.name not in broken]
+        left = [server for server in self.target.nodes if server.name not in broken]
         wrong = await wait_until_healthy(self._exchange, left, WHOLE_WITHIN)
         took = self.now() - healed
         self._recoveries.append(Recovery(str(fault), took, wrong))
@@ -408,7 +412,7 @@ class _Drill:
         return conclude(
             self.scenario,
             self.target.describe(),
-            [node.name for node in self.target.nodes],
+            [server.name for server in self.target.nodes],
             self.seed,
             self._started,
             seconds,

@@ -22,13 +22,13 @@ from volstore.server.config.settings import BY_NAME
 
 
 CHOICES = ("leader", "follower", "minority", "all", "each")
-"""The targets of a step, besides the names of nodes. `minority`: as many followers as may fail; `each`: one node after
-the other, the leader last."""
+"""The targets of a step, besides the names of servers. `minority`: as many followers as may fail; `each`: one server
+after the other, the leader last."""
 
 
 @dataclass(frozen=True, slots=True)
 class LoadSettings:
-    """The load: `clients` on each node, and the share of each kind of request in `mix`.
+    """The load: `clients` on each server, and the share of each kind of request in `mix`.
 
     `filling` additional volumes exist from the start and stay unused, to make lists and snapshots long. `timeout` of a
     request and `pause` between two requests of a client are in seconds.
@@ -54,7 +54,7 @@ class LoadSettings:
 class Objective:
     """The objectives: the longest outages in seconds, and the number of failed requests. Lost writes always fail.
 
-    None: no objective, for example with all nodes down. The verdict shows the reason, `why`.
+    None: no objective, for example with all servers down. The verdict shows the reason, `why`.
     """
 
     write_outage: float | None
@@ -98,7 +98,7 @@ class Gauntlet:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """A drill. A throw-away cluster has `nodes` by default, and `settings` are those of its agents, by name.
+    """A drill. A throw-away cluster has `nodes` by default, and `settings` are those of its servers, by name.
 
     `steps` contains repeated steps as often as they repeat.
     """
@@ -123,12 +123,12 @@ class Scenario:
 # A scenario is a TOML file. deploy/drills has those that come with volstore; docs/drills.md says how to write one.
 
 
-MOST_NODES = 7
+MOST_SERVERS = 7
 MOST_REPEATS = 1000
 _SHIPPED = "shipped"
 """The folder in this package that contains deploy/drills (a link in the tree, files in a wheel)."""
 
-# The drill itself decides these settings of a throw-away cluster's agents.
+# The drill itself decides these settings of a throw-away cluster's servers.
 _OWN_SETTINGS = frozenset(
     (
         *("name", "data_dir", "region", "servers", "join", "cluster_id", "insecure_bind", "acl_enabled"),
@@ -149,7 +149,7 @@ _NEEDS: Mapping[FaultKind, tuple[str, ...]] = {
 }
 _MAY: Mapping[FaultKind, tuple[str, ...]] = {FaultKind.SLOW_LINK: ("jitter", "loss", "megabits")}
 _OF_SEVERAL = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.PARTITION, FaultKind.CLOCK_JUMP, FaultKind.LOG_DISK_FULL)
-"""Faults that may hit several nodes, or all, at once."""
+"""Faults that may hit several servers, or all, at once."""
 
 
 class ScenarioError(Exception):
@@ -191,8 +191,8 @@ def read(name: str, file: str, text: str) -> Scenario:
         raise ScenarioError(f"{file} is not valid TOML: {error}") from None
     table = _Table(file, "", content)
     table.known("about", "nodes", "load", "settings", "objective", "steps", "gauntlet")
-    nodes = table.count("nodes", 3, least=1, most=MOST_NODES)
-    names = [f"s{n + 1}" for n in range(nodes)]
+    servers = table.count("nodes", 3, least=1, most=MOST_SERVERS)
+    names = [f"s{n + 1}" for n in range(servers)]
     steps = [step for one in table.tables("steps") for step in _steps(one, names)]
     gauntlet = _gauntlet(table.table("gauntlet")) if "gauntlet" in content else None
     if not any(step.kind for step in steps) and gauntlet is None:
@@ -202,7 +202,7 @@ def read(name: str, file: str, text: str) -> Scenario:
         about=table.text("about"),
         objective=_objective(table.table("objective")),
         steps=tuple(steps),
-        nodes=nodes,
+        nodes=servers,
         load=_load(table.table("load")),
         settings=_settings(table.table("settings")),
         gauntlet=gauntlet,
@@ -374,12 +374,12 @@ def _fault_step(table: _Table, kind: FaultKind, names: list[str]) -> Step:
     target = table.text("target")
     if target not in (*CHOICES, *names):
         raise table.wrong(
-            "target", f"{target!r} is neither one of {', '.join(CHOICES)} nor a node ({', '.join(names)})"
+            "target", f"{target!r} is neither one of {', '.join(CHOICES)} nor a server ({', '.join(names)})"
         )
     if target in ("all", "minority") and kind not in _OF_SEVERAL:
-        raise table.wrong("target", f"{kind} is for one node at a time: leader, follower, each, or a node's name")
+        raise table.wrong("target", f"{kind} is for one server at a time: leader, follower, each, or a server's name")
     if target == "all" and kind is FaultKind.PARTITION:
-        raise table.wrong("target", "all nodes can't be cut off from the others: there are no others")
+        raise table.wrong("target", "all servers can't be cut off from the others: there are no others")
     if target == "each" and not kind.momentary and not table.given("lasts"):
         raise table.wrong("lasts", "with target each, a fault needs a duration")
     step = Step(kind, target, 0.0 if kind.momentary else None)
@@ -410,7 +410,7 @@ _READ: Mapping[str, Callable[[_Table, str], Any]] = {
 }
 
 
-# Selects the nodes that a step breaks, draws the steps of a gauntlet, and guards the quorum.
+# Selects the servers that a step breaks, draws the steps of a gauntlet, and guards the quorum.
 #
 # Pure: chance is seeded.
 
@@ -419,12 +419,12 @@ LAG = 1000
 """Log entries that a voter may lack and still count; `operator health` calls it lagging beyond that."""
 
 
-def fault_of(step: Step, nodes: Sequence[str]) -> Fault:
-    """The fault of `step`, on `nodes`."""
+def fault_of(step: Step, servers: Sequence[str]) -> Fault:
+    """The fault of `step`, on `servers`."""
     assert step.kind is not None
     return Fault(
         step.kind,
-        tuple(nodes),
+        tuple(servers),
         lasts=step.lasts or 0.0,
         delay=step.delay,
         jitter=step.jitter,
@@ -440,7 +440,7 @@ def fault_of(step: Step, nodes: Sequence[str]) -> Fault:
 
 
 def chosen(target: str, nodes: Sequence[str], leader: str, random: Random) -> list[tuple[str, ...]]:
-    """The groups of nodes to break, one after the other. "each" gives several groups, with the leader last."""
+    """The groups of servers to break, one after the other. "each" gives several groups, with the leader last."""
     followers = [name for name in nodes if name != leader]
     if target == "leader":
         return [(leader,)]
@@ -456,26 +456,26 @@ def chosen(target: str, nodes: Sequence[str], leader: str, random: Random) -> li
 
 
 def why_impossible(scenario: Scenario) -> str:
-    """Why a step is impossible with the scenario's number of nodes; "" if every step is possible."""
+    """Why a step is impossible with the scenario's number of servers; "" if every step is possible."""
     names = [f"s{n + 1}" for n in range(scenario.nodes)]
     for step in scenario.steps:
         if step.kind is None or step.heals:
             continue
         if step.target == "minority" and not may_fail(scenario.nodes):
-            return f"{step.kind} of a minority needs 3 nodes at least, not {scenario.nodes}"
+            return f"{step.kind} of a minority needs 3 servers at least, not {scenario.nodes}"
         if step.target not in CHOICES and step.target not in names:
             return f"{step.kind} of {step.target}: there are {', '.join(names)} only"
     return ""
 
 
-def draw(gauntlet: Gauntlet, kinds: Sequence[FaultKind], nodes: int, random: Random) -> Step:
-    """Draw the next step of a gauntlet from `kinds`. It breaks one of `nodes`, or as many as may fail.
+def draw(gauntlet: Gauntlet, kinds: Sequence[FaultKind], servers: int, random: Random) -> Step:
+    """Draw the next step of a gauntlet from `kinds`. It breaks one of `servers`, or as many as may fail.
 
     Leader and followers are equally likely.
     """
     kind = random.choice(kinds)
     targets = ["leader", "follower"]
-    if kind in (FaultKind.KILL, FaultKind.PAUSE, FaultKind.PARTITION) and may_fail(nodes):
+    if kind in (FaultKind.KILL, FaultKind.PAUSE, FaultKind.PARTITION) and may_fail(servers):
         targets.append("minority")
     return Step(
         kind,
@@ -500,9 +500,9 @@ def too_few(health: Mapping[str, Any], gone: Iterable[str]) -> str | None:
     A voter counts if it answers, has no fault, is connected to the leader, and lacks at most LAG entries.
     """
     said = {one["Name"]: one["Node"] for one in health["Nodes"] if one["Node"] is not None}
-    leader = next((node for node in said.values() if node["role"] == "leader"), None)
+    leader = next((server for server in said.values() if server["role"] == "leader"), None)
     if leader is None:
-        return "no node leads now: heal the cluster first"
+        return "no server leads now: heal the cluster first"
     voters = [peer for peer in leader["peers"] if peer["server"]["voter"]]
     quorum = majority(len(voters))
     able = {

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from volstore.drill.exchange import Answer, Exchange
-from volstore.drill.targets.target import TargetNode
+from volstore.drill.targets.target import TargetServer
 
 NAMESPACE = "volstore-drill"
 PLUGIN = "volstore-drill"
@@ -66,8 +66,8 @@ def value_of(volume: Answer) -> str | None:
     return value if isinstance(value, str) else None
 
 
-async def prepare(exchange: Exchange, nodes: Sequence[TargetNode], seconds: float, filling: int = 0) -> str:
-    """Create namespace, plugin and `filling` volumes, through any node, each request within `seconds`.
+async def prepare(exchange: Exchange, servers: Sequence[TargetServer], seconds: float, filling: int = 0) -> str:
+    """Create namespace, plugin and `filling` volumes, through any server, each request within `seconds`.
 
     Returns "" or the reason of the failure.
     """
@@ -79,64 +79,66 @@ async def prepare(exchange: Exchange, nodes: Sequence[TargetNode], seconds: floa
         volumes = [_volume(f"filling-{n}", "") for n in range(start, min(start + _IN_ONE_BODY, filling))]
         bodies.append((f"/v1/volume/csi/filling-{start}?namespace={NAMESPACE}", {"Volumes": volumes}))
     for path, body in bodies:
-        answer = await _retry(exchange, nodes, "PUT", path, seconds, body)
+        answer = await _retry(exchange, servers, "PUT", path, seconds, body)
         if answer.status != 200:
             return f"PUT {path} was answered {_said(answer)}"
     return ""
 
 
-async def remove_volumes(exchange: Exchange, nodes: Sequence[TargetNode], seconds: float) -> str:
+async def remove_volumes(exchange: Exchange, servers: Sequence[TargetServer], seconds: float) -> str:
     """Remove all volumes of drills, the namespace and the plugin. Returns "" or what is left and why.
 
-    This also removes what a killed drill left behind. A write that the load gave up may still arrive, as from a node
+    This also removes what a killed drill left behind. A write that the load gave up may still arrive, as from a server
     that stood still. The cluster deletes only an empty namespace, and then refuses such writes. So this is repeated
     until the namespace is gone.
     """
     loop, end = asyncio.get_running_loop(), math.inf
     while True:
-        listed = await _retry(exchange, nodes, "GET", f"/v1/volumes?type=csi&namespace={NAMESPACE}", seconds)
+        listed = await _retry(exchange, servers, "GET", f"/v1/volumes?type=csi&namespace={NAMESPACE}", seconds)
         if listed.status != 200:
             return f"the volumes in namespace {NAMESPACE}: listing them was answered {_said(listed)}"
-        removed = await _remove(exchange, nodes, [volume["ID"] for volume in listed.json()], seconds)
-        removed.append(await _retry(exchange, nodes, "DELETE", f"/v1/namespace/{NAMESPACE}", seconds))
+        removed = await _remove(exchange, servers, [volume["ID"] for volume in listed.json()], seconds)
+        removed.append(await _retry(exchange, servers, "DELETE", f"/v1/namespace/{NAMESPACE}", seconds))
         end = min(end, loop.time() + seconds)  # from here: many volumes take long to remove
         if removed[-1].status != 409 or loop.time() > end:
             break
         await asyncio.sleep(_TRY_EVERY)
-    removed.append(await _retry(exchange, nodes, "DELETE", f"/v1/node/{NODE}", seconds))
+    removed.append(await _retry(exchange, servers, "DELETE", f"/v1/node/{NODE}", seconds))
     failed = [answer for answer in removed if answer.status not in (200, 404)]
     return f"{len(failed)} things in namespace {NAMESPACE}: {_said(failed[0])}" if failed else ""
 
 
-async def _remove(exchange: Exchange, nodes: Sequence[TargetNode], volumes: list[str], seconds: float) -> list[Answer]:
+async def _remove(
+    exchange: Exchange, servers: Sequence[TargetServer], volumes: list[str], seconds: float
+) -> list[Answer]:
     waiting = asyncio.Semaphore(_AT_ONCE)
 
     async def remove(volume: str) -> Answer:
         async with waiting:
-            return await _retry(exchange, nodes, "DELETE", f"/v1/volume/csi/{volume}?namespace={NAMESPACE}", seconds)
+            return await _retry(exchange, servers, "DELETE", f"/v1/volume/csi/{volume}?namespace={NAMESPACE}", seconds)
 
     return await asyncio.gather(*map(remove, volumes))
 
 
 async def _retry(
     exchange: Exchange,
-    nodes: Sequence[TargetNode],
+    servers: Sequence[TargetServer],
     method: str,
     path: str,
     seconds: float,
     body: dict[str, Any] | None = None,
 ) -> Answer:
-    """Try one node after the other until an answer is final (no 5xx, no 429), for `seconds`.
+    """Try one server after the other until an answer is final (no 5xx, no 429), for `seconds`.
 
     Returns the last answer.
     """
     loop = asyncio.get_running_loop()
     end, attempt = loop.time() + seconds, 0
     while True:
-        node = nodes[attempt % len(nodes)]
+        server = servers[attempt % len(servers)]
         attempt += 1
         given = None if body is None else msgspec.json.encode(body)
-        answer = await exchange.ask(method, node.url, path, body=given, within=_TIMEOUT)
+        answer = await exchange.ask(method, server.url, path, body=given, within=_TIMEOUT)
         final = answer.status is not None and answer.status < 500 and answer.status != 429
         if final or loop.time() > end:
             return answer

@@ -37,7 +37,7 @@ _log = structlog.get_logger("volstore.agent")
 
 
 async def cluster_to_serve(config: AgentConfig, members: MembersClient) -> str:
-    """The id of the data directory's cluster. A new node that joins asks its members, any other computes it.
+    """The id of the data directory's cluster. A new server that joins asks its members, any other computes it.
 
     The directory's takes precedence over an id computed from `servers`, because that list may change later. The log
     compares a configured `cluster_id` with it when it starts. Raises LogError, OSError.
@@ -70,8 +70,8 @@ def _check_first_start(config: AgentConfig) -> None:
     listed = next(server.address for server in config.servers if server.name == config.name)
     if listed != config.raft_advertise:
         raise LogError(
-            f"raft_advertise is {config.raft_advertise}, and this node's address in servers is {listed}: at its first "
-            "start they must be the same"
+            f"raft_advertise is {config.raft_advertise}, and this server's address in servers is {listed}: at its "
+            "first start they must be the same"
         )
 
 
@@ -79,7 +79,7 @@ class LogAdmin:
     """The `volstore.api.operator.cluster_admin.ClusterAdmin` of a replicated log.
 
     `state_of` returns the FSM's index and digest, `used_level` the feature level that a new member needs. `keys` are
-    those of this node's files, and of backups.
+    those of this server's files, and of backups.
     """
 
     def __init__(
@@ -172,7 +172,7 @@ class LogAdmin:
             async with asyncio.timeout(_REPLAY_SECONDS):
                 await self._log.replayed()
         except TimeoutError:
-            raise ApiError(503, "this node is still replaying its log: try again") from None
+            raise ApiError(503, "this server is still replaying its log: try again") from None
 
     async def as_of(self, index: int | None, time: int | None) -> Past:
         status = self._log.status()
@@ -190,7 +190,7 @@ class LogAdmin:
             if forget_past:
                 await asyncio.to_thread(self._retention.forget)
         except (LogError, OSError) as error:
-            raise ApiError(503, f"this node's disk can't be tidied: {error}") from None
+            raise ApiError(503, f"this server's disk can't be tidied: {error}") from None
         first, stayed = self._log.status().first_index, []
         if forget_past and first <= index:
             stayed.append(f"the log's entries {first} to {index}, which a member still lacks")
@@ -265,7 +265,7 @@ class LogAdmin:
     # Work in the background.
 
     def begin_joining(self, members: MembersClient) -> None:
-        """Unless this node is a voter at its address: ask the configured members to add or move it, in the
+        """Unless this server is a voter at its address: ask the configured members to add or move it, in the
         background."""
         if self._config.join and not self._has_its_vote():
             peer = NewPeer(self._config.name, self._config.raft_advertise, self._log.incarnation, LEVEL)
@@ -275,7 +275,7 @@ class LogAdmin:
             self._begin(asking, "joining")
 
     def begin_autopilot(self) -> None:
-        """While this node leads: remove dead members and follow moved ones, as far as the settings say so."""
+        """While this server leads: remove dead members and follow moved ones, as far as the settings say so."""
         if self._config.remove_dead_after:
             self._begin(remove_the_dead(self._members, self.remove_peer, self._config.remove_dead_after), "removals")
         if self._config.follow_moves:
@@ -295,7 +295,7 @@ class LogAdmin:
 
     def _ended(self, work: asyncio.Task[None]) -> None:
         if not work.cancelled() and (error := work.exception()) is not None:
-            self._log.fail(error)  # Otherwise a new node would wait for ever to be added.
+            self._log.fail(error)  # Otherwise a new server would wait for ever to be added.
 
     async def stop(self) -> None:
         """End the background tasks."""
@@ -310,7 +310,7 @@ class LogAdmin:
 
 
 def cluster_view(config: AgentConfig, status: Status, fsm_index: int) -> ClusterView:
-    """The cluster as this node sees it. `fsm_index` is the index of its state machine."""
+    """The cluster as this server sees it. `fsm_index` is the index of its state machine."""
     servers = tuple(_server_view(member, status.leader) for member in status.members)
     raft = {
         "applied_index": status.applied_index,

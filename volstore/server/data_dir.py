@@ -1,4 +1,4 @@
-"""Notices if the running node's data directory or a file in it was removed."""
+"""Notices if the running server's data directory or a file in it was removed."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def watch_directory(disk: RealDisk, failed: Callable[[BaseException], None
 
 
 async def keep_snapshot(disk: RealDisk, log: ReplicatedLog) -> None:
-    """Write a new snapshot if somebody removed the newest one. Without it the node couldn't start again."""
+    """Write a new snapshot if somebody removed the newest one. Without it the server couldn't start again."""
     while True:
         await asyncio.sleep(LOOK_EVERY)
         try:

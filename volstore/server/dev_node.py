@@ -75,7 +75,7 @@ class DevNode:
             await registry.submit(RegisterVolumes("default", (volume,)), loop.time() + _PLUGIN_SECONDS)
 
     async def _run(self, *arguments: str, **environment: str) -> asyncio.subprocess.Process:
-        # In a session of its own, so that Ctrl-C reaches only the agent, which stops the processes in order.
+        # In a session of its own, so that Ctrl-C reaches only the server, which stops the processes in order.
         command = (sys.executable, "-P", "-m", "volstore", *arguments)
         process = await asyncio.create_subprocess_exec(*command, start_new_session=True, env=os.environ | environment)
         self._processes.append(process)

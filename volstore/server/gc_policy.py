@@ -1,6 +1,6 @@
-"""Decides when Python's collector looks for cycles. The node pauses meanwhile.
+"""Decides when Python's collector looks for cycles. The server pauses meanwhile.
 
-By default, young objects are collected once they have *grown* by a threshold. A node in balance frees as many as it
+By default, young objects are collected once they have *grown* by a threshold. A server in balance frees as many as it
 makes, so that takes long. By then all its thousands of waiting queries are young, and the pause exceeds 100 ms. So a
 clock collects them, while they are few.
 

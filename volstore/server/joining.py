@@ -1,4 +1,5 @@
-"""How a new node becomes a member: it asks a member for the cluster's id, then asks to be added until it has a vote."""
+"""How a new server becomes a member: it asks a member for the cluster's id, then asks to be added until it has a
+vote."""
 
 from __future__ import annotations
 
@@ -61,8 +62,8 @@ async def learn_cluster(addresses: Sequence[str], members: MembersClient) -> str
                 if answer.status in (401, 403):
                     now = "isn't one" if os.environ.get("VOLSTORE_TOKEN") else "isn't set"
                     raise LogError(
-                        f"{address} doesn't let this node join: {answer.text}; VOLSTORE_TOKEN must be the secret of a "
-                        f"management token, and {now}"
+                        f"{address} doesn't let this server join: {answer.text}; VOLSTORE_TOKEN must be the secret of "
+                        f"a management token, and {now}"
                     )
                 obstacles.log(address, answer.text or f"it answered {answer.status}")
             except (MemberUnreachable, ValueError, KeyError, TypeError) as error:
@@ -89,8 +90,8 @@ async def ask_to_be_added(
     introduce: Callable[[Mapping[str, bytes]], None],
     obstacles: Obstacles,
 ) -> None:
-    """Ask the members to add `peer`, until `added` finds its vote in this node's own log. Before each try, `introduce`
-    gets the members' names."""
+    """Ask the members to add `peer`, until `added` finds its vote in this server's own log. Before each try,
+    `introduce` gets the members' names."""
     body = json.dumps(
         {
             "Address": peer.address,

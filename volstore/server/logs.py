@@ -1,4 +1,4 @@
-"""Sets up structlog for the agent: one event per line, for people or for programs, never a secret.
+"""Sets up structlog for the server: one event per line, for people or for programs, never a secret.
 
 Logging never raises and never blocks: a line that can't be formatted counts as dropped, and `LogWriter` writes the
 others to stderr.
@@ -30,7 +30,7 @@ from volstore.core.store.errors import Overloaded
 # Writes log lines to stderr in its own thread: a logging call never waits for stderr, and never fails with it.
 #
 # The standard library's QueueHandler and QueueListener also use a queue, but at the end they wait for the stream
-# without bound, and they don't count dropped lines. Here both are bounded: a stalled reader neither holds up the node
+# without bound, and they don't count dropped lines. Here both are bounded: a stalled reader neither holds up the server
 # nor the end of its process.
 
 
@@ -277,7 +277,7 @@ class LogTail:
         self._tails.left(self)
 
 
-# Sets up structlog for the agent: one event per line, for people or for programs, never a secret.
+# Sets up structlog for the server: one event per line, for people or for programs, never a secret.
 
 
 FLUSH_SECONDS = 2.0

@@ -1,4 +1,4 @@
-"""Commands on an agent's data directory: verify, dump, encrypt, recover, reset; and that of a --dev agent."""
+"""Commands on a server's data directory: verify, dump, encrypt, recover, reset; and that of --dev."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, KeysError, node_ke
 
 DEV_MARKER = "volstore-dev"
 _LOCK = "lock"
-"""The lock file of cluster.storage.disk. It stays: otherwise two agents could lock different files of this name."""
+"""The lock file of cluster.storage.disk. It stays: otherwise two servers could lock different files of this name."""
 
 
 class OfflineError(Exception):
@@ -75,14 +75,14 @@ def dump_journal(directory: Path) -> Iterator[dict[str, Any]]:
 
 
 def _no_journal(directory: Path) -> OfflineError:
-    return OfflineError(f"{directory} holds no journal; is it a node's data directory?")
+    return OfflineError(f"{directory} holds no journal; is it a server's data directory?")
 
 
 def encrypt(directory: Path, key_file: Path | None) -> str:
     """Encrypt a directory that had no key yet, and say what was done. Raises OfflineError."""
     keys = _keyring(key_file)
     if not keys.current:
-        raise OfflineError("there is no key: name the node's with --encryption-key-file")
+        raise OfflineError("there is no key: name the server's with --encryption-key-file")
     with contextlib.closing(_open_to_write(directory)) as disk:
         try:
             if (who := identity.held(disk)) is None:
@@ -100,7 +100,7 @@ def encrypt(directory: Path, key_file: Path | None) -> str:
 
 
 def reset_bootstrap(directory: Path, key_file: Path | None, index: int) -> str:
-    """Allow one more bootstrap at the node of this directory, which may run. Raises OfflineError."""
+    """Allow one more bootstrap at the server of this directory, which may run. Raises OfflineError."""
     keys = _keyring(key_file)
     with contextlib.closing(_open_to_write(directory)) as disk:
         try:
@@ -108,13 +108,13 @@ def reset_bootstrap(directory: Path, key_file: Path | None, index: int) -> str:
             if not numbers:
                 raise _no_journal(directory)
             if (needed := read_header(disk, numbers[-1])[1].key_id) != keys.current:
-                raise OfflineError(f"the node of {directory} has {_other_key(keys, needed)}")
+                raise OfflineError(f"the server of {directory} has {_other_key(keys, needed)}")
             replace_private(directory / BOOTSTRAP_RESET_FILE, f"{reset_text(keys, index)}\n".encode())
         except JournalError as error:
             raise OfflineError(f"{directory}: {error}") from None
         except OSError as error:
             raise _explained(directory, error) from None
-    return "Now run `volstore acl bootstrap` against this node at once: its next caller gets a management token."
+    return "Now run `volstore acl bootstrap` against this server at once: its next caller gets a management token."
 
 
 def _other_key(keys: Keyring, needed: int) -> str:
@@ -134,7 +134,7 @@ def _open_to_write(directory: Path) -> RealDisk:
     _open(directory).close()  # check that it exists and can be read
     if not os.geteuid() and (user := directory.stat().st_uid):
         raise OfflineError(
-            f"{directory} belongs to user {user}, and the node couldn't read root's files there: "
+            f"{directory} belongs to user {user}, and the server couldn't read root's files there: "
             f"run this with sudo -u '#{user}'"
         )
     return RealDisk(directory)
@@ -160,9 +160,9 @@ def recover(directory: Path, key_file: Path | None = None, address: str = "") ->
     how = f"with --raft-advertise {address}" if address else "as before"
     return (
         f"{plan.name} is a cluster of one now, with the new cluster id {plan.cluster_id}. Start it {how} (if its "
-        "configuration has a cluster_id, put the new one there), check its state, then start new nodes with empty "
+        "configuration has a cluster_id, put the new one there), check its state, then start new servers with empty "
         "data directories and --join.\n"
-        "With node agents: mounted volumes stay, but hosts get no others until you run `volstore node hosts-checked`. "
+        "With node agents: mounted volumes stay, but nodes get no others until you run `volstore node hosts-checked`. "
         "All fences have ended: fence again each host that is still off."
     )
 
@@ -184,7 +184,7 @@ def prepare_dev_directory(directory: Path, *, fresh: bool) -> None:
     """Create the directory of `agent --dev`; with `fresh`, empty it first.
 
     Only a directory with our marker is touched, or an empty or missing one. Raises OfflineError for any other, and for
-    one in use by a running agent; then nothing has changed.
+    one in use by a running server; then nothing has changed.
     """
     marker = directory / DEV_MARKER
     try:

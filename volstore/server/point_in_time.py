@@ -117,7 +117,7 @@ def build(disk: RealDisk, keys: Keyring, last: int, index: int | None, time: int
                     continue
                 state.load(past.read_chunks(disk, keys, snapshot))()
                 machine.time = _written(disk, snapshot)
-            except past.UNREADABLE:  # The agent may have removed it just now.
+            except past.UNREADABLE:  # The server may have removed it just now.
                 continue
             after = snapshot.meta.index
         try:
@@ -168,7 +168,7 @@ def _written(disk: RealDisk, snapshot: past.Snapshot) -> int:
         return (disk.path / KEPT / Path(snapshot.file).name).stat().st_mtime_ns
 
 
-# Rebuilds the registry at an earlier moment, in a process of its own, started by the agent (`retention.py`).
+# Rebuilds the registry at an earlier moment, in a process of its own, started by the server (`retention.py`).
 #
 #     python -m volstore.server.point_in_time DATA_DIR LAST [--index N | --time NANOSECONDS] [--key-file FILE]
 #
@@ -178,7 +178,7 @@ def _written(disk: RealDisk, snapshot: past.Snapshot) -> int:
 
 
 NICE = 10
-"""The running node has priority on the processor."""
+"""The running server has priority on the processor."""
 
 
 def main() -> int:

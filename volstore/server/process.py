@@ -1,4 +1,4 @@
-"""An agent's process: start, signals, systemd notification, and exit code."""
+"""A server's process: start, signals, systemd notification, and exit code."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ Reload = Callable[[], AgentConfig]
 """Reads the configuration again from its sources. Raises ConfigError."""
 
 EXIT_WITHIN = 5.0
-"""Seconds after which the process of a failed node ends in any case, for example with a hanging disk."""
+"""Seconds after which the process of a failed server ends in any case, for example with a hanging disk."""
 
 _OF_CONNECTIONS = ("volstore.http.", "volstore.api.", "cluster.net.tcp")
 """Modules in which an uncaught exception concerns one connection only, mostly a stranger's."""
@@ -47,7 +47,7 @@ _log = structlog.get_logger("volstore.agent")
 
 
 def run(config: AgentConfig, reload: Reload, *, with_node: bool = False) -> int:
-    """Run a node, `with_node` one with a node agent beside it, until SIGTERM, SIGINT (exit code 0) or a defect (1).
+    """Run a server, `with_node` one with a node agent beside it, until SIGTERM, SIGINT (exit code 0) or a defect (1).
 
     Unusable certificates or keys are a wrong configuration (2). SIGHUP reads the configuration again.
     """
@@ -91,8 +91,8 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
     stopping = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stopping.set)
-    # Until the agent has started there is nothing to reload; without a handler the signal would end the process.
-    loop.add_signal_handler(signal.SIGHUP, lambda: _log.warning("reload_refused", reason="this node is starting"))
+    # Until the server has started there is nothing to reload; without a handler the signal would end the process.
+    loop.add_signal_handler(signal.SIGHUP, lambda: _log.warning("reload_refused", reason="this server is starting"))
     try:
         check_server()
         tls = tls_of(config)
@@ -158,7 +158,7 @@ async def _unless(stopping: asyncio.Event, work: Coroutine[Any, Any, str]) -> st
 
 
 def _end_soon(stopping: asyncio.Event) -> None:
-    """End a failed node: in order if possible, and by force after EXIT_WITHIN otherwise."""
+    """End a failed server: in order if possible, and by force after EXIT_WITHIN otherwise."""
 
     def end() -> None:
         time.sleep(EXIT_WITHIN - 1.0)
@@ -186,7 +186,7 @@ def _reload(agent: RunningServer, reload: Reload) -> None:
         _log.error("reload_refused", reason=str(error))
         return
     except Exception as error:
-        # An unexpected error must not end a working node.
+        # An unexpected error must not end a working server.
         _log.error("reload_failed", reason=str(error), exc_info=error)
         return
     logs.set_level(config.log_level)
@@ -204,7 +204,7 @@ def _reload(agent: RunningServer, reload: Reload) -> None:
 def _report(context: dict[str, Any], fail: Callable[[BaseException], None]) -> None:
     """The event loop's exception handler: log the failure of a callback, or of a task that nobody awaits.
 
-    A failure in a connection harms nobody else. A failure in a timer or task of the node itself ends the node.
+    A failure in a connection harms nobody else. A failure in a timer or task of the server itself ends the server.
     """
     error = context.get("exception")
     # Only types: the repr of a task may show a secret.
@@ -215,7 +215,7 @@ def _report(context: dict[str, Any], fail: Callable[[BaseException], None]) -> N
 
 
 def _is_a_duty(error: Exception) -> bool:
-    """Whether the exception comes from the node's own work, and not from the work for one connection."""
+    """Whether the exception comes from the server's own work, and not from the work for one connection."""
     trace = error.__traceback__
     while trace is not None:
         module = str(trace.tb_frame.f_globals.get("__name__", ""))
@@ -254,6 +254,6 @@ def _welcome(address: str, with_node: bool, *, with_console: bool) -> str:
     lines = "\n".join(f"  {line}" for line in shown)
     console = f"\nIn a browser: http://{address}/ui/" if with_console else ""
     return (
-        f"volstore {VERSION} serves http://{address} (one node, for trying things; Ctrl-C stops it). "
+        f"volstore {VERSION} serves http://{address} (one server, for trying things; Ctrl-C stops it). "
         f"Try next:\n{lines}{console}"
     )

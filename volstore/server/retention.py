@@ -44,7 +44,7 @@ class _File(Struct, frozen=True):
 
 
 class Retention:
-    """The old log files of the node with this `data_dir`. `seconds` 0: keep none. `room` returns the free space
+    """The old log files of the server with this `data_dir`. `seconds` 0: keep none. `room` returns the free space
     there."""
 
     def __init__(
@@ -72,7 +72,7 @@ class Retention:
         # A monotonic clock: setting the time must not make files look old.
         start = time.time() - since_boot()
         while True:
-            with suppress(OSError):  # The node itself notices a disk that fails.
+            with suppress(OSError):  # The server itself notices a disk that fails.
                 removed = await asyncio.to_thread(self.prune, start + since_boot())
                 if removed:
                     _log.info("old_log_removed", files=removed)
@@ -118,7 +118,7 @@ class Retention:
         try:
             return await asyncio.to_thread(self._reach)
         except (JournalError, SnapshotDamaged, OSError, ValueError) as error:
-            raise ApiError(503, f"this node's log can't be read: {error}") from None
+            raise ApiError(503, f"this server's log can't be read: {error}") from None
 
     def _reach(self) -> Reach:
         disk, kept = RealDisk(self._data_dir, create=False), sum(file.size for file in self._files())
@@ -132,7 +132,7 @@ class Retention:
         """The state at an FSM index or a time (nanoseconds since 1970), built by another process from the log up to
         entry `last`. Raises ApiError."""
         if self._building.locked():
-            why = "this node is building an earlier state: wait for its end, or ask another"
+            why = "this server is building an earlier state: wait for its end, or ask another"
             raise ApiError(503, why, retry_after=5)
         moment = ("--index", str(index)) if index is not None else ("--time", str(time))
         keys = ("--key-file", str(self._key_file)) if self._key_file is not None else ()

@@ -1,4 +1,4 @@
-"""One running node: connects `cluster`'s log with `volstore`'s registry and its HTTP API."""
+"""One running server: connects `cluster`'s log with `volstore`'s registry and its HTTP API."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ from volstore.server.sample import PLUGIN_ID, sample_nodes
 from volstore.server.state_machine import WatchedFsm
 
 SEEDING_DEADLINE = 30.0
-"""Seconds that a --dev node may take to write its sample nodes."""
+"""Seconds that a --dev server may take to write its sample nodes."""
 
 _DAY = 86_400.0
 _ADOPTING_EVERY, _ADOPTING_DEADLINE = 0.05, 10.0
@@ -73,7 +73,7 @@ _log = structlog.get_logger("volstore.agent")
 
 
 class RunningServer:
-    """One node; a `volstore.http.server.registry.Registry`."""
+    """One server; a `volstore.http.server.registry.Registry`."""
 
     def __init__(self, config: AgentConfig, cluster_id: str, tls: Tls | None) -> None:
         """Raises KeysError."""
@@ -267,7 +267,7 @@ class RunningServer:
         return round(self._heartbeats.ttl(node_id, self.state.node_count()) * 1e9)
 
     def _known_members(self) -> list[Known]:
-        # Only the node that receives the request checks this, though its view of the members may be older than the
+        # Only the server that receives the request checks this, though its view of the members may be older than the
         # leader's. That suffices: a member of a lower level can only join through `LogAdmin.add_peer`, which checks the
         # log's level. If the first command of a level and the joining of an older build cross in one round, the older
         # build stops at that command and loses nothing.
@@ -336,16 +336,16 @@ class RunningServer:
         return bool(len(self.state.access.keys)) or (self._keeps_secrets and not self._backup_keyring.current)
 
     def reload(self, config: AgentConfig) -> None:
-        """Apply the settings that may change while a node runs: the limits of its HTTP API, certificates and keys.
+        """Apply the settings that may change while a server runs: the limits of its HTTP API, certificates and keys.
 
         Raises TlsError or KeysError; then nothing has changed.
         """
         tls = tls_of(config, self._tls)
         keys, for_backups = node_keys(config.encryption_key_file, os.environ), backup_keys(config.backup_key_file)
         if (tls is None, config.tls_http) != (self._tls is None, self.config.tls_http):
-            raise TlsError("TLS can't be turned on or off while a node runs: restart it")
+            raise TlsError("TLS can't be turned on or off while a server runs: restart it")
         if bool(keys) != bool(self._keys.current):
-            raise KeysError("the encryption of a node's data can't be turned on or off while it runs: restart it")
+            raise KeysError("the encryption of a server's data can't be turned on or off while it runs: restart it")
         current = self._keys.current
         self._keys.use(keys)
         if self._keys.current != current:
@@ -373,7 +373,7 @@ class RunningServer:
             _log.warning("earlier_key_still_needed", reason=str(error))
 
     async def seed(self) -> None:
-        """Write the sample nodes and plugin of a --dev node, unless they exist. Raises NoLeader."""
+        """Write the sample nodes and plugin of a --dev server, unless they exist. Raises NoLeader."""
         deadline = asyncio.get_running_loop().time() + SEEDING_DEADLINE
         await self.barrier(stale=False, deadline=deadline)
         if self.state.plugin(PLUGIN_ID) is None:
@@ -381,7 +381,7 @@ class RunningServer:
                 await self.submit(command, deadline)
 
     def _check_certificate_daily(self) -> None:
-        """Warn before the certificate expires: a node may run for longer than it is valid."""
+        """Warn before the certificate expires: a server may run for longer than it is valid."""
         if self._tls is not None:
             warn_of_expiry(self._tls, self.config)
             self._daily = asyncio.get_running_loop().call_later(_DAY, self._check_certificate_daily)

@@ -82,7 +82,7 @@ async def test_one_more_node_joins_with_a_certificate_of_the_same_authority(
     before = files()
     refused = await cli(*more)
     assert (refused.code, files()) == (1, before)
-    assert refused.stderr == "VOLSTORE_TOKEN is not set: a node needs a management token to join\n"
+    assert refused.stderr == "VOLSTORE_TOKEN is not set: a server needs a management token to join\n"
     monkeypatch.setenv("VOLSTORE_TOKEN", "the-secret")
     result = await cli(*more)
     assert result.code == 0, result.stderr
@@ -108,7 +108,7 @@ async def test_files_that_are_there_stay_as_they_are(cli: Cli) -> None:
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
-        (("-servers", "3", "-host", "a"), "give --host for each node, or --servers"),
+        (("-servers", "3", "-host", "a"), "give --host for each server, or --servers"),
         (("-host", "a", "-host", "a"), "the same host twice"),
         (("-host", "a b"), "'a b' is neither a host name nor an IP address"),
         (("-servers", "0"), "0 is not in the range"),

@@ -66,7 +66,7 @@ async def test_damage_is_told_with_its_place_and_left_as_it_is(data: Path, cli: 
     assert "Ok " in result.stdout
     assert "= false" in result.stdout
     assert result.stdout.splitlines()[-2].split()[:2] == ["File", "Offset"]
-    assert result.stderr == f"{data}: a node would refuse to start from this journal\n"
+    assert result.stderr == f"{data}: a server would refuse to start from this journal\n"
     dumped = await cli("journal", "dump", str(data))
     assert dumped.code == 1
     assert "problem" in json.loads(dumped.stdout.splitlines()[-1])
@@ -102,4 +102,4 @@ async def test_a_directory_without_a_journal_is_not_called_sound(cli: Cli, tmp_p
     for command in ("verify", "dump"):
         result = await cli("journal", command, str(tmp_path))
         assert (result.code, result.stdout) == (1, "")
-        assert result.stderr == f"{tmp_path} holds no journal; is it a node's data directory?\n"
+        assert result.stderr == f"{tmp_path} holds no journal; is it a server's data directory?\n"

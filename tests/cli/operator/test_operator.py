@@ -147,7 +147,7 @@ async def test_health_is_one_table_and_words(node: InProcessRegistry, cli: Cli) 
         "Certificates end = there are none",
         "Key of data      = not encrypted",
         "Key of backups   = not encrypted",
-        "Last backup      = none since the nodes started",
+        "Last backup      = none since the servers started",
     ]
     assert (await cli("operator", "snapshot", "save", "b.snap")).code == 0
     assert re.search(
@@ -290,7 +290,7 @@ def test_a_node_is_restarted_while_the_others_are_a_majority() -> None:
     assert risk_of_restarting(health(s1=behind), "s2") == f"{short}has not caught up yet"
     assert risk_of_restarting(health(s1=None), "s1") == ""  # a node that is down already may be restarted
     assert risk_of_restarting(health(s1=behind), "s1", ["s1"]) == "s1 has not caught up yet"
-    assert risk_of_restarting(health(leader=""), "s2") == "no node leads"
+    assert risk_of_restarting(health(leader=""), "s2") == "no server leads"
 
 
 async def test_the_only_voter_has_no_plan(node: InProcessRegistry, cli: Cli) -> None:
@@ -357,7 +357,7 @@ async def test_the_leaders_own_backups_are_shown_and_a_failure_is_a_problem(
 
 async def test_a_backup_that_nobody_keeps_is_not_the_last_backup(node: InProcessRegistry, cli: Cli) -> None:
     assert (await cli("volume", "export", "-secrets")).code == 0
-    assert "= none since the nodes started" in (await cli("operator", "health")).stdout
+    assert "= none since the servers started" in (await cli("operator", "health")).stdout
 
 
 @pytest.mark.parametrize(("words", "field"), [("server members", "Name"), ("operator raft list-peers", "Node")])

@@ -68,7 +68,7 @@ class Members:
         log = self.make(name, address, ())
         await log.start()
         self.introduce(log)
-        return Member(name, address, log._node.incarnation)
+        return Member(name, address, log._local.incarnation)
 
     def introduce(self, log: ReplicatedLog) -> None:
         """Tell a new member who the others are."""
@@ -91,7 +91,7 @@ class Members:
         return next((log for log in self.logs.values() if log.status().role.value == "leader"), None)
 
     async def led(self) -> ReplicatedLog:
-        found = await until(lambda: (leader := self.leader()) and leader._node.intake.takes and leader)
+        found = await until(lambda: (leader := self.leader()) and leader._local.intake.takes and leader)
         assert isinstance(found, ReplicatedLog)
         return found
 

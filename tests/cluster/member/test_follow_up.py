@@ -13,7 +13,7 @@ async def test_many_steps_in_one_turn_of_the_loop_apply_one_slice() -> None:
     async def test(members: Members) -> None:
         leader = await members.led()
         name = next(name for name, log in members.logs.items() if log is not leader)
-        node = members[name]._node
+        node = members[name]._local
         with patch.object(node.applier, "advance", return_value=False):
             await members.fill(leader.options.name, 2000)
             last = leader.status().applied_index

@@ -23,7 +23,7 @@ async def three() -> AsyncIterator[Members]:
     members = Members(["s1", "s2", "s3"], timing=Timing(0.05, 2.0, 3.0))
     await members.start()
     leader = await members.led()
-    await until(lambda: all(log._node.intake.open for log in members.logs.values()))
+    await until(lambda: all(log._local.intake.open for log in members.logs.values()))
     assert isinstance(await members.propose(leader.options.name, b"warm"), Applied)
     yield members
     await members.stop()
@@ -36,14 +36,14 @@ def follower(members: Members, leader: ReplicatedLog) -> ReplicatedLog:
 def forwarded(log: ReplicatedLog, monkeypatch: pytest.MonkeyPatch) -> list[Frame]:
     """The messages with which this member brings proposals to the leader, from now on."""
     sent: list[Frame] = []
-    send = log._node.send
+    send = log._local.send
 
     def noting(peer: str, frame: Frame) -> bool:
         if frame[0] == "prop":
             sent.append(frame)
         return send(peer, frame)
 
-    monkeypatch.setattr(log._node, "send", noting)
+    monkeypatch.setattr(log._local, "send", noting)
     return sent
 
 
@@ -57,7 +57,7 @@ async def test_clients_that_ask_again_as_they_are_answered_share_every_entry(thr
 
     before = leader.status().last_index
     waiting = [asyncio.create_task(client(number)) for number in range(clients // 2)]
-    while leader._node.engine.commit_index == leader.status().last_index:  # noqa: ASYNC110 - turns of the loop, no time
+    while leader._local.engine.commit_index == leader.status().last_index:  # noqa: ASYNC110 - turns of the loop, no time
         await asyncio.sleep(0)
     # The others come while the first ones' entry is under way.
     await asyncio.gather(*waiting, *(client(number) for number in range(clients // 2, clients)))
@@ -71,7 +71,7 @@ async def test_a_lone_client_waits_for_nobody_who_was_there_before(
     leader = await three.led()
     await three.fill(leader.options.name, 64)
     assert isinstance(await three.propose(leader.options.name, b"the first alone"), Applied)
-    intake, turns = leader._node.intake, 0
+    intake, turns = leader._local.intake, 0
     flush: Callable[[], None] = intake._flush
 
     def counted() -> None:
@@ -112,9 +112,9 @@ async def test_a_command_that_waits_to_be_forwarded_while_its_member_is_elected_
     asked = follower(three, leader)
     proposing = [asyncio.create_task(three.propose(asked.options.name, b"%d" % n)) for n in range(10)]
     await asyncio.sleep(0)  # They are numbered, and leave in the next turn.
-    assert asked._node.intake._outgoing
-    asked._node.engine.campaign_now(asyncio.get_running_loop().time())
-    assert asked._node.engine.leader is None
+    assert asked._local.intake._outgoing
+    asked._local.engine.campaign_now(asyncio.get_running_loop().time())
+    assert asked._local.engine.leader is None
     outcomes = await asyncio.gather(*proposing)
     assert all(isinstance(outcome, Applied) for outcome in outcomes)
     await three.agree()
@@ -126,7 +126,7 @@ async def test_a_follower_acknowledges_before_it_applies_and_puts_that_off_once(
 ) -> None:
     """Applying keeps the interpreter from the disk's thread, and the leader waits for the disk."""
     leader = await three.led()
-    node = follower(three, leader)._node
+    node = follower(three, leader)._local
     steps: list[tuple[bool, bool]] = []
     follow_up = node._follow_up
     run = follow_up.run
@@ -155,7 +155,7 @@ async def test_work_that_fails_while_proposals_are_forwarded_ends_the_node(
     def broken(_items: object) -> bool:
         raise FrameError("too many items")
 
-    monkeypatch.setattr(asked._node.intake, "_forward", broken)
+    monkeypatch.setattr(asked._local.intake, "_forward", broken)
     proposal = asyncio.create_task(three.propose(asked.options.name, b"x", 0.5))
     with pytest.raises(FrameError, match="too many items"):
         await asyncio.wait_for(asked.failed, 5)
@@ -171,7 +171,7 @@ async def test_work_that_fails_after_a_removal_ends_the_node(three: Members, mon
         raise RuntimeError("a defect")
 
     await leader.remove_member(gone, asyncio.get_running_loop().time() + 5)
-    monkeypatch.setattr(leader._node.transport, "set_peers", broken)
+    monkeypatch.setattr(leader._local.transport, "set_peers", broken)
     with pytest.raises(RuntimeError, match="a defect"):
         await asyncio.wait_for(leader.failed, 5)
 
@@ -179,7 +179,7 @@ async def test_work_that_fails_after_a_removal_ends_the_node(three: Members, mon
 async def test_no_member_proposes_in_the_session_of_another(three: Members) -> None:
     """It could replace the session, or make the other member's next write get the outcome of a foreign command."""
     leader = await three.led()
-    node, forger = leader._node, follower(three, leader).options.name
+    node, forger = leader._local, follower(three, leader).options.name
     other = next(name for name in three.logs if name not in (forger, leader.options.name))
     session = node.state.session_of(other)
     for item in (opening(other, b"mine" * 4, session), proposal(session, 1000, 1, b"forged")):
@@ -196,7 +196,7 @@ async def test_a_member_that_was_only_just_elected_is_asked_again_soon(
 ) -> None:
     """Otherwise a planned restart costs writers on the third node a quarter of a second."""
     asker = follower(three, await three.led())
-    intake, sent = asker._node.intake, list[Frame]()
+    intake, sent = asker._local.intake, list[Frame]()
 
     def swallow(_peer: str, frame: Frame) -> bool:
         if frame[0] == "prop":
@@ -204,11 +204,11 @@ async def test_a_member_that_was_only_just_elected_is_asked_again_soon(
         return True
 
     with monkeypatch.context() as patch:
-        patch.setattr(asker._node, "send", swallow)
+        patch.setattr(asker._local, "send", swallow)
         proposing = asyncio.create_task(three.propose(asker.options.name, b"waits"))
         await until(lambda: sent)
     _, session, number, *_ = sent[0][1][0]
-    now = asker._node.loop.time()
+    now = asker._local.loop.time()
     intake.resend(now)
     intake.refused([[session, number]], "the leader's queue is full")
     intake.resend(now)
@@ -222,7 +222,7 @@ async def test_a_member_that_was_only_just_elected_is_asked_again_soon(
 async def test_an_ended_leadership_returns_its_queue_in_few_messages(
     three: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node = (await three.led())._node
+    node = (await three.led())._local
     session, sent = bytes(16), list[Frame]()
 
     def send(_peer: str, frame: Frame) -> bool:
@@ -241,7 +241,7 @@ async def test_a_member_that_catches_up_asks_again_at_once_to_replace_the_sessio
 ) -> None:
     """Its first request named an older session and had no effect. Its writes then waited for up to two seconds."""
     asker = follower(three, await three.led())
-    node, name = asker._node, asker.options.name
+    node, name = asker._local, asker.options.name
     now = node.loop.time()
     with monkeypatch.context() as patch:
         sent = forwarded(asker, patch)

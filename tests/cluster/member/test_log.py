@@ -48,7 +48,7 @@ async def test_a_read_on_any_member_sees_every_write_that_was_answered_before_it
 
 async def test_concurrent_proposals_share_entries(three: Members) -> None:
     leader = await three.led()
-    await until(lambda: leader._node.intake.open)
+    await until(lambda: leader._local.intake.open)
     before = leader.status().last_index
     await three.fill(leader.options.name, 300)
     assert leader.status().last_index - before < 100
@@ -88,7 +88,7 @@ async def test_a_leader_that_stops_claims_no_more_to_know_of_all() -> None:
     assert await leader.read_barrier(ReadMode.STALE, 0.0) == Barrier(0.0, True)
     members.disks["s1"].delay = 0.2
     stopping = asyncio.create_task(members.stop("s1"))
-    await until(lambda: not leader._node.running)
+    await until(lambda: not leader._local.running)
     stale = await leader.read_barrier(ReadMode.STALE, 0.0)
     assert not stale.known_leader
     assert stale.last_contact > 0
@@ -107,12 +107,12 @@ async def test_proposals_wait_for_a_new_leader_and_are_applied_once(three: Membe
 async def test_a_command_that_nobody_waits_for_any_more_is_brought_to_no_leader(three: Members) -> None:
     """Its client may have undone it through another member, as one that is cancelled releases its claim."""
     await three.led()
-    await until(lambda: three["s1"]._node.intake.open)
+    await until(lambda: three["s1"]._local.intake.open)
     await three.stop("s2", "s3")
     await until(lambda: three["s1"].status().leader is None)
     given_up = asyncio.create_task(three.propose("s1", b"given up", seconds=60))
     waits = asyncio.create_task(three.propose("s1", b"waits", seconds=60))
-    await until(lambda: len(three["s1"]._node.intake.proposals) == 2)
+    await until(lambda: len(three["s1"]._local.intake.proposals) == 2)
     given_up.cancel()
     await asyncio.wait([given_up])
     await three.start("s2", "s3")
@@ -132,7 +132,7 @@ async def test_the_heir_is_who_is_connected_for_longest(three: Members) -> None:
     elder, younger = sorted(name for name in three.logs if name != leader.options.name)
     await three.stop(younger)
     await three.start(younger)
-    await until(lambda: younger in leader._node.engine.connected)
+    await until(lambda: younger in leader._local.engine.connected)
     await three.fill(younger, 10)
     assert await leader.transfer_leadership(None, later(5)) == elder
 
@@ -258,7 +258,7 @@ async def test_a_leader_that_is_to_remove_itself_names_the_one_that_can(three: M
     name = leader.options.name
     heir = await leader.remove_member(name, later(5))
     assert heir is not None
-    await until(lambda: three[heir]._node.intake.takes)
+    await until(lambda: three[heir]._local.intake.takes)
     assert await three[heir].remove_member(name, later(5)) is None
     with pytest.raises(LogError, match="this node was removed from the cluster"):
         await asyncio.wait_for(leader.failed, 5)
@@ -269,7 +269,7 @@ async def test_the_session_of_a_removed_member_is_ended(three: Members) -> None:
     leader = await three.led()
     gone = next(name for name in three.logs if name != leader.options.name)
     await three.fill(gone, 5)
-    state = leader._node.state
+    state = leader._local.state
     session = state.session_of(gone)
     assert state._by_id[session].outcomes
     await leader.remove_member(gone, later(5))
@@ -288,7 +288,7 @@ async def test_a_member_that_comes_back_under_its_name_proposes_again(three: Mem
     await three.fill(gone, 5)
     await leader.remove_member(gone, later(5))
     await three.stop(gone)
-    await until(lambda: leader._node.state.session_of(gone).startswith(b"removed:"))
+    await until(lambda: leader._local.state.session_of(gone).startswith(b"removed:"))
     del three.disks[gone]
     await leader.add_member(await three.join(gone), later(10))
     await three.fill(gone, 5)
@@ -300,7 +300,7 @@ async def test_a_directory_of_another_member_or_cluster_is_refused() -> None:
     await members.start()
     await members.stop()
     members.disks["s2"] = members.disks["s1"]
-    with pytest.raises(LogError, match="belongs to member 's1', this node is configured as 's2'"):
+    with pytest.raises(LogError, match="belongs to member 's1', this server is configured as 's2'"):
         await members.make("s2", "127.0.0.1:0", members.first).start()
 
 
@@ -399,11 +399,11 @@ async def test_a_configuration_of_a_newer_version_refuses_the_start_and_frees_th
         monkeypatch.setattr(Configuration, "encode", lambda self: msgpack.packb([2, []]))
         await log.snapshot_now()
     else:
-        log._node.journal.append(bytes([CONFIGURATION]) + msgpack.packb([2, []]), 1)
+        log._local.journal.append(bytes([CONFIGURATION]) + msgpack.packb([2, []]), 1)
     await log.stop()
     for _ in range(2):
         again = members.make("s1", members.first[0].address, members.first)
-        with pytest.raises(LogError, match=r"the data directory can't be used: .* upgrade this node"):
+        with pytest.raises(LogError, match=r"the data directory can't be used: .* upgrade this server"):
             await again.start()
         await again.stop()
     members.disks["s1"].lock()
@@ -430,7 +430,7 @@ async def test_an_entry_holds_a_bounded_number_of_commands_and_a_step_applies_fe
     three: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leader = await three.led()
-    await until(lambda: leader._node.intake.open)
+    await until(lambda: leader._local.intake.open)
     sizes: list[int] = []
     steps: list[int] = []
     apply, advance = ReplicatedState.apply, Applier.advance
@@ -458,7 +458,7 @@ async def test_an_entry_holds_a_bounded_number_of_commands_and_a_step_applies_fe
 async def test_a_step_goes_no_further_after_one_within_it_failed(three: Members) -> None:
     """A read that is put while a message is handled is a step within a step."""
     leader = await three.led()
-    node = leader._node
+    node = leader._local
     went_on = False
 
     def fails() -> None:
@@ -477,7 +477,7 @@ async def test_a_step_goes_no_further_after_one_within_it_failed(three: Members)
 
 async def test_a_proposal_past_the_limit_of_waiting_ones_is_refused_as_overload(three: Members) -> None:
     await three.led()
-    proposals = three["s1"]._node.intake.proposals
+    proposals = three["s1"]._local.intake.proposals
     proposals._limit = 0
     outcome = await three.propose("s1", b"x")
     assert isinstance(outcome, NotApplied)

@@ -195,8 +195,8 @@ def test_a_majority_that_went_back_while_all_were_stopped_loses_nothing(clean: b
         await _put_back(members, *others)
         kept, applied = members.machines[survivor].digest(), members[survivor].status().applied_index
         if not clean:
-            await until(lambda: members[survivor]._node.journal.committed_index == applied)
-            await members[survivor]._node.journal.sync()
+            await until(lambda: members[survivor]._local.journal.committed_index == applied)
+            await members[survivor]._local.journal.sync()
         files = copy.deepcopy(members.disks[survivor].files)
         await members.stop(survivor)
         if not clean:
@@ -225,7 +225,7 @@ def test_old_disks_that_lead_already_do_not_overwrite_the_latest_one() -> None:
         while members[leader].status().last_index <= last:
             await members.fill(leader, 1)
         await members.start(survivor)
-        node = members[survivor]._node
+        node = members[survivor]._local
         with pytest.raises(SafetyViolation, match=r"committed entry \d+ has term \d+ here and term \d+ on the leader"):
             await node.failed
         assert (members.machines[survivor].digest(), node.journal.last_index) == (kept, last)
@@ -249,9 +249,9 @@ def test_a_restart_does_not_make_a_disk_that_went_back_a_good_one() -> None:
         await members.stop(back, leader)
         await members.start(back, away)
         await until(lambda: WENT_BACK in str(members[back].status().fault))
-        await until(lambda: back in members[away]._node.transport.connected())
+        await until(lambda: back in members[away]._local.transport.connected())
         votes: list[bool] = []
-        engine = members[away]._node.engine
+        engine = members[away]._local.engine
         receive = engine.receive
 
         def received(now: float, peer: str, frame: Frame) -> None:

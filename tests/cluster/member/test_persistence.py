@@ -19,7 +19,7 @@ class Follower:
     """One real member of three that hears of its leader from the test alone."""
 
     def __init__(self, members: Members) -> None:
-        self.node: LocalMember = members["a"]._node
+        self.node: LocalMember = members["a"]._local
         self.disk = members.disks["a"]
         self.acknowledged: list[tuple[Frame, int]] = []
         """Its acknowledgements to the leader, each with the last entry on its disk at that time."""

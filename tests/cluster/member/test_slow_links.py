@@ -37,8 +37,8 @@ async def steady() -> AsyncIterator[Members]:
     """Three members whose leader stays, also on a busy machine."""
     members = Members(["s1", "s2", "s3"], timing=Timing(0.05, 10.0, 12.0))
     await members.start()
-    await until(lambda: all(len(log._node.engine.connected) == 2 for log in members.logs.values()))
-    node = members["s1"]._node
+    await until(lambda: all(len(log._local.engine.connected) == 2 for log in members.logs.values()))
+    node = members["s1"]._local
     node.step(node.engine.campaign_now, node.loop.time())
     await _warm_up(members)
     yield members
@@ -47,17 +47,17 @@ async def steady() -> AsyncIterator[Members]:
 
 async def _warm_up(members: Members) -> None:
     leader = await members.led()
-    await until(lambda: all(log._node.intake.open for log in members.logs.values()))
+    await until(lambda: all(log._local.intake.open for log in members.logs.values()))
     assert isinstance(await members.propose(leader.options.name, b"warm"), Applied)
 
 
 def follower(members: Members) -> ReplicatedLog:
-    return next(log for log in members.logs.values() if not log._node.engine.leads)
+    return next(log for log in members.logs.values() if not log._local.engine.leads)
 
 
 def written(log: ReplicatedLog) -> Counter[bytes]:
     """How often each command is in the log."""
-    journal = log._node.journal
+    journal = log._local.journal
     found: Counter[bytes] = Counter()
     for index in range(journal.base_index + 1, journal.last_index + 1):
         data = journal.data(index)
@@ -91,21 +91,21 @@ class Held:
 def forwarded(leader: ReplicatedLog, monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     """A list that gets each item that the leader receives from now on."""
     received: list[Any] = []
-    take = leader._node.intake.take
+    take = leader._local.intake.take
 
     def taken(peer: str, items: list[Any]) -> None:
         take(peer, items)
         received.extend(items)
 
-    monkeypatch.setattr(leader._node.intake, "take", taken)
+    monkeypatch.setattr(leader._local.intake, "take", taken)
     return received
 
 
 async def resend(log: ReplicatedLog, received: list[Any], count: int) -> None:
     """Make `log` resend as after a lost connection. Wait until the leader has received `count` more items."""
     expected = len(received) + count
-    log._node.intake.lost()
-    log._node.intake.resend(asyncio.get_running_loop().time())
+    log._local.intake.lost()
+    log._local.intake.resend(asyncio.get_running_loop().time())
     await until(lambda: len(received) >= expected)
 
 
@@ -145,18 +145,18 @@ async def test_a_command_that_waits_for_long_is_written_once(
     """Acknowledgements are held for longer than a command once waited before it was sent again. The leader still hears
     its members, as with slow disks."""
     leader = await steady.led()
-    monkeypatch.setattr(leader._node.engine.raft, "count", lambda now: None)
-    monkeypatch.setattr(type(leader._node.engine.raft), "tick", lambda self, now: None)
+    monkeypatch.setattr(leader._local.engine.raft, "count", lambda now: None)
+    monkeypatch.setattr(type(leader._local.engine.raft), "tick", lambda self, now: None)
     asked = leader if through == "leader" else follower(steady)
     commands = [b"waits-%d" % n for n in range(50)]
     proposing = [asyncio.create_task(steady.propose(asked.options.name, command, 10.0)) for command in commands]
-    await until(lambda: leader._node.intake._items_under_way)
+    await until(lambda: leader._local.intake._items_under_way)
     for seconds in (2, 4, 6):
-        asked._node.intake.resend(later(seconds))
+        asked._local.intake.resend(later(seconds))
         await asyncio.sleep(0)  # forwarded proposals leave in the next turn
     # This question follows them on the connection, so its answer shows that they have arrived.
     await asked.read_barrier(ReadMode.LINEARIZABLE, later(10))
-    queued = len(leader._node.intake._batching.queue)
+    queued = len(leader._local.intake._batching.queue)
     monkeypatch.undo()
     assert all(isinstance(outcome, Applied) for outcome in await asyncio.gather(*proposing))
     assert queued <= len(commands)
@@ -167,10 +167,10 @@ async def test_a_command_that_is_sent_again_after_a_lost_connection_is_not_writt
     steady: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leader, asked = await steady.led(), follower(steady)
-    held = Held(leader._node, monkeypatch, "app", "commit")
+    held = Held(leader._local, monkeypatch, "app", "commit")
     commands = [b"again-%d" % n for n in range(20)]
     proposing = [asyncio.create_task(steady.propose(asked.options.name, command)) for command in commands]
-    await until(lambda: leader._node.intake._batching.queue or leader._node.intake._items_under_way)
+    await until(lambda: leader._local.intake._batching.queue or leader._local.intake._items_under_way)
     received = forwarded(leader, monkeypatch)
     for _ in range(3):
         await resend(asked, received, len(commands))
@@ -178,7 +178,7 @@ async def test_a_command_that_is_sent_again_after_a_lost_connection_is_not_writt
     assert all(isinstance(outcome, Applied) for outcome in await asyncio.gather(*proposing))
     await steady.agree()
     assert {written(leader)[command] for command in commands} == {1}
-    assert not leader._node.intake._held
+    assert not leader._local.intake._held
 
 
 async def test_a_command_that_an_earlier_leader_wrote_is_not_written_by_the_next(
@@ -188,7 +188,7 @@ async def test_a_command_that_an_earlier_leader_wrote_is_not_written_by_the_next
     leader, asked = await three.led(), follower(three)
     heir = next(log for log in three.logs.values() if log is not leader and log is not asked)
     for log in (asked, heir):
-        Held(log._node, monkeypatch, "ack")  # The entry arrives, and the leader never hears of it.
+        Held(log._local, monkeypatch, "ack")  # The entry arrives, and the leader never hears of it.
     command = b"of an earlier leader"
     proposing = asyncio.create_task(three.propose(asked.options.name, command, 20.0))
     await until(lambda: written(heir)[command])
@@ -205,15 +205,15 @@ async def test_an_opening_that_waits_is_written_once(steady: Members, monkeypatc
     await steady.stop(name)
     address = next(member.address for member in steady.first if member.name == name)
     taken: list[Any] = []
-    add = leader._node.intake._batching.add
+    add = leader._local.intake._batching.add
 
     def added(waiting: Any) -> bool:
         if waiting[3] is not None and waiting[3][0] == "o":
             taken.append(waiting[3])
         return add(waiting)
 
-    monkeypatch.setattr(leader._node.intake._batching, "add", added)
-    monkeypatch.setattr(leader._node.intake, "due", lambda: False)
+    monkeypatch.setattr(leader._local.intake._batching, "add", added)
+    monkeypatch.setattr(leader._local.intake, "due", lambda: False)
     log = steady.make(name, address, steady.first)
     await log.start()
     await until(lambda: taken)
@@ -223,12 +223,12 @@ async def test_an_opening_that_waits_is_written_once(steady: Members, monkeypatc
     # Once for each session that it may replace: it learns from the log that its last run had one.
     assert len({tuple(item) for item in taken}) == len(taken) <= 2
     monkeypatch.undo()
-    await until(lambda: log._node.intake.open)
+    await until(lambda: log._local.intake.open)
 
 
 async def test_a_queue_that_is_full_is_told_and_nothing_is_forgotten(three: Members) -> None:
     leader, asked = await three.led(), follower(three)
-    leader._node.intake._batching._limit = 2000
+    leader._local.intake._batching._limit = 2000
     commands = [b"%d" % n + b"." * 500 for n in range(40)]
     outcomes = await asyncio.gather(*(three.propose(asked.options.name, command, 20.0) for command in commands))
     assert all(isinstance(outcome, Applied) for outcome in outcomes)
@@ -243,7 +243,7 @@ async def test_a_read_over_a_line_of_nearly_a_second_is_answered(
 ) -> None:
     """Its question was put again after half a second, and the answer to the first one counted for nothing."""
     leader, asked = await three.led(), follower(three)
-    loop, send = asyncio.get_running_loop(), leader._node.send
+    loop, send = asyncio.get_running_loop(), leader._local.send
     questions: list[int] = []
 
     def slow(peer: str, frame: Frame) -> bool:
@@ -253,7 +253,7 @@ async def test_a_read_over_a_line_of_nearly_a_second_is_answered(
             return True
         return send(peer, frame)
 
-    monkeypatch.setattr(leader._node, "send", slow)
+    monkeypatch.setattr(leader._local, "send", slow)
     assert (await asked.read_barrier(ReadMode.LINEARIZABLE, later(3))).known_leader
     assert len(questions) == 1
 
@@ -298,7 +298,7 @@ async def test_each_try_waits_longer_for_an_answer_until_one_comes(
     leader = await lagging.led()
     monkeypatch.setattr("cluster.member.snapshots.FIRST_PATIENCE", 0.05)
     answers = 0
-    acknowledged = leader._node.snapshotting.acknowledged
+    acknowledged = leader._local.snapshotting.acknowledged
     loop = asyncio.get_running_loop()
 
     def slow(*answer: Any) -> None:
@@ -306,7 +306,7 @@ async def test_each_try_waits_longer_for_an_answer_until_one_comes(
         answers += 1
         loop.call_later(0.12, acknowledged, *answer)
 
-    monkeypatch.setattr(leader._node.snapshotting, "acknowledged", slow)
+    monkeypatch.setattr(leader._local.snapshotting, "acknowledged", slow)
     await _catches_up(lagging)
     assert answers > 10
 
@@ -318,7 +318,7 @@ async def lagging() -> AsyncIterator[Members]:
     members = Members(["s1", "s2", "s3"], snapshot_entries=20, trailing_entries=0, timing=Timing(0.03, 1.5, 2.0))
     await members.start()
     leader = await members.led()
-    await until(lambda: all(log._node.intake.open for log in members.logs.values()))
+    await until(lambda: all(log._local.intake.open for log in members.logs.values()))
     away = follower(members).options.name
     await members.stop(away)
     for number in range(30):
@@ -339,7 +339,7 @@ async def test_a_leader_that_cannot_read_its_snapshot_for_a_while_goes_on(
     lagging: Members, monkeypatch: pytest.MonkeyPatch, error: int
 ) -> None:
     leader = await lagging.led()
-    store, failures = leader._node.store, 3
+    store, failures = leader._local.store, 3
     read = store.read_at
 
     async def failing(meta: SnapshotMeta, offset: int, size: int) -> bytes:
@@ -361,14 +361,14 @@ async def test_a_snapshot_that_arrives_is_sent_in_one_go(lagging: Members, monke
     """Steps beside it give no transfer up that isn't over: it would crawl on by beginning again for each piece."""
     leader = await lagging.led()
     pieces: list[int] = []
-    send = leader._node.send
+    send = leader._local.send
 
     def counted(peer: str, frame: Frame) -> bool:
         if frame[0] == "snap":
             pieces.append(frame[5] if frame[6] else -1)
         return send(peer, frame)
 
-    monkeypatch.setattr(leader._node, "send", counted)
+    monkeypatch.setattr(leader._local, "send", counted)
     await _catches_up(lagging)
     assert pieces.count(-1) == 1
     assert len(pieces) > 10

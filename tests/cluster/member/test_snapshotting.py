@@ -17,7 +17,7 @@ from tests.process.agents import until
 async def test_an_idle_member_tries_a_failed_snapshot_again(has_one: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(members: Members) -> None:
         await members.fill("s1", 1)
-        snapshotting = members["s1"]._node.snapshotting
+        snapshotting = members["s1"]._local.snapshotting
         if has_one:
             await snapshotting.write()
         with patch.object(SnapshotStore, "write", side_effect=OSError(errno.ENOSPC, "full")), pytest.raises(LogError):
@@ -36,7 +36,7 @@ async def test_without_trailing_entries_only_those_stay_that_a_member_lacks():
         await members.fill("s1", 5)
         log = members["s1"]
         lacked = log.status().applied_index
-        with patch.object(log._node.snapshotting, "_needed_from", return_value=lacked - 1):
+        with patch.object(log._local.snapshotting, "_needed_from", return_value=lacked - 1):
             assert await log.compact(trailing=False) >= log.status().first_index == lacked
         assert await log.compact(trailing=False) + 1 == log.status().first_index
         assert log.older_snapshots == 0

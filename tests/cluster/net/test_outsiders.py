@@ -222,8 +222,8 @@ async def test_nobody_who_has_a_leader_lets_a_stranger_in_or_dials_it(
     assert not stranger.transport.connected()
     assert stranger.dialled >= len(others)  # it was answered, and looked at who answered; nobody called it
     for log in three.logs.values():
-        assert not log._node.peers.outside.admitted
-        assert log._node.running
+        assert not log._local.peers.outside.admitted
+        assert log._local.running
     assert "comes with another disk" not in " ".join(stranger.refused)
 
 
@@ -233,7 +233,7 @@ async def test_a_node_without_a_leader_hears_no_stranger_that_no_member_vouches_
     await three.fill("s1", 5)
     alone = three["s1"]
     await three.stop("s2", "s3")
-    await until(lambda: alone._node.peers.outside._has_no_leader())
+    await until(lambda: alone._local.peers.outside._has_no_leader())
     before = (alone.status().term, alone.status().last_index)
     stranger = strange("s9")
     await stranger.transport.start()
@@ -255,7 +255,7 @@ async def test_of_one_that_a_member_vouched_for_nothing_is_taken_but_raft_and_it
     alone = three["s1"]
     await three.stop("s2", "s3")
     stranger = strange("s9")
-    alone._node.peers.outside.told_of(10**6, "s9", stranger.incarnation)
+    alone._local.peers.outside.told_of(10**6, "s9", stranger.incarnation)
     await stranger.transport.start()
     await stranger.call(alone)
     await until(lambda: "s1" in stranger.transport.connected())
@@ -265,12 +265,12 @@ async def test_of_one_that_a_member_vouched_for_nothing_is_taken_but_raft_and_it
     stranger.transport.send("s1", ["vote?", 0, 0, 0, True, False])
     await until(lambda: stranger.heard)
     assert [frame[0] for frame in stranger.heard] == ["vote"]
-    assert alone._node.running
+    assert alone._local.running
     assert (alone.status().term, alone.status().last_index) == before
     await three.start("s2", "s3")
     await three.led()
     await until(lambda: "s1" not in stranger.transport.connected())
-    assert not alone._node.peers.outside.admitted
+    assert not alone._local.peers.outside.admitted
     await until(lambda: stranger.refused)
     await three.agree()
     assert all(b"a stranger's command" not in machine.items for machine in three.machines.values())
@@ -338,16 +338,16 @@ def test_a_majority_of_the_voters_names_vouches_for_each_of_them() -> None:
 async def test_one_that_names_no_address_or_comes_in_a_crowd_is_refused(three: Members) -> None:
     alone = three["s1"]
     await three.stop("s2", "s3")
-    await until(lambda: alone._node.peers.outside._has_no_leader())
-    admit = alone._node.peers.admission()
+    await until(lambda: alone._local.peers.outside._has_no_leader())
+    admit = alone._local.peers.admission()
     reason = admit("s9", b"disk", {"configuration": "99", "raft": "nowhere"})
     assert reason is not None
     assert "HOST:PORT" in reason
     ports = free_ports(1)
-    alone._node.peers.outside.told_of(alone._node.engine.configuration.index, "x0", b"disk")
+    alone._local.peers.outside.told_of(alone._local.engine.configuration.index, "x0", b"disk")
     assert admit("x0", b"disk", {"configuration": "99", "raft": f"127.0.0.1:{ports[0]}"}) is not None
     for number in range(MOST_OUTSIDERS):
-        alone._node.peers.outside.told_of(99, f"x{number}", b"disk")
+        alone._local.peers.outside.told_of(99, f"x{number}", b"disk")
         assert admit(f"x{number}", b"disk", {"configuration": "99", "raft": f"127.0.0.1:{ports[0]}"}) is None
     reason = admit("one more", b"disk", {"configuration": "99", "raft": f"127.0.0.1:{ports[0]}"})
     assert reason is not None
@@ -370,7 +370,7 @@ async def test_a_removed_member_stays_refused_by_name_and_disk_also_after_a_snap
     await three.stop()
     await three.start(other)
     alone = three[other]
-    await until(lambda: alone._node.peers.outside._has_no_leader())
+    await until(lambda: alone._local.peers.outside._has_no_leader())
     back = strange(gone, disk)
     await back.transport.start()
     await back.call(alone)
@@ -404,7 +404,7 @@ async def _changed(
 
     async def asked() -> bool:
         leader = await members.led()
-        if not done(leader._node.engine.configuration.member(name)):
+        if not done(leader._local.engine.configuration.member(name)):
             try:
                 await change(leader)
             except LogError:
@@ -434,7 +434,7 @@ async def test_a_member_that_was_away_ends_nobody_whose_disk_was_replaced_meanwh
         await members.start("s5")
         await until(lambda: members["s5"].status().leader == "s2")
         await members.agree()
-        assert members["s2"]._node.running
+        assert members["s2"]._local.running
         assert isinstance(await members.propose("s5", b"x"), Applied)
     finally:
         await members.stop()
@@ -449,7 +449,7 @@ async def test_all_members_replaced_in_turn_under_their_names_serve_on() -> None
         for name in ("s2", "s3", "s1", "s2"):
             await _replace(members, name)
             await members.agree()
-            assert all(log._node.running for log in members.logs.values())
+            assert all(log._local.running for log in members.logs.values())
         assert len(members.machines["s1"].items) == 3000
     finally:
         await members.stop()
@@ -468,14 +468,14 @@ async def test_however_many_come_under_names_of_their_own_none_is_heard_and_each
         await members.start(away)
         await members.stop(*(name for name in members.logs if name != away))
         alone = members[away]
-        await until(lambda: alone._node.peers.outside._has_no_leader())
+        await until(lambda: alone._local.peers.outside._has_no_leader())
         strangers = [strange("n1"), strange("n2", b"another")]
         for one in strangers:
             await one.transport.start()
             await one.call(alone)
         await until(lambda: all(len(one.refused) >= 3 for one in strangers))
         assert "empty its data directory, and add it again" in strangers[0].refused[-1]
-        assert not alone._node.peers.outside.admitted
+        assert not alone._local.peers.outside.admitted
     finally:
         await members.stop()
 
@@ -486,19 +486,19 @@ async def test_a_node_that_returns_when_all_disks_were_replaced_hears_a_majority
     await three.fill("s1", 5)
     await three.stop("s2", "s3")
     alone = three["s1"]
-    await until(lambda: alone._node.peers.outside._has_no_leader())
+    await until(lambda: alone._local.peers.outside._has_no_leader())
     one, other = strange("s2"), strange("s3", b"another")
     for each in (one, other):
         await each.transport.start()
     await one.call(alone)
     await until(lambda: len(one.refused) >= 3)
-    assert not alone._node.peers.outside.admitted
+    assert not alone._local.peers.outside.admitted
     await other.call(alone)
-    await until(lambda: {"s2", "s3"} <= alone._node.peers.outside.admitted.keys())
+    await until(lambda: {"s2", "s3"} <= alone._local.peers.outside.admitted.keys())
     # Outsiders that are gone don't occupy the members' places.
     await one.transport.stop()
     await other.transport.stop()
-    await until(lambda: not alone._node.peers.outside.admitted)
+    await until(lambda: not alone._local.peers.outside.admitted)
     await three.start("s2", "s3")
     await three.led()
     await three.agree()

@@ -56,7 +56,7 @@ async def test_without_its_key_a_node_refuses_and_says_which_and_what_to_do() ->
     before = everything(disk)
     for keys, has in (((), "none"), ((NEW,), f"only {key_name(key_id_of(NEW))}")):
         with pytest.raises(
-            JournalError, match=f"segment, byte [0-9]+: encrypted under key .*, and this node has {has}"
+            JournalError, match=f"segment, byte [0-9]+: encrypted under key .*, and this server has {has}"
         ):
             reopened(disk, *keys)
     with pytest.raises(JournalError, match="remove this member from the cluster, empty its data directory, and add it"):
@@ -172,13 +172,15 @@ def test_a_flipped_bit_and_a_block_that_moved_do_not_open() -> None:
 def test_a_file_of_a_newer_format_or_of_an_unknown_key_is_refused_and_a_plain_one_is_read() -> None:
     disk = MemoryDisk(Random(1))
     raw = sealed_file(disk, b"content")
-    with pytest.raises(JournalError, match=r"f: encrypted under key .*, and this node has none: give it that key back"):
+    with pytest.raises(
+        JournalError, match=r"f: encrypted under key .*, and this server has none: give it that key back"
+    ):
         SealedDisk(disk, Keyring()).open("f")
     raw[8] = 3
     with pytest.raises(JournalError, match="sealed in format 3 by another version; this one knows 2"):
         SealedDisk(disk, Keyring([OLD])).open("f")
     raw[:] = b"SEALANT is not our magic"
-    with pytest.raises(OSError, match="f: it isn't sealed, as all of this node's files are"):
+    with pytest.raises(OSError, match="f: it isn't sealed, as all of this server's files are"):
         SealedDisk(disk, Keyring([OLD])).open("f").read(0, 99)
     file = SealedDisk(disk, Keyring([OLD]), takes_old=True).open("f")
     assert (file.read(8, 2), file.size()) == (b"is", 24)

@@ -59,7 +59,7 @@ def test_a_figure_that_is_not_judged_is_shown_all_the_same() -> None:
     outages = (Outage("kill of s1", "reads", 3.0, 7.0, None),)
     check = History().judged(holds(), outages=outages, objective=ANY)["Outage of reads"]
     assert check.passed
-    assert "7.000 s on all nodes" in check.detail
+    assert "7.000 s on all servers" in check.detail
 
 
 def test_requests_that_fail_on_nodes_that_were_broken_on_purpose_are_no_failures() -> None:

@@ -24,9 +24,9 @@ from volstore.drill.faults.packages import provide
 from volstore.drill.targets import namespaces
 from volstore.drill.targets.cleanup import Place
 from volstore.drill.targets.local import LocalTarget
-from volstore.drill.targets.local_server import LocalNode
+from volstore.drill.targets.local_server import LocalServer
 from volstore.drill.targets.namespaces import Network
-from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetNode
+from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetServer
 
 NO_NETWORK = namespaces.missing()
 NETWORK = pytest.mark.skipif(NO_NETWORK is not None, reason=NO_NETWORK or "")
@@ -211,7 +211,7 @@ def test_without_a_network_of_its_own_a_cluster_says_why_links_cannot_be_broken(
     target = LocalTarget(3, tmp_path, own_network=False)
     for kind in (FaultKind.PARTITION, FaultKind.ONE_WAY, FaultKind.FLAP, FaultKind.SLOW_LINK):
         why = target.cannot(Fault(kind, ("s1",)))
-        assert why == "links between nodes on loopback can't be broken: it was not requested"
+        assert why == "links between servers on loopback can't be broken: it was not requested"
     assert target.cannot(Fault(FaultKind.KILL, ("s1",))) is None
 
 
@@ -259,7 +259,7 @@ threading.Thread(target=sync).start()
 @pytest.mark.skipif(bool(no_strace()) and os.geteuid() != 0, reason=no_strace() or "")
 async def test_syncs_of_a_slow_disk_take_long_until_it_is_healed(tmp_path: Path) -> None:
     provide([FaultKind.SLOW_DISK])
-    node = LocalNode(TargetNode("s1", ""), tmp_path, tmp_path / "data", tmp_path / "log", {})
+    node = LocalServer(TargetServer("s1", ""), tmp_path, tmp_path / "data", tmp_path / "log", {})
     node.process = process = await asyncio.create_subprocess_exec(
         sys.executable, "-c", SYNCS, str(tmp_path / "file"), stdout=asyncio.subprocess.PIPE
     )
@@ -299,7 +299,7 @@ threading.Thread(target=write).start()
 @pytest.mark.skipif(bool(no_strace()) and os.geteuid() != 0, reason=no_strace() or "")
 async def test_a_node_can_write_all_but_its_log_where_the_disk_of_the_logs_is_full(tmp_path: Path) -> None:
     provide([FaultKind.LOG_DISK_FULL])
-    node = LocalNode(TargetNode("s1", ""), tmp_path, tmp_path / "data", tmp_path / "log", {})
+    node = LocalServer(TargetServer("s1", ""), tmp_path, tmp_path / "data", tmp_path / "log", {})
     node.process = process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-c", LOGS, str(tmp_path / "data"), str(node.log)), stdout=asyncio.subprocess.PIPE
     )
@@ -320,7 +320,7 @@ async def test_a_node_can_write_all_but_its_log_where_the_disk_of_the_logs_is_fu
 
 
 async def test_a_node_that_has_just_ended_can_be_killed(tmp_path: Path) -> None:
-    node = LocalNode(TargetNode("s1", ""), tmp_path, tmp_path / "data", tmp_path / "log", {})
+    node = LocalServer(TargetServer("s1", ""), tmp_path, tmp_path / "data", tmp_path / "log", {})
     node.process = process = await asyncio.create_subprocess_exec(sys.executable, "-c", "")
     with suppress(ChildProcessError):  # where asyncio's own thread waited for it first
         os.waitpid(process.pid, 0)  # noqa: ASYNC222 - the loop must not turn meanwhile
@@ -351,7 +351,7 @@ def test_a_clock_jumps_without_the_monotonic_one(tmp_path: Path) -> None:
     assert before <= float(shown[1]) <= time.monotonic()
 
 
-class _Still(LocalNode):
+class _Still(LocalServer):
     """A node without a process, whose data the test changes."""
 
     starts = 0
@@ -382,17 +382,17 @@ class _Unheard(DiskWentBack):
 
     replaced: ClassVar[list[str]] = []
 
-    async def _noticed(self, node: LocalNode) -> None:
+    async def _noticed(self, node: LocalServer) -> None:
         pass
 
-    async def _replace(self, node: LocalNode) -> None:
+    async def _replace(self, node: LocalServer) -> None:
         if not node.runs:
             self.replaced.append(node.name)
             await node.start()
 
 
 async def test_a_disk_that_went_back_has_what_it_had_and_is_replaced_once(tmp_path: Path) -> None:
-    node = _Still(TargetNode("s1", ""), tmp_path, tmp_path / "data", tmp_path / "log", {})
+    node = _Still(TargetServer("s1", ""), tmp_path, tmp_path / "data", tmp_path / "log", {})
     await node.start()
     injector = _Unheard({"s1": node}, Operator(dict), Access)
     fault = Fault(FaultKind.DISK_WENT_BACK, ("s1",), age=0.0)
@@ -412,14 +412,16 @@ class _Told(Operator):
         super().__init__(dict)
         self.commands: list[tuple[str, ...]] = []
 
-    async def run(self, at: TargetNode, *words: str) -> str:
+    async def run(self, at: TargetServer, *words: str) -> str:
         self.commands.append((at.name, *words))
         return ""
 
 
 async def test_a_node_comes_back_at_another_address_and_another_node_is_told(tmp_path: Path) -> None:
     nodes = {
-        name: _Still(TargetNode(name, ""), tmp_path, tmp_path / name, tmp_path / "log", {"raft_addr": "10.0.0.1:4647"})
+        name: _Still(
+            TargetServer(name, ""), tmp_path, tmp_path / name, tmp_path / "log", {"raft_addr": "10.0.0.1:4647"}
+        )
         for name in ("s1", "s2")
     }
     for node in nodes.values():

@@ -8,14 +8,14 @@ from tests.http.conftest import Api
 from tests.http.conftest import api as api
 from tests.process.agents import until
 from volstore.drill.faults.herd import Herd
-from volstore.drill.targets.local_server import LocalNode
-from volstore.drill.targets.target import Fault, FaultKind, TargetNode
+from volstore.drill.targets.local_server import LocalServer
+from volstore.drill.targets.target import Fault, FaultKind, TargetServer
 
 
 async def test_a_herd_watches_at_a_node_that_answers_until_it_is_healed(api: Api, tmp_path: Path) -> None:
     urls = {"s1": "http://127.0.0.1:1", "s2": api.url}  # nobody listens at the first
     nodes = {
-        name: LocalNode(TargetNode(name, url), tmp_path, tmp_path / name, tmp_path / "log", {})
+        name: LocalServer(TargetServer(name, url), tmp_path, tmp_path / name, tmp_path / "log", {})
         for name, url in urls.items()
     }
     herd, fault = Herd(nodes, dict, lambda pid: None), Fault(FaultKind.HERD, ("s1",), watchers=5)

@@ -110,7 +110,7 @@ def test_ids_are_there_once_and_what_they_are_called_by_is_there() -> None:
 
 def test_the_timeline_says_in_words_what_it_shows() -> None:
     described = [texts(element) for element in tree(recorded()).iter("desc")]
-    assert any("kill of" in words and "on 3 nodes" in words for words in described)
+    assert any("kill of" in words and "on 3 servers" in words for words in described)
 
 
 def test_a_table_of_failures_counts_the_same_words_about_other_volumes_together() -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from volstore.drill.targets.existing import ClusterFile, read_cluster_file
-from volstore.drill.targets.target import Fault, FaultKind, TargetError, TargetNode
+from volstore.drill.targets.target import Fault, FaultKind, TargetError, TargetServer
 
 GOOD = """
 command_timeout = "10s"
@@ -51,7 +51,7 @@ def good(tmp_path: Path) -> ClusterFile:
 
 
 def test_nodes_and_time_out_are_as_written(good: ClusterFile) -> None:
-    assert good.nodes[:2] == (TargetNode("s1", "http://10.0.0.1:4646"), TargetNode("s2", "http://10.0.0.2:4646"))
+    assert good.nodes[:2] == (TargetServer("s1", "http://10.0.0.1:4646"), TargetServer("s2", "http://10.0.0.2:4646"))
     assert good.timeout == 10.0
 
 
@@ -84,7 +84,7 @@ def test_a_faults_own_figures_are_filled_in(good: ClusterFile) -> None:
         (Fault(FaultKind.BACKUP, ("s1",)), None),
         (Fault(FaultKind.PAUSE, ("s1",)), "[faults.pause] has no heal: add the commands that repair s1"),
         (Fault(FaultKind.DISK_FULL, ("s1",)), "the file has no [faults.disk-full] with its commands"),
-        (Fault(FaultKind.KILL, ("s9",)), "the file has no node s9; it has s1, s2, s3"),
+        (Fault(FaultKind.KILL, ("s9",)), "the file has no server s9; it has s1, s2, s3"),
     ],
     ids=str,
 )
@@ -106,9 +106,9 @@ NODE = '[[nodes]]\nname = "s1"\nurl = "http://10.0.0.1:4646"\n'
         ("[[nodes]", "is not valid TOML"),
         (NODE + NODE, "two have the same name"),
         (NODE + NODE.replace("s1", "s2"), "two have the same url"),
-        (NODE.replace("http:", "ftp:"), "is not the URL of a node; write one like"),
-        (NODE.replace(":4646", ":99999"), "is not the URL of a node"),
-        (NODE.replace(":4646", ":4646/v1"), "is not the URL of a node"),
+        (NODE.replace("http:", "ftp:"), "is not the URL of a server; write one like"),
+        (NODE.replace(":4646", ":99999"), "is not the URL of a server"),
+        (NODE.replace(":4646", ":4646/v1"), "is not the URL of a server"),
         ("tokenfile = 'x'\n" + NODE, "unknown field `tokenfile`"),
         ("command_timeout = '10'\n" + NODE, "command_timeout: '10' is not a duration"),
         ("command_timeout = '0s'\n" + NODE, "command_timeout: it must be above 0"),

@@ -21,7 +21,7 @@ from volstore.drill.progress import Progress
 from volstore.drill.run import rehearse, wait_until_healthy
 from volstore.drill.scenario import LoadSettings, Objective, Scenario, Step
 from volstore.drill.targets.existing import ExistingTarget
-from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetNode
+from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetServer
 from volstore.drill.volumes import NAMESPACE
 
 LENIENT = Objective(10.0, 10.0, 0, "machines of tests are slow")
@@ -39,7 +39,7 @@ async def running(cluster: Cluster) -> AsyncIterator[Cluster]:
     cluster.start()
     exchange = Exchange(Access())
     try:
-        assert await wait_until_healthy(exchange, [TargetNode(n.name, n.url) for n in cluster.nodes], 30.0) == ""
+        assert await wait_until_healthy(exchange, [TargetServer(n.name, n.url) for n in cluster.nodes], 30.0) == ""
         yield cluster
     finally:
         await exchange.close()
@@ -90,11 +90,11 @@ async def test_nothing_is_broken_that_the_cluster_cannot_spare(cluster: Cluster)
     async with running(cluster), begun(cluster.write()) as (target, _):
         await target.do(Fault(FaultKind.PAUSE, ("s2",)))
         # Where s2 led, it may be that nobody leads just now.
-        why = r"kill of s3 is refused, because writes would stop: (of 3 voters|no node leads now)"
+        why = r"kill of s3 is refused, because writes would stop: (of 3 voters|no server leads now)"
         with pytest.raises(TargetError, match=why):
             await target.do(Fault(FaultKind.KILL, ("s3",)))
         assert target.cannot(Fault(FaultKind.KILL, ("s1", "s3"))) == (
-            "2 of 3 nodes would break the majority of an existing cluster"
+            "2 of 3 servers would break the majority of an existing cluster"
         )
         assert cluster.nodes[2].runs()
         await target.heal(Fault(FaultKind.PAUSE, ("s2",)))

@@ -289,7 +289,7 @@ def test_dev_is_one_node_on_loopback_with_data_beside() -> None:
 
 
 def test_dev_takes_no_other_servers() -> None:
-    with pytest.raises(ConfigError, match="--dev is one node alone"):
+    with pytest.raises(ConfigError, match="--dev is one server alone"):
         configured(dev=True, servers=("host1=h:1",))
 
 
@@ -404,13 +404,13 @@ def test_a_node_that_joins_is_told_members_by_their_http_addresses() -> None:
     assert not config.cluster_id_given
     with pytest.raises(ConfigError, match="is not an address that others can reach"):
         load({"data_dir": "d", "join": ("0.0.0.0:4646",)}, {}, hostname="h")
-    with pytest.raises(ConfigError, match="--dev is one node alone"):
+    with pytest.raises(ConfigError, match="--dev is one server alone"):
         load({"join": ("10.0.0.1:4646",)}, {}, hostname="h", dev=True)
 
 
 def test_a_node_that_joins_needs_no_place_among_the_first_members() -> None:
     flags = {"name": "s4", "data_dir": "d", "raft_advertise": "10.0.0.4:4647", "servers": ("s1=10.0.0.1:4647",)}
-    with pytest.raises(ConfigError, match="this node, s4, is not in the list"):
+    with pytest.raises(ConfigError, match="this server, s4, is not in the list"):
         load(flags, {}, hostname="h")
     config, _ = load({**flags, "join": ("10.0.0.1:4646",)}, {}, hostname="h")
     assert config.servers == (Server("s4", "10.0.0.4:4647"),)

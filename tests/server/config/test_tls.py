@@ -127,7 +127,7 @@ def test_a_name_that_every_server_proves_is_no_members(folder: Path, name: str) 
     with pytest.raises(CertificateError, match="can't be"):
         issue(folder, Role.SERVER, name)
     files = TlsFiles(folder / "ca.pem", folder / "server-s1.pem", folder / "server-s1-key.pem")
-    with pytest.raises(TlsError, match="a node with TLS can't be called"):
+    with pytest.raises(TlsError, match="a server with TLS can't be called"):
         load_tls(files, Revocations(), name=name, region="global", verify_https_client=False, now=NOW)
 
 

@@ -1,4 +1,4 @@
-"""Repairs of differences between hosts and the registry: `volstore node adopt`, `cancel` and `hosts-checked`."""
+"""Repairs of differences between nodes and the registry: `volstore node adopt`, `cancel` and `hosts-checked`."""
 
 from __future__ import annotations
 
@@ -53,17 +53,17 @@ def cancel(client: SyncClient, operation_id: str) -> None:
 @click.command("hosts-checked", cls=SingleDash, examples=["volstore node hosts-checked"])
 @connected
 def hosts_checked(client: SyncClient) -> None:
-    """Let hosts get volumes again after a recovery.
+    """Let nodes get volumes again after a recovery.
 
-    After `operator recover`, or a restore into a new cluster, a host that the registry doesn't know may have volumes.
-    You vouch that each host with an agent is off, or listed by `volstore node status`. If that isn't true, two hosts
-    may write to one disk.
+    After `operator recover`, or a restore into a new cluster, a node that the registry doesn't know may have volumes.
+    You vouch that each node with a node agent is off, or listed by `volstore node status`. If that isn't true, two
+    nodes may write to one disk.
     """
     try:
         client.request("PUT", "/v1/operator/hosts-checked", {})
     except ClientError as error:
-        raise Failed(f"Error confirming the hosts: {error}") from None
-    echo("Hosts get volumes again, once each listed one has reported or is fenced")
+        raise Failed(f"Error confirming the nodes: {error}") from None
+    echo("Nodes get volumes again, once each listed one has reported or is fenced")
 
 
 COMMANDS = (adopt, cancel, hosts_checked)

@@ -335,7 +335,7 @@ key_file_option = click.option(
     type=click.Path(path_type=Path),
     help="The keys that encrypt its data. [none, or VOLSTORE_ENCRYPTION_KEYS]",
 )
-"""For commands on a node's data directory."""
+"""For commands on a server's data directory."""
 
 
 # Nomad's commands and flags that volstore doesn't have, and alternatives.
@@ -346,8 +346,8 @@ _SCHEDULED = "volstore runs nothing: a scheduler does, and reports its allocatio
 INSTEAD_OF_FLAGS = {
     "--ui": "volstore ui opens the console",
     "monitor --log-include-location": "lines of this log don't say where in the program they are from",
-    "monitor --node-id": "node agents keep their logs on their hosts",
-    "node status --stats": "agents report the resources of their hosts, not their use",
+    "monitor --node-id": "node agents keep their logs on their nodes",
+    "node status --stats": "node agents report the resources of their nodes, not their use",
     "volume delete --secret": "volstore deletes no CSI volume at its provider; volstore volume deregister forgets one",
 }
 INSTEAD = {
@@ -357,7 +357,7 @@ INSTEAD = {
     "job": _SCHEDULED,
     "node config": "the servers of a node agent are in its configuration: volstore node run -h",
     "node meta": (
-        "a node's metadata is `meta` in the configuration of its agent; volstore node status -verbose shows it"
+        "a node's metadata is `meta` in the configuration of its node agent; volstore node status -verbose shows it"
     ),
     "system gc": "it happens by itself every minute; to have it now: volstore operator api -X PUT /v1/system/gc",
     "volume list": "volstore volume status lists them",

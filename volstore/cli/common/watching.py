@@ -29,7 +29,7 @@ Show = Callable[[SyncClient], object]
 _WAIT = "15s"
 """The time of a blocking query."""
 _SILENCE = 30.0
-"""Seconds without an answer after which a node counts as lost: more than a blocking query takes."""
+"""Seconds without an answer after which a server counts as lost: more than a blocking query takes."""
 _POLL = 2.0
 """Seconds between two reads of an answer without an index."""
 _PACE = 0.2
@@ -132,7 +132,7 @@ _Answer = tuple[Any, str]
 
 
 class _Lost(Exception):
-    """The node doesn't answer, or another one may have a better answer."""
+    """The server doesn't answer, or another one may have a better answer."""
 
 
 class _Watch:
@@ -141,7 +141,7 @@ class _Watch:
         self._surface = surface
         self._drawn: State | None = None
         self._others: list[Connection] = []
-        """The other members, for when the node is lost."""
+        """The other members, for when the server is lost."""
 
     def follow(self, connection: Connection) -> None:
         client, state = self._run(connection)
@@ -151,7 +151,7 @@ class _Watch:
             try:
                 self._stay(client, state)
             except _Lost as lost:
-                self._surface.say(f"lost {client.connection.address}{lost}; looking for a node that answers")
+                self._surface.say(f"lost {client.connection.address}{lost}; looking for a server that answers")
             before = client.connection
             client, state = self._find([*self._others, before])
             self._surface.say(f"found {client.connection.address}{' again' if client.connection == before else ''}")
@@ -159,7 +159,7 @@ class _Watch:
     def _stay(self, client: _NotingClient, state: State) -> None:
         """Draw `state` and all changes. Never ends; raises _Lost."""
         changes = _Changes()
-        self._learn_members(client)  # first: once a state shows, the watch survives its node
+        self._learn_members(client)  # first: once a state shows, the watch survives its server
         self._draw(state)
         while True:
             until = time.monotonic() + _POLL if client.polls or not client.reads else None
@@ -168,7 +168,7 @@ class _Watch:
             began = time.monotonic()
             client, state = self._look(client.connection)
             self._draw(state)
-            # Don't keep a slow node busy for more than half of the time.
+            # Don't keep a slow server busy for more than half of the time.
             time.sleep(max(_PACE, time.monotonic() - began))
             self._learn_members(client)
 
@@ -185,7 +185,7 @@ class _Watch:
         raise AssertionError("counting has no end")
 
     def _look(self, connection: Connection) -> tuple[_NotingClient, State]:
-        """The output of the command with this node. Raises _Lost, and the refusal of an invalid token."""
+        """The output of the command with this server. Raises _Lost, and the refusal of an invalid token."""
         client, state = self._run(connection)
         error = client.error
         if isinstance(error, Unreachable):
@@ -208,16 +208,16 @@ class _Watch:
 
 
 def _other_members(client: SyncClient) -> list[Connection]:
-    """The other members, as far as the node knows them and the caller may."""
+    """The other members, as far as the server knows them and the caller may."""
     try:
         found = [member.connection for member in members_of(SyncClient(client.connection, _SILENCE)).values()]
-    except ClientError:  # other requests will notice if the node is lost
+    except ClientError:  # other requests will notice if the server is lost
         return []
     return [connection for connection in found if connection.address != client.connection.address]
 
 
 class _Changes:
-    """Blocking queries, each in a thread of its own, which ends with the node or after `_WAIT`."""
+    """Blocking queries, each in a thread of its own, which ends with the server or after `_WAIT`."""
 
     def __init__(self) -> None:
         self._asked: set[_Read] = set()
@@ -251,7 +251,7 @@ class _Changes:
             found, headers = client.ask("GET", path, {**dict(parameters), "index": index, "wait": _WAIT})
         except ClientError as error:
             if isinstance(error, HttpError) and (error.status == 400 or error.status >= 429):
-                time.sleep(_POLL)  # it has no index; or the node is overloaded or has no leader
+                time.sleep(_POLL)  # it has no index; or the server is overloaded or has no leader
             self._answered.put((read, error))
             return
         if found == value:

@@ -150,9 +150,9 @@ def _pieces(answer: HTTPResponse) -> Iterator[bytes]:
     try:
         yield from iter(answer.read1, b"")
     except (OSError, HTTPException) as error:
-        raise Failed(f"the node ended the connection: {error}") from None
+        raise Failed(f"the server ended the connection: {error}") from None
     if answer.length:
-        raise Failed(f"the node ended the connection: {answer.length} bytes of its answer are missing")
+        raise Failed(f"the server ended the connection: {answer.length} bytes of its answer are missing")
 
 
 def _write(piece: bytes) -> None:

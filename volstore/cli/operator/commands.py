@@ -115,7 +115,7 @@ def list_peers(client: SyncClient, paging: Paging, form: Form) -> None:
 @click.option("--peer-address", metavar="HOST:PORT", help="The member's raft address.")
 @connected
 def remove_peer(client: SyncClient, peer_id: str | None, peer_address: str | None) -> None:
-    """Remove a member. Its node stops; a leader transfers its leadership first."""
+    """Remove a member. Its server stops; a leader transfers its leadership first."""
     if bool(peer_id) == bool(peer_address):
         raise click.UsageError("give one of --peer-id and --peer-address")
     with failing("removing peer"):
@@ -130,7 +130,7 @@ def remove_peer(client: SyncClient, peer_id: str | None, peer_address: str | Non
 def move_peer(client: SyncClient, name: str, raft_address: str) -> None:
     """Tell the cluster the new raft address of the member NAME, which keeps its disk.
 
-    Start its node there with the new --raft-advertise, before or afterwards.
+    Start its server there with the new --raft-advertise, before or afterwards.
     """
     with failing("moving peer"):
         servers = _configuration(client)["Servers"]
@@ -161,7 +161,7 @@ def transfer_leadership(client: SyncClient, peer_id: str | None, peer_address: s
 @click.option("--forget-past", is_flag=True, help="Also remove the data for backups of earlier moments.")
 @connected
 def compact(client: SyncClient, forget_past: bool) -> None:
-    """Write a new snapshot and log on the node at -address, and remove older data. Nodes do that by themselves when
+    """Write a new snapshot and log on the server at -address, and remove older data. Servers do that by themselves when
     their log has grown. Doing it now frees disk space, and leaves no data that is encrypted with an earlier key. The
     log's last entries, and kept logs and snapshots (log_retention), still have old secrets until --forget-past removes
     them. It says what had to stay for a member that lags.
@@ -187,7 +187,7 @@ def compact(client: SyncClient, forget_past: bool) -> None:
 @click.option("--timeout", metavar="SECONDS", type=click.FloatRange(min=1), default=600.0, show_default=True)
 @connected
 def replace(client: SyncClient, old: str, new: str, timeout: float) -> None:
-    """Replace the member OLD with the node NEW, in a safe order.
+    """Replace the member OLD with the server NEW, in a safe order.
 
     Start NEW with --join and an empty data directory, before or meanwhile. NEW gets a vote first, then OLD is removed.
     If both have the same name (after the loss of a disk), OLD is removed first.
@@ -216,11 +216,11 @@ def replace(client: SyncClient, old: str, new: str, timeout: float) -> None:
 def _caught_up(client: SyncClient, name: str) -> int:
     """How much of the log a new member has, in per cent, as the leader sees it."""
     with failing("querying the members"):
-        nodes = [one["Node"] for one in client.get("/v1/operator/health")["Nodes"] if one["Node"]]
-    for node in nodes:
-        for peer in node["peers"]:
-            if node["role"] == "leader" and peer["server"]["name"] == name:
-                return int(100 * (peer["match_index"] or 0) / max(node["last_index"], 1))
+        servers = [one["Node"] for one in client.get("/v1/operator/health")["Nodes"] if one["Node"]]
+    for server in servers:
+        for peer in server["peers"]:
+            if server["role"] == "leader" and peer["server"]["name"] == name:
+                return int(100 * (peer["match_index"] or 0) / max(server["last_index"], 1))
     return 0
 
 
@@ -247,9 +247,9 @@ _DATA_DIR = click.argument("directory", metavar="DATA_DIR", type=click.Path(path
 @_DATA_DIR
 @key_file_option
 def encrypt(directory: Path, key_file: Path | None) -> None:
-    """Encrypt the data of the stopped node in DATA_DIR, which had no key yet.
+    """Encrypt the data of the stopped server in DATA_DIR, which had no key yet.
 
-    A node with a key refuses clear data, as anybody could have written it. With this command you vouch for that data.
+    A server with a key refuses clear data, as anybody could have written it. With this command you vouch for that data.
     So run it once, by hand, and never before each start. It removes the files kept for `log_retention`.
     """
     from volstore.server import offline
@@ -265,10 +265,10 @@ def encrypt(directory: Path, key_file: Path | None) -> None:
 @click.argument("index", metavar="INDEX", type=click.IntRange(1, 10**18 - 1))
 @key_file_option
 def reset_bootstrap(directory: Path, index: int, key_file: Path | None) -> None:
-    """Allow one more `acl bootstrap` at the node in DATA_DIR, which may run.
+    """Allow one more `acl bootstrap` at the server in DATA_DIR, which may run.
 
-    INDEX is the reset index in the refusal of `acl bootstrap`. This writes the file acl-bootstrap-reset. A node with a
-    key believes that file only if its key signed it.
+    INDEX is the reset index in the refusal of `acl bootstrap`. This writes the file acl-bootstrap-reset. A server with
+    a key believes that file only if its key signed it.
     """
     from volstore.server import offline
 
@@ -281,12 +281,12 @@ def reset_bootstrap(directory: Path, index: int, key_file: Path | None) -> None:
 @operator.command(examples=["volstore operator recover /var/lib/volstore/data"])
 @_DATA_DIR
 @key_file_option
-@click.option("--raft-advertise", metavar="HOST:PORT", help="Where new members reach this node. [as before]")
+@click.option("--raft-advertise", metavar="HOST:PORT", help="Where new members reach this server. [as before]")
 @click.option("-y", "--yes", is_flag=True, help="Don't ask.")
 def recover(directory: Path, key_file: Path | None, raft_advertise: str | None, yes: bool) -> None:
-    """Make a cluster of one from the stopped node in DATA_DIR, after the permanent loss of a majority.
+    """Make a cluster of one from the stopped server in DATA_DIR, after the permanent loss of a majority.
 
-    Writes that never reached this node are lost. Do this on one node only, the one with the longest log (`volstore
+    Writes that never reached this server are lost. Do this on one server only, the one with the longest log (`volstore
     journal verify` shows it). The others must never run again with their old data.
     """
     from volstore.server import offline

@@ -36,10 +36,10 @@ def health(client: SyncClient, form: Form) -> None:
     The problems are those of servers, backups, nodes, plugins and mounts. The console shows the same list.
 
     \b
-    Applied  the last entry of the log that the node has applied
+    Applied  the last entry of the log that the server has applied
     Lag      the entries of the leader that it lacks
     Index    the registry's index, as in X-Nomad-Index; it may differ from Applied
-    Digest   a hash of the registry: equal on nodes with the same Index
+    Digest   a hash of the registry: equal on servers with the same Index
     Sync     how long its disk took for the last write
     """
     with failing("querying health"):
@@ -55,33 +55,33 @@ def _show_health(found: dict[str, Any]) -> None:
     lags = {
         peer["server"]["name"]: peer["lag"]
         for one in found["Nodes"]
-        if (node := one["Node"]) and node["role"] == "leader"
-        for peer in node["peers"]
+        if (server := one["Node"]) and server["role"] == "leader"
+        for peer in server["peers"]
     }
     rows = []
     for one in found["Nodes"]:
-        node = one["Node"]
-        if node is None:
+        server = one["Node"]
+        if server is None:
             rows.append([one["Name"], "failed", *[None] * 8])
             continue
         rows.append(
             [
-                node["name"],
-                node["role"],
-                node["term"],
-                node["applied_index"],
-                lags.get(node["name"]),
-                node["fsm_index"],
-                node["digest"][:12],
-                f"{node['disk_free_bytes'] / (1 << 30):.1f} GiB",
-                format_duration(round(node["last_sync_seconds"], 4)),
-                node["version"],
+                server["name"],
+                server["role"],
+                server["term"],
+                server["applied_index"],
+                lags.get(server["name"]),
+                server["fsm_index"],
+                server["digest"][:12],
+                f"{server['disk_free_bytes'] / (1 << 30):.1f} GiB",
+                format_duration(round(server["last_sync_seconds"], 4)),
+                server["version"],
             ]
         )
     table(["Node", "Role", "Term", "Applied", "Lag", "Index", "Digest", "Disk free", "Sync", "Version"], rows)
     echo()
-    if nodes := [one["Node"] for one in found["Nodes"] if one["Node"]]:
-        fields(_care(nodes))
+    if servers := [one["Node"] for one in found["Nodes"] if one["Node"]]:
+        fields(_care(servers))
         echo()
     if found["Healthy"]:
         spare = found["FailureTolerance"]
@@ -90,30 +90,32 @@ def _show_health(found: dict[str, Any]) -> None:
         echo(f"* {printable(problem)}")
 
 
-def _care(nodes: list[dict[str, Any]]) -> list[tuple[str, str]]:
-    """Show certificates, keys and backups. Older nodes don't report all of them."""
-    ends = [(days, node["name"]) for node in nodes if (days := node.get("certificate_days")) is not None]
-    saved = [(when, node["name"]) for node in nodes if (when := node.get("last_backup")) is not None]
+def _care(servers: list[dict[str, Any]]) -> list[tuple[str, str]]:
+    """Show certificates, keys and backups. Older servers don't report all of them."""
+    ends = [(days, server["name"]) for server in servers if (days := server.get("certificate_days")) is not None]
+    saved = [(when, server["name"]) for server in servers if (when := server.get("last_backup")) is not None]
     (days, first), (when, last) = min(ends, default=(0, "")), max(saved, default=(0, ""))
-    backup = f"{datetime.fromtimestamp(when):%Y-%m-%d %H:%M:%S} (by {last})" if last else "none since the nodes started"
+    backup = (
+        f"{datetime.fromtimestamp(when):%Y-%m-%d %H:%M:%S} (by {last})" if last else "none since the servers started"
+    )
     end = f"in {days:.0f} days" if days > 0 else f"{-days:.0f} days ago"
     return [
         ("Certificates end", f"{end} ({first})" if first else "there are none"),
-        ("Key of data", _keys(nodes, "data_key")),
-        ("Key of backups", _keys(nodes, "backup_key")),
+        ("Key of data", _keys(servers, "data_key")),
+        ("Key of backups", _keys(servers, "backup_key")),
         ("Last backup", backup),
     ]
 
 
-def _keys(nodes: list[dict[str, Any]], field: str) -> str:
-    """The name of the nodes' common key, or each node's own."""
-    keys = {node["name"]: node.get(field) or "not encrypted" for node in nodes}
+def _keys(servers: list[dict[str, Any]], field: str) -> str:
+    """The name of the servers' common key, or each server's own."""
+    keys = {server["name"]: server.get(field) or "not encrypted" for server in servers}
     if len(set(keys.values())) == 1:
         return next(iter(keys.values()))
     return ", ".join(f"{key} ({name})" for name, key in keys.items())
 
 
-# `volstore operator restart-plan`: restarts all nodes, one after the other, so that no request fails.
+# `volstore operator restart-plan`: restarts all servers, one after the other, so that no request fails.
 
 
 _LOOK_EVERY = 0.5
@@ -129,12 +131,14 @@ _QUIET = 30.0
         "volstore operator restart-plan --run 'ssh root@$HOST systemctl restart volstore'",
     ],
 )
-@click.option("--run", metavar="COMMAND", help="Restart each node by this shell command, which finds $NODE and $HOST.")
+@click.option(
+    "--run", metavar="COMMAND", help="Restart each server by this shell command, which finds $NODE and $HOST."
+)
 @click.option("--timeout", metavar="SECONDS", type=click.FloatRange(min=1), default=600.0, show_default=True)
 @connected
 def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
-    """Print the order in which to restart the nodes: followers first, the leader last. --run also restarts them:
-    COMMAND restarts one node. Before the next one, all restarted nodes must run as new processes and have caught
+    """Print the order in which to restart the servers: followers first, the leader last. --run also restarts them:
+    COMMAND restarts one server. Before the next one, all restarted servers must run as new processes and have caught
     up, and the others must be a majority; --timeout limits the wait for that. The leader transfers its leadership
     before its turn.
     """
@@ -164,10 +168,10 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
         environment = {**os.environ, "NODE": name, "HOST": hosts.get(name, "")}
         if code := subprocess.run(run, shell=True, stdin=subprocess.DEVNULL, env=environment, check=False).returncode:
             raise Failed(
-                f"the command for {name} failed with exit code {code}, and no other node was restarted after it"
+                f"the command for {name} failed with exit code {code}, and no other server was restarted after it"
             )
     _wait(list(members.values()), "", restarted, timeout)
-    echo("All nodes were restarted, and have caught up")
+    echo("All servers were restarted, and have caught up")
 
 
 def _refuse_the_first_release(health: dict[str, Any]) -> None:
@@ -181,7 +185,8 @@ def _refuse_the_first_release(health: dict[str, Any]) -> None:
 
 
 def risk_of_restarting(health: dict[str, Any], name: str, restarted: Collection[str] = ()) -> str:
-    """The reason why the node `name` ("": none) must not be restarted now, after those in `restarted`; "" if it may be.
+    """The reason why the server `name` ("": none) must not be restarted now, after those in `restarted`; "" if it may
+    be.
 
     `health` is the answer of `/v1/operator/health`.
     """
@@ -190,7 +195,7 @@ def risk_of_restarting(health: dict[str, Any], name: str, restarted: Collection[
         if other in away:
             return f"{other} {away[other]}"
     if not _leader(health):
-        return "no node leads"
+        return "no server leads"
     voters = {server["name"] for server in _servers(health) if server["voter"]}
     left, needed = len(voters - away.keys() - {name}), majority(len(voters))
     if left >= needed:
@@ -204,12 +209,12 @@ def _servers(health: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def _started(health: dict[str, Any], name: str) -> float | None:
-    """None for a node that is away, or of an older build."""
+    """None for a server that is away, or of an older build."""
     return next((one["Node"].get("started") for one in health["Nodes"] if one["Name"] == name and one["Node"]), None)
 
 
 def _not_restarted(health: dict[str, Any], restarted: Mapping[str, float | None]) -> str:
-    """A command such as `reboot` returns before its node stops. The old process must not pass for the new one."""
+    """A command such as `reboot` returns before its server stops. The old process must not pass for the new one."""
     for name, started in restarted.items():
         if started is not None and _started(health, name) == started:
             return f"{name} still runs as before the command"
@@ -221,12 +226,12 @@ def _leader(health: dict[str, Any]) -> str:
 
 
 def _why_away(one: dict[str, Any]) -> str:
-    node = one["Node"]
-    if node is None:
+    server = one["Node"]
+    if server is None:
         return f"does not answer: {one['Why']}"
-    if node["fault"]:
-        return f"acknowledges nothing: {node['fault']}"
-    return "" if node["caught_up"] else "has not caught up yet"
+    if server["fault"]:
+        return f"acknowledges nothing: {server['fault']}"
+    return "" if server["caught_up"] else "has not caught up yet"
 
 
 def _before(health: dict[str, Any], name: str) -> str:
@@ -282,7 +287,7 @@ def debug(client: SyncClient, file: Path | None) -> None:
     """Write an archive for a bug report to FILE (default: a name with the time). It contains no secrets.
 
     It contains the server's figures, its view of the cluster, and the versions of this program. If an answer is
-    missing, the archive says why. Add the logs of the nodes yourself.
+    missing, the archive says why. Add the logs of the servers yourself.
     """
     now = datetime.now(UTC)
     target = file or Path(f"volstore-debug-{now:%Y%m%dT%H%M%SZ}.tar.gz")

@@ -1,4 +1,4 @@
-"""`volstore init`: writes the configuration files and certificates of a new cluster, and of one more node."""
+"""`volstore init`: writes the configuration files and certificates of a new cluster, and of one more server."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _STEP = 10
 _CONFIGURATION = "/etc/volstore"
 _DATA = "/var/lib/volstore/data"
 _JOIN_FILE = "join.env"
-"""Variables of a node's first start; the unit reads it."""
+"""Variables of a server's first start; the unit reads it."""
 
 _directory = click.option(
     "--dir", "directory", type=click.Path(path_type=Path), default=Path(), show_default=True, help="Where to write."
@@ -33,7 +33,7 @@ _region = click.option("--region", metavar="REGION", default="global", show_defa
 
 @dataclass(frozen=True, slots=True)
 class _Node:
-    """A node to configure; `step` is added to both ports."""
+    """A server to configure; `step` is added to both ports."""
 
     name: str
     host: str
@@ -42,15 +42,17 @@ class _Node:
 
 @click.group(cls=Group)
 def init() -> None:
-    """Write the files of a new cluster, or of one more node."""
+    """Write the files of a new cluster, or of one more server."""
 
 
 @init.command(examples=["volstore init cluster --host 10.0.0.1 --host 10.0.0.2 --host 10.0.0.3 --dir ~/cluster"])
-@click.option("--servers", type=click.IntRange(1, 7), help="How many nodes, all on this machine. [3]")
-@click.option("--host", "hosts", metavar="HOST", multiple=True, help="A node's host or IP address; one for each node.")
-@click.option("--port", type=click.IntRange(1, 65000), help=f"With --servers: the first node's port. [{HTTP_PORT}]")
+@click.option("--servers", type=click.IntRange(1, 7), help="How many servers, all on this machine. [3]")
+@click.option(
+    "--host", "hosts", metavar="HOST", multiple=True, help="A server's host or IP address; one for each server."
+)
+@click.option("--port", type=click.IntRange(1, 65000), help=f"With --servers: the first server's port. [{HTTP_PORT}]")
 @_directory
-@click.option("--data-dir", metavar="DIR", help=f"The nodes' data directory. [with --host: {_DATA}]")
+@click.option("--data-dir", metavar="DIR", help=f"The servers' data directory. [with --host: {_DATA}]")
 @_region
 @click.option("--insecure", is_flag=True, help="With --host: without TLS and access control.")
 def cluster(
@@ -62,43 +64,44 @@ def cluster(
     region: str,
     insecure: bool,
 ) -> None:
-    """Write the files of each node, in --dir.
+    """Write the files of each server, in --dir.
 
-    With a --host for each node, the nodes have their own machines: the folder DIR/s1 becomes /etc/volstore on the first
-    one, and so on. DIR/tls keeps the authority of their certificates. The commands that install and start the nodes are
-    printed. The same files are also linked as DIR/s1.toml, DIR/tls/server-s1.pem and DIR/tls/server-s1-key.pem.
+    With a --host for each server, the servers have their own machines: the folder DIR/s1 becomes /etc/volstore on the
+    first one, and so on. DIR/tls keeps the authority of their certificates. The commands that install and start the
+    servers are printed. The same files are also linked as DIR/s1.toml, DIR/tls/server-s1.pem and
+    DIR/tls/server-s1-key.pem.
 
-    With --servers the nodes run on this machine, on ports 4646, 4656, 4666 and so on, with Raft on the next port of
+    With --servers the servers run on this machine, on ports 4646, 4656, 4666 and so on, with Raft on the next port of
     each; their files are DIR/s1.toml and so on.
     """
     if hosts and servers is not None:
-        raise click.UsageError("give --host for each node, or --servers for nodes on this machine")
+        raise click.UsageError("give --host for each server, or --servers for a cluster on this machine")
     if hosts and port is not None:
-        raise click.UsageError("--port is for nodes on this machine, not for --host")
+        raise click.UsageError("--port is for servers on this machine, not for --host")
     if len(set(hosts)) < len(hosts):
-        raise click.UsageError("--host: the same host twice; nodes of one machine are for --servers")
+        raise click.UsageError("--host: the same host twice; servers of one machine are for --servers")
     nodes = [_Node(f"s{n + 1}", host) for n, host in enumerate(hosts)] or [
         _Node(f"s{n + 1}", "127.0.0.1", (port or HTTP_PORT) - HTTP_PORT + _STEP * n) for n in range(servers or 3)
     ]
-    listed = {"servers": [f"{node.name}={_raft_address(node)}" for node in nodes]}
+    listed = {"servers": [f"{server.name}={_raft_address(server)}" for server in nodes]}
     if not hosts:
         own = Path(data_dir) if data_dir else directory.absolute() / "data"
-        _write({directory / f"{node.name}.toml": _toml(_beside(node, own) | listed, region) for node in nodes})
+        _write({directory / f"{server.name}.toml": _toml(_beside(server, own) | listed, region) for server in nodes})
         return
     common = {"data_dir": data_dir or _DATA} | listed
-    _write({_file_of(directory, node): _toml(_apart(node, insecure) | common, region) for node in nodes})
+    _write({_file_of(directory, server): _toml(_apart(server, insecure) | common, region) for server in nodes})
     if not insecure:
         _write_authority(directory / "tls")
         _write_certificates(directory, nodes, region)
     _name_flat(directory, nodes)
-    echo("\nWhere volstore is installed on the machines, this installs the files and starts the nodes:")
-    for node in nodes:
-        echo(f"  {_install(directory, node)}")
+    echo("\nWhere volstore is installed on the machines, this installs the files and starts the servers:")
+    for server in nodes:
+        echo(f"  {_install(directory, server)}")
     _show_first_steps(directory, nodes[0], insecure)
 
 
 @init.command("node", examples=["volstore init node --name s4 --host 10.0.0.4 --join 10.0.0.1 --dir ~/cluster"])
-@click.option("--name", required=True, metavar="NAME", help="The new node's name, which no member has or had.")
+@click.option("--name", required=True, metavar="NAME", help="The new server's name, which no member has or had.")
 @click.option("--host", required=True, metavar="HOST", help="Its host or IP address.")
 @click.option("--join", "members", required=True, multiple=True, metavar="HOST", help="A member; repeat for others.")
 @_directory
@@ -108,43 +111,43 @@ def cluster(
 def one_more(
     name: str, host: str, members: tuple[str, ...], directory: Path, data_dir: str, region: str, insecure: bool
 ) -> None:
-    """Write the files of one more node, which joins a cluster that runs.
+    """Write the files of one more server, which joins a cluster that runs.
 
     DIR is where `volstore init cluster` wrote: the certificate is signed by the authority in DIR/tls. The folder
-    DIR/NAME becomes /etc/volstore on the machine. The members accept only a node with a management token: its secret is
-    taken from VOLSTORE_TOKEN, and needed for the first start only.
+    DIR/NAME becomes /etc/volstore on the machine. The members accept only a server with a management token: its secret
+    is taken from VOLSTORE_TOKEN, and needed for the first start only.
     """
     token = os.environ.get("VOLSTORE_TOKEN", "")
     if not token and not insecure:
-        raise Failed("VOLSTORE_TOKEN is not set: a node needs a management token to join")
+        raise Failed("VOLSTORE_TOKEN is not set: a server needs a management token to join")
     from volstore.tls.certificates import NAME
 
     if not NAME.fullmatch(name):
         raise click.UsageError(f"--name: {name!r} is not up to 64 letters, digits, dots, dashes and underscores")
-    node = _Node(name, host)
+    server = _Node(name, host)
     joined = {
         "data_dir": data_dir,
-        "raft_advertise": _raft_address(node),
+        "raft_advertise": _raft_address(server),
         "join": [_member(member) for member in members],
     }
     for needed in () if insecure else (directory / "tls" / "ca.pem", directory / "tls" / "ca-key.pem"):
         if not needed.is_file():
             raise Failed(f"there is no {needed}: --dir must be the folder that `volstore init cluster` wrote")
-    _write({_file_of(directory, node): _toml(_apart(node, insecure) | joined, region)})
+    _write({_file_of(directory, server): _toml(_apart(server, insecure) | joined, region)})
     if not insecure:
-        _write_certificates(directory, [node], region)
+        _write_certificates(directory, [server], region)
         _write_private(directory / name / _JOIN_FILE, f"VOLSTORE_TOKEN={token}\n")
-    echo("\nWhere volstore is installed on its machine, this installs the files and starts the node:")
-    echo(f"  {_install(directory, node, joins=not insecure)}")
+    echo("\nWhere volstore is installed on its machine, this installs the files and starts the server:")
+    echo(f"  {_install(directory, server, joins=not insecure)}")
     echo("It is a member once it has a vote here:\n  volstore operator raft list-peers")
 
 
-def _file_of(directory: Path, node: _Node) -> Path:
-    return directory / node.name / "volstore.toml"
+def _file_of(directory: Path, server: _Node) -> Path:
+    return directory / server.name / "volstore.toml"
 
 
-def _raft_address(node: _Node) -> str:
-    return _address(node.host, RAFT_PORT + node.step, "--host")
+def _raft_address(server: _Node) -> str:
+    return _address(server.host, RAFT_PORT + server.step, "--host")
 
 
 def _member(given: str) -> str:
@@ -166,26 +169,26 @@ def _address(host: str, port: int, option: str) -> str:
     return address
 
 
-def _beside(node: _Node, data: Path) -> dict[str, object]:
-    """The settings of a node that shares its machine with the others."""
+def _beside(server: _Node, data: Path) -> dict[str, object]:
+    """The settings of a server that shares its machine with the others."""
     return {
-        "name": node.name,
-        "data_dir": str(data / node.name),
-        "http_addr": f"127.0.0.1:{HTTP_PORT + node.step}",
-        "raft_addr": f"127.0.0.1:{RAFT_PORT + node.step}",
+        "name": server.name,
+        "data_dir": str(data / server.name),
+        "http_addr": f"127.0.0.1:{HTTP_PORT + server.step}",
+        "raft_addr": f"127.0.0.1:{RAFT_PORT + server.step}",
     }
 
 
-def _apart(node: _Node, insecure: bool) -> dict[str, object]:
-    """The settings of a node with a machine of its own."""
-    every = "[::]" if ":" in node.host else "0.0.0.0"
-    listening = {"name": node.name, "http_addr": f"{every}:{HTTP_PORT}", "raft_addr": f"{every}:{RAFT_PORT}"}
+def _apart(server: _Node, insecure: bool) -> dict[str, object]:
+    """The settings of a server with a machine of its own."""
+    every = "[::]" if ":" in server.host else "0.0.0.0"
+    listening = {"name": server.name, "http_addr": f"{every}:{HTTP_PORT}", "raft_addr": f"{every}:{RAFT_PORT}"}
     if insecure:
         return listening | {"insecure_bind": True}
     return listening | {
         "tls_ca_file": f"{_CONFIGURATION}/tls/ca.pem",
-        "tls_cert_file": f"{_CONFIGURATION}/tls/server-{node.name}.pem",
-        "tls_key_file": f"{_CONFIGURATION}/tls/server-{node.name}-key.pem",
+        "tls_cert_file": f"{_CONFIGURATION}/tls/server-{server.name}.pem",
+        "tls_key_file": f"{_CONFIGURATION}/tls/server-{server.name}-key.pem",
         "tls_http": True,
         "acl_enabled": True,
     }
@@ -193,10 +196,10 @@ def _apart(node: _Node, insecure: bool) -> dict[str, object]:
 
 def _toml(settings: Mapping[str, object], region: str) -> str:
     """Settings as TOML, whose strings, lists and booleans look as in JSON."""
-    lines = ["# A node of volstore: `volstore agent --config FILE`; `volstore agent --help` lists all settings."]
+    lines = ["# A server of volstore: `volstore agent --config FILE`; `volstore agent --help` lists all settings."]
     comments = {
         "servers": "# The first members, read at the first start only.",
-        "join": "# Members that an empty data directory makes this node ask to be added.",
+        "join": "# Members that an empty data directory makes this server ask to be added.",
     }
     for key, value in (dict(settings) | ({"region": region} if region != "global" else {})).items():
         if key in comments:
@@ -241,24 +244,24 @@ def _write_authority(folder: Path) -> None:
     echo(f"Wrote {made.certificate}, and {made.key}, which signs certificates: keep it off the servers")
 
 
-def _write_certificates(directory: Path, nodes: Sequence[_Node], region: str) -> None:
-    """Write the certificate and the key of each node into its folder, with the authority's certificate."""
+def _write_certificates(directory: Path, servers: Sequence[_Node], region: str) -> None:
+    """Write the certificate and the key of each server into its folder, with the authority's certificate."""
     from volstore.tls import certificates
 
     ca = directory / "tls" / "ca.pem"
     now = datetime.datetime.now(datetime.UTC)
-    for node in nodes:
-        folder = directory / node.name / "tls"
+    for server in servers:
+        folder = directory / server.name / "tls"
         try:
             folder.mkdir(mode=0o700, exist_ok=True)
             made = certificates.create_certificate(
                 folder,
                 certificates.Role.SERVER,
-                node.name,
+                server.name,
                 ca=ca,
                 ca_key=ca.with_name("ca-key.pem"),
                 region=region,
-                hosts=[node.host],
+                hosts=[server.host],
                 now=now,
             )
             create_private(folder / ca.name, ca.read_bytes())
@@ -269,11 +272,11 @@ def _write_certificates(directory: Path, nodes: Sequence[_Node], region: str) ->
         echo(f"Wrote {made.certificate} and its key, valid until {made.until:%Y-%m-%d}")
 
 
-def _name_flat(directory: Path, nodes: Sequence[_Node]) -> None:
-    """Give the nodes' files second names, for scripts that copy them one by one. A name that is taken stays so."""
-    for node in nodes:
-        names = {_file_of(directory, node): directory / f"{node.name}.toml"}
-        names |= {file: directory / "tls" / file.name for file in (directory / node.name).glob("tls/server-*.pem")}
+def _name_flat(directory: Path, servers: Sequence[_Node]) -> None:
+    """Give the servers' files second names, for scripts that copy them one by one. A name that is taken stays so."""
+    for server in servers:
+        names = {_file_of(directory, server): directory / f"{server.name}.toml"}
+        names |= {file: directory / "tls" / file.name for file in (directory / server.name).glob("tls/server-*.pem")}
         for file, name in names.items():
             try:
                 _link(file, name)
@@ -291,12 +294,13 @@ def _link(file: Path, name: Path) -> None:
         create_private(name, file.read_bytes())
 
 
-def _install(directory: Path, node: _Node, *, joins: bool = False) -> str:
-    """The command that makes the node's folder its /etc/volstore, and starts it. The unit runs as the user volstore."""
+def _install(directory: Path, server: _Node, *, joins: bool = False) -> str:
+    """The command that makes the server's folder its /etc/volstore, and starts it. The unit runs as the user
+    volstore."""
     there = f"cd {_CONFIGURATION} && tar -x && chown -R volstore: . && systemctl enable --now volstore"
     if joins:
         there += f"; rm {_JOIN_FILE}"
-    return f"tar -C {shlex.quote(str(directory / node.name))} -c . | ssh root@{node.host} '{there}'"
+    return f"tar -C {shlex.quote(str(directory / server.name))} -c . | ssh root@{server.host} '{there}'"
 
 
 def _show_first_steps(directory: Path, first: _Node, insecure: bool) -> None:

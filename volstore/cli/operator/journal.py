@@ -1,4 +1,4 @@
-"""`volstore journal`: checks and prints the log of a stopped node."""
+"""`volstore journal`: checks and prints the log of a stopped server."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from volstore.cli.common.arguments import Group, key_file_option
 from volstore.cli.common.output import Failed, echo, fields, print_json, table
 
 
-@click.group(cls=Group, short_help="Check and print the log of a stopped node.")
+@click.group(cls=Group, short_help="Check and print the log of a stopped server.")
 def journal() -> None:
-    """Check and print the log of a stopped node. Nothing is changed."""
+    """Check and print the log of a stopped server. Nothing is changed."""
 
 
 _DIRECTORY = click.argument("directory", metavar="DIR", type=click.Path(path_type=Path))
@@ -24,10 +24,10 @@ _DIRECTORY = click.argument("directory", metavar="DIR", type=click.Path(path_typ
 @key_file_option
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def verify(directory: Path, key_file: Path | None, as_json: bool) -> None:
-    """Read the whole log in DIR (a node's data directory) and check every record.
+    """Read the whole log in DIR (a server's data directory) and check every record.
 
-    "In clear" counts the files that hold something unencrypted; --json names them. The exit code is 1 if a node would
-    refuse to start from this log. Only with the node's key does a changed or moved record show.
+    "In clear" counts the files that hold something unencrypted; --json names them. The exit code is 1 if a server would
+    refuse to start from this log. Only with the server's key does a changed or moved record show.
     """
     from volstore.server import offline
 
@@ -45,7 +45,7 @@ def verify(directory: Path, key_file: Path | None, as_json: bool) -> None:
             rows = [[one["file"], one["offset"], one["fatal"], one["text"]] for one in report["problems"]]
             table(["File", "Offset", "Fatal", "Problem"], rows)
     if not report["ok"]:
-        raise Failed(f"{directory}: a node would refuse to start from this journal")
+        raise Failed(f"{directory}: a server would refuse to start from this journal")
 
 
 def _words(value: object) -> object:

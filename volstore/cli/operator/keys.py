@@ -1,4 +1,4 @@
-"""`volstore keys`: creates and rotates the keys that encrypt a node's data or backups."""
+"""`volstore keys`: creates and rotates the keys that encrypt a server's data or backups."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from volstore.cli.common.output import Failed, Form, echo
 from volstore.cli.common.paging import Paging, choice_options
 
 
-@click.group(cls=Group, short_help="Create and rotate the keys of a node's data and of backups.")
+@click.group(cls=Group, short_help="Create and rotate the keys of a server's data and of backups.")
 def keys() -> None:
     """Create and rotate the keys of log and snapshots (--encryption-key-file) or of backups (--backup-key-file).
 
-    Each node has its own keys for its data: between members only TLS encrypts. A node that lost its keys can't read its
-    data; remove it from the cluster, empty its data directory, and add it again. All members have the same keys for
+    Each server has its own keys for its data: between members only TLS encrypts. A server that lost its keys can't read
+    its data; remove it from the cluster, empty its data directory, and add it again. All members have the same keys for
     backups. Nobody can restore a backup whose key is lost.
     """
 
@@ -42,7 +42,7 @@ def create(file: Path) -> None:
 def rotate(file: Path) -> None:
     """Put a new key first in FILE, and keep the others.
 
-    Reload the node (SIGHUP): it encrypts with the new key, and writes its log and snapshot again. Backups of earlier
+    Reload the server (SIGHUP): it encrypts with the new key, and writes its log and snapshot again. Backups of earlier
     moments need the old key until `log_retention` has passed; then remove it from FILE. Remove an old key for backups
     when you no longer need any backup for which `volstore operator snapshot inspect` shows it.
     """
@@ -52,7 +52,7 @@ def rotate(file: Path) -> None:
         name = encryption_keys.rotate_keys(file)
     except encryption_keys.KeysError as error:
         raise Failed(str(error)) from None
-    echo(f"{file}  key {name} encrypts once the node is reloaded (SIGHUP); the old ones still decrypt")
+    echo(f"{file}  key {name} encrypts once the server is reloaded (SIGHUP); the old ones still decrypt")
 
 
 @keys.command(name="list", examples=["volstore keys list /etc/volstore/data.keys"])

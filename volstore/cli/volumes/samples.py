@@ -1,4 +1,4 @@
-"""The files of `volume init`: specifications that an agent in --dev mode accepts unchanged."""
+"""The files of `volume init`: specifications that a server in --dev mode accepts unchanged."""
 
 SAMPLE_HCL = """\
 # A volume for `volstore volume register` (and `nomad volume register`).

@@ -1,4 +1,4 @@
-"""The final state of every node: its digest at an index that all have reached, and the drill's volumes."""
+"""The final state of every server: its digest at an index that all have reached, and the drill's volumes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from volstore.drill.exchange import Answer, Exchange
-from volstore.drill.targets.target import Access, TargetNode
+from volstore.drill.targets.target import Access, TargetServer
 from volstore.drill.volumes import NAMESPACE, value_of
 
 _EVERY = 0.1
@@ -19,7 +19,7 @@ _TRIES = 3
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """A volume on a node. `index` is its ModifyIndex."""
+    """A volume on a server. `index` is its ModifyIndex."""
 
     value: str
     index: int
@@ -27,7 +27,8 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class Final:
-    """The final state of one node. If `error` is set, the node did not answer, and the other fields mean nothing."""
+    """The final state of one server. If `error` is set, the server did not answer, and the other fields mean
+    nothing."""
 
     node: str
     index: int = 0
@@ -36,48 +37,55 @@ class Final:
     error: str = ""
 
 
-async def read_finals(nodes: Sequence[TargetNode], access: Access, prefix: str, seconds: float = 30.0) -> list[Final]:
-    """Wait until all nodes have applied the same index, at most `seconds`; then read each node's volumes, linearizably.
+async def read_finals(
+    servers: Sequence[TargetServer], access: Access, prefix: str, seconds: float = 30.0
+) -> list[Final]:
+    """Wait until all servers have applied the same index, at most `seconds`; then read each server's volumes,
+    linearizably.
 
-    `prefix` is the prefix of the load's volumes. A node that still lags is returned as it is; promises.py judges it.
+    `prefix` is the prefix of the load's volumes. A server that still lags is returned as it is; promises.py judges it.
     """
     exchange = Exchange(access)
     try:
-        digests = await _level(exchange, nodes, seconds)
-        return list(await asyncio.gather(*(_final(exchange, node, digests[node.name], prefix) for node in nodes)))
+        digests = await _level(exchange, servers, seconds)
+        return list(
+            await asyncio.gather(*(_final(exchange, server, digests[server.name], prefix) for server in servers))
+        )
     finally:
         await exchange.close()
 
 
-async def _level(exchange: Exchange, nodes: Sequence[TargetNode], seconds: float) -> dict[str, Answer]:
-    """Each node's answer about itself, once all have the same index."""
+async def _level(exchange: Exchange, servers: Sequence[TargetServer], seconds: float) -> dict[str, Answer]:
+    """Each server's answer about itself, once all have the same index."""
     loop = asyncio.get_running_loop()
     end = loop.time() + seconds
     while True:
         path = "/v1/operator/node"
-        answers = await asyncio.gather(*(exchange.ask("GET", node.url, path, within=_WITHIN) for node in nodes))
+        answers = await asyncio.gather(*(exchange.ask("GET", server.url, path, within=_WITHIN) for server in servers))
         indexes = {answer.json()["fsm_index"] if answer.status == 200 else None for answer in answers}
         if (len(indexes) == 1 and None not in indexes) or loop.time() > end:
-            return {node.name: answer for node, answer in zip(nodes, answers, strict=True)}
+            return {server.name: answer for server, answer in zip(servers, answers, strict=True)}
         await asyncio.sleep(_EVERY)
 
 
-async def _read(exchange: Exchange, node: TargetNode, path: str, parameters: Mapping[str, str]) -> Answer:
+async def _read(exchange: Exchange, server: TargetServer, path: str, parameters: Mapping[str, str]) -> Answer:
     """A busy machine may be late with a connection or an election. That must not count as a lost write."""
     for _ in range(_TRIES):
-        answer = await exchange.ask("GET", node.url, path, parameters, within=_LIST_WITHIN)
+        answer = await exchange.ask("GET", server.url, path, parameters, within=_LIST_WITHIN)
         if answer.sent and answer.status != 503:
             break
     return answer
 
 
-async def _final(exchange: Exchange, node: TargetNode, said: Answer, prefix: str) -> Final:
+async def _final(exchange: Exchange, server: TargetServer, said: Answer, prefix: str) -> Final:
     if said.status != 200:
-        return Final(node.name, error=f"the request for its digest was answered: {said.status or ''} {said.text}")
+        return Final(server.name, error=f"the request for its digest was answered: {said.status or ''} {said.text}")
     parameters = {"type": "csi", "namespace": NAMESPACE, "prefix": f"{prefix}-", "consistent": "true"}
-    answer = await _read(exchange, node, "/v1/volumes", parameters)
+    answer = await _read(exchange, server, "/v1/volumes", parameters)
     if answer.status != 200:
-        return Final(node.name, error=f"the request for its volumes was answered: {answer.status or ''} {answer.text}")
+        return Final(
+            server.name, error=f"the request for its volumes was answered: {answer.status or ''} {answer.text}"
+        )
     own, waiting = said.json(), asyncio.Semaphore(_AT_ONCE)
     volumes: dict[str, Held] = {}
 
@@ -85,10 +93,10 @@ async def _final(exchange: Exchange, node: TargetNode, said: Answer, prefix: str
         async with waiting:
             path = f"/v1/volume/csi/{volume}"
             where = {"namespace": NAMESPACE, "consistent": "true"}
-            return volume, await _read(exchange, node, path, where)
+            return volume, await _read(exchange, server, path, where)
 
     for volume, found in await asyncio.gather(*(read(one["ID"]) for one in answer.json())):
         if found.status != 200:
-            return Final(node.name, error=f"the request for {volume} was answered: {found.status or ''} {found.text}")
+            return Final(server.name, error=f"the request for {volume} was answered: {found.status or ''} {found.text}")
         volumes[volume] = Held(value_of(found) or "", found.json()["ModifyIndex"])
-    return Final(node.name, own["fsm_index"], own["digest"], volumes)
+    return Final(server.name, own["fsm_index"], own["digest"], volumes)

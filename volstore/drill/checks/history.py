@@ -80,7 +80,7 @@ def found_nothing(request: Request) -> bool:
 
 
 def failed(requests: Iterable[Request], absences: Sequence[Absence]) -> list[Request]:
-    """Requests that failed on nodes that the drill hadn't broken at that time."""
+    """Requests that failed on servers that the drill hadn't broken at that time."""
     absent = Absent(absences)
     return [
         request
@@ -92,7 +92,7 @@ def failed(requests: Iterable[Request], absences: Sequence[Absence]) -> list[Req
 
 
 class Absent:
-    """An index of absences by node and time."""
+    """An index of absences by server and time."""
 
     def __init__(self, absences: Iterable[Absence]) -> None:
         self._starts: dict[str, list[float]] = {}
@@ -102,9 +102,9 @@ class Absent:
             ends.append(max(absence.end, ends[-1] if ends else absence.end))
             self._starts.setdefault(absence.node, []).append(absence.start)
 
-    def overlaps(self, node: str, start: float, end: float) -> bool:
-        begun = bisect_right(self._starts.get(node, []), end)
-        return begun > 0 and self._latest_ends[node][begun - 1] >= start
+    def overlaps(self, server: str, start: float, end: float) -> bool:
+        begun = bisect_right(self._starts.get(server, []), end)
+        return begun > 0 and self._latest_ends[server][begun - 1] >= start
 
 
 _DID = {

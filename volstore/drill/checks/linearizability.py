@@ -1,6 +1,6 @@
 """Checks whether a history is linearizable, by Wing and Gong's search with Lowe's memoization, object by object.
 
-Pure: the simulator checks histories of simulated nodes with it, drills those of real nodes.
+Pure: the simulator checks histories of simulated servers with it, drills those of real servers.
 (J. Wing, C. Gong, "Testing and verifying concurrent objects", 1993; G. Lowe, "Testing for linearizability", 2017.)
 """
 
@@ -95,7 +95,7 @@ def linearizable(
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Place:
-    """A node of the search: a bit for each placed operation, and the state.
+    """A server of the search: a bit for each placed operation, and the state.
 
     All operations before `first` are placed.
     """

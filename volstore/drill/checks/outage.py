@@ -9,7 +9,7 @@ from itertools import pairwise
 from volstore.drill.record import Absence, Event, Kind, Outage, Outcome, Request
 
 READS = frozenset({Kind.READ_DEFAULT, Kind.READ_CONSISTENT})
-"""Stale reads don't count, because an isolated node answers them too."""
+"""Stale reads don't count, because an isolated server answers them too."""
 WRITES = frozenset({Kind.REGISTER, Kind.DEREGISTER})
 
 
@@ -19,20 +19,20 @@ def outages(
     """For each fault the longest silence of writes and of reads before the next fault; the last fault lasts to `until`.
 
     A silence is the time between two successful requests. It begins when a client waits: a client's pause between two
-    requests doesn't count. Silences are measured on each node while it should answer, and on all nodes together while
-    none should, until one answered. The longest counts; its node is None if all nodes were silent. A write in flight at
-    the fault that is answered at once doesn't end the outage: the next silence is measured too.
+    requests doesn't count. Silences are measured on each server while it should answer, and on all servers together
+    while none should, until one answered. The longest counts; its server is None if all servers were silent. A write in
+    flight at the fault that is answered at once doesn't end the outage: the next silence is measured too.
     """
     found = []
-    nodes = sorted({request.node for request in requests})
-    absent = {node: _joined([(one.start, one.end) for one in absences if one.node == node]) for node in nodes}
+    servers = sorted({request.node for request in requests})
+    absent = {server: _joined([(one.start, one.end) for one in absences if one.node == server]) for server in servers}
     nobody = _common(list(absent.values()))
     ends = [fault.at for fault in faults[1:]] + [until]
     for kinds, what in ((WRITES, "writes"), (READS, "reads")):
         asked = [request for request in requests if request.kind in kinds]
         lanes: list[tuple[str | None, _Lane, list[_Span]]] = []
-        for node in nodes:
-            lanes.append((node, _Lane([one for one in asked if one.node == node]), _between(absent[node])))
+        for server in servers:
+            lanes.append((server, _Lane([one for one in asked if one.node == server]), _between(absent[server])))
         together = _Lane(asked)
         lanes.append((None, together, [(start, together.first_done(end)) for start, end in nobody]))
         for number, fault in enumerate(faults):

@@ -82,7 +82,7 @@ def in_order(asked: Sequence[Write], requests: Sequence[Request]) -> Check:
 
 
 def as_fresh_as_claimed(asked: Sequence[Write], requests: Sequence[Request], absences: Sequence[Absence]) -> Check:
-    """A stale read shows everything that was answered before its claimed age. On one node reads never go back, except
+    """A stale read shows everything that was answered before its claimed age. On one server reads never go back, except
     after a restart."""
     name = "Stale reads are no older than they say, and never go back"
     stale = sorted(
@@ -108,11 +108,11 @@ def as_fresh_as_claimed(asked: Sequence[Write], requests: Sequence[Request], abs
 
 
 def _back(requests: Sequence[Request], absences: Sequence[Absence]) -> Iterator[tuple[Request, Request]]:
-    """Pairs of reads of one node where the second began after the first had ended, and has a lower index."""
-    for node in {request.node for request in requests}:
-        restarts = sorted((one.start, one.end) for one in absences if one.node == node and one.restarts)
+    """Pairs of reads of one server where the second began after the first had ended, and has a lower index."""
+    for server in {request.node for request in requests}:
+        restarts = sorted((one.start, one.end) for one in absences if one.node == server and one.restarts)
         reads = sorted(
-            (r for r in requests if r.node == node and not r.kind.writes and r.outcome is Outcome.DONE and r.index),
+            (r for r in requests if r.node == server and not r.kind.writes and r.outcome is Outcome.DONE and r.index),
             key=lambda request: request.start,
         )
         ended: list[tuple[float, int, Request]] = []
@@ -143,21 +143,21 @@ _CLASHES = (400, 404, 409)
 
 
 def kept(asked: Sequence[Write], finals: Sequence[Final]) -> Check:
-    """On every node each volume is as its last acknowledged write, or a later write without an answer, left it."""
+    """On every server each volume is as its last acknowledged write, or a later write without an answer, left it."""
     name = "No acknowledged write is lost"
     acknowledged = sum(write.effect is Effect.DONE for write in asked)
     lost: list[tuple[Write, str]] = []
     volumes = _by_volume(asked)
-    for node in finals:
-        if node.error:
-            return Check(name, False, f"{node.node} could not be read at the end: {node.error}")
+    for server in finals:
+        if server.error:
+            return Check(name, False, f"{server.node} could not be read at the end: {server.error}")
         for volume, of_volume in volumes.items():
             last = max((w for w in of_volume if w.effect is Effect.DONE), key=_index, default=None)
-            held = node.volumes.get(volume)
+            held = server.volumes.get(volume)
             if last is not None and not _explains(last, of_volume, held):
-                lost.append((last, _holds(node, volume)))
+                lost.append((last, _holds(server, volume)))
     if not lost:
-        return Check(name, True, f"{acknowledged} acknowledged writes looked for on {len(finals)} nodes")
+        return Check(name, True, f"{acknowledged} acknowledged writes looked for on {len(finals)} servers")
     shown = [text for write, held in lost[: _SHOWN // 2] for text in (line(_answered(write)), held)]
     detail = (
         f"{len({write.volume for write, _ in lost})} of {len(volumes)} volumes are not as acknowledged writes left them"
@@ -209,8 +209,8 @@ def _strange(
             detail = _impossible(request.value, request.volume, writers)
             if detail:
                 yield detail, lines([*_requests_of(writers.get(request.value)), request])
-    for node in finals:
-        for volume, held in node.volumes.items():
+    for server in finals:
+        for volume, held in server.volumes.items():
             writer = writers.get(held.value)
             detail = _impossible(held.value, volume, writers)
             if not detail and writer is not None and writer.effect is Effect.DONE and held.index != writer.index:
@@ -218,7 +218,7 @@ def _strange(
                     f"the write of {held.value} was answered index {writer.index}, and took effect at {held.index} too"
                 )
             if detail:
-                yield detail, [*lines(_requests_of(writer)), _holds(node, volume)]
+                yield detail, [*lines(_requests_of(writer)), _holds(server, volume)]
 
 
 def _impossible(value: str, volume: str, writers: dict[str, Write]) -> str:
@@ -253,7 +253,7 @@ def linearizable(asked: Sequence[Write], requests: Sequence[Request], finals: Se
 def operations_by_volume(
     asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]
 ) -> dict[str, list[Known[str]]]:
-    """The history of each volume; the final state of each node counts as a read at the end."""
+    """The history of each volume; the final state of each server counts as a read at the end."""
     found: dict[str, list[Known[str]]] = defaultdict(list)
     end = 0.0
     for write in asked:
@@ -265,12 +265,12 @@ def operations_by_volume(
         if request.kind in (Kind.READ_DEFAULT, Kind.READ_CONSISTENT) and request.outcome is Outcome.DONE:
             operation = Operation(request.start, request.end, ("read",), request.value)
             found[request.volume].append(Known(operation, line(request)))
-    for node in finals:
+    for server in finals:
         for volume, history in found.items():
-            if not node.error:
-                held = node.volumes.get(volume)
+            if not server.error:
+                held = server.volumes.get(volume)
                 operation = Operation(end + 1, end + 2, ("read",), held.value if held else None)
-                history.append(Known(operation, _holds(node, volume)))
+                history.append(Known(operation, _holds(server, volume)))
     return found
 
 
@@ -303,10 +303,10 @@ def _requests_of(write: Write | None) -> Sequence[Request]:
     return write.requests if write is not None else ()
 
 
-def _holds(node: Final, volume: str) -> str:
-    held = node.volumes.get(volume)
+def _holds(server: Final, volume: str) -> str:
+    held = server.volumes.get(volume)
     what = f"holds {volume}: {held.value}, ModifyIndex {held.index}" if held else f"does not hold {volume}"
-    return f"at the end {node.node} {what}"
+    return f"at the end {server.node} {what}"
 
 
 # All checks of a drill's record: one for each promise and each objective. Pure.
@@ -325,8 +325,8 @@ def judge(
 ) -> list[Check]:
     """One check for each promise, then one for each objective.
 
-    `requests` are all requests of a drill whose load has ended, `finals` the final state of every node, `absences` the
-    times in which the drill had broken a node on purpose.
+    `requests` are all requests of a drill whose load has ended, `finals` the final state of every server, `absences`
+    the times in which the drill had broken a server on purpose.
     """
     asked = writes(requests)
     return [
@@ -356,13 +356,13 @@ def _same_state(finals: Sequence[Final]) -> Check:
     name = "All nodes hold the same state"
     unasked = [f"{final.node}: {final.error}" for final in finals if final.error]
     if unasked:
-        return Check(name, False, "not every node answered", unasked)
+        return Check(name, False, "not every server answered", unasked)
     shown = [f"{final.node} at index {final.index}: {final.digest}" for final in finals]
     if len({final.index for final in finals}) != 1:
-        return Check(name, False, "the nodes did not reach the same index: one lags, or is still cut off", shown)
+        return Check(name, False, "the servers did not reach the same index: one lags, or is still cut off", shown)
     if len({final.digest for final in finals}) != 1:
         return Check(name, False, f"the digests at index {finals[0].index} differ", shown)
-    return Check(name, True, f"digest {finals[0].digest} at index {finals[0].index} on {len(finals)} nodes")
+    return Check(name, True, f"digest {finals[0].digest} at index {finals[0].index} on {len(finals)} servers")
 
 
 def _outage(what: str, outages: Sequence[Outage], most: float | None, why: str) -> Check:
@@ -370,7 +370,7 @@ def _outage(what: str, outages: Sequence[Outage], most: float | None, why: str) 
     longest = max((one for one in outages if one.what == what), key=lambda one: one.seconds, default=None)
     felt = "no fault was measured"
     if longest is not None:
-        where = f"at {longest.node}" if longest.node else "on all nodes"
+        where = f"at {longest.node}" if longest.node else "on all servers"
         felt = f"{longest.seconds:.3f} s {where} from {longest.start:.3f} s on, after {longest.fault}"
     if most is None:
         return Check(f"Outage of {what}", True, f"{felt}; not judged here: {why}")
@@ -380,7 +380,7 @@ def _outage(what: str, outages: Sequence[Outage], most: float | None, why: str) 
 
 def _failed(requests: Sequence[Request], absences: Sequence[Absence], objective: Objective) -> Check:
     found, most = failed(requests, absences), objective.failed_requests
-    of = f"{len(found)} of {len(requests)} requests failed on nodes that should have answered"
+    of = f"{len(found)} of {len(requests)} requests failed on servers that should have answered"
     history = lines(found)[:SHOWN]
     if most is None:
         return Check("Failed requests", True, f"{of}; not judged here: {objective.why}", history)

@@ -13,12 +13,12 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from volstore.drill.exchange import Exchange
-from volstore.drill.targets.local_server import LocalNode
+from volstore.drill.targets.local_server import LocalServer
 from volstore.drill.targets.namespaces import run
 from volstore.drill.targets.target import Access, Fault, TargetError
 
 DISK_BYTES = 512 << 20
-"""Size of each node's own disk in a drill with DISK_FULL: an hour of load leaves 100 MiB."""
+"""Size of each server's own disk in a drill with DISK_FULL: an hour of load leaves 100 MiB."""
 _ATTACHED_WITHIN = 10.0
 _NOTICED_WITHIN = 60.0
 _LOOK_EVERY = 0.05
@@ -36,19 +36,19 @@ def no_strace() -> str | None:
 
 
 class DiskTracer:
-    """Attaches strace to the disk threads of a node, and injects faults into their system calls.
+    """Attaches strace to the disk threads of a server, and injects faults into their system calls.
 
     It doesn't trace the event loop's thread, because tracing slows down every system call.
     """
 
-    def __init__(self, nodes: Mapping[str, LocalNode], started: Callable[[int], None]) -> None:
-        self._nodes = nodes
+    def __init__(self, servers: Mapping[str, LocalServer], started: Callable[[int], None]) -> None:
+        self._servers = servers
         self._started = started
         self._tracers: dict[str, asyncio.subprocess.Process] = {}
 
     async def attach(self, name: str, *inject: str, only: Path | None = None) -> None:
         """Attach strace; with `only`, to system calls about this file. Raises TargetError."""
-        pid = self._nodes[name].pid
+        pid = self._servers[name].pid
         # These are thread ids, not paths.
         threads = [thread for thread in os.listdir(f"/proc/{pid}/task") if thread != str(pid)]  # noqa: PTH208
         tracer = await asyncio.create_subprocess_exec(
@@ -75,7 +75,7 @@ class DiskTracer:
         """Detach strace. A second call does nothing."""
         tracer = self._tracers.pop(name, None)
         if tracer is not None:
-            with contextlib.suppress(ProcessLookupError):  # strace ended with the node
+            with contextlib.suppress(ProcessLookupError):  # strace ended with the server
                 tracer.send_signal(signal.SIGINT)
             await tracer.wait()
 
@@ -83,8 +83,8 @@ class DiskTracer:
 class SlowDisk:
     """Slows down each sync."""
 
-    def __init__(self, nodes: Mapping[str, LocalNode], started: Callable[[int], None]) -> None:
-        self._tracer = DiskTracer(nodes, started)
+    def __init__(self, servers: Mapping[str, LocalServer], started: Callable[[int], None]) -> None:
+        self._tracer = DiskTracer(servers, started)
 
     def cannot(self, fault: Fault) -> str | None:
         return no_strace()
@@ -103,11 +103,11 @@ class SlowDisk:
 
 
 class LogDiskFull:
-    """Makes each write to the node's log fail, as on a full disk. The node must keep working."""
+    """Makes each write to the server's log fail, as on a full disk. The server must keep working."""
 
-    def __init__(self, nodes: Mapping[str, LocalNode], started: Callable[[int], None]) -> None:
-        self._nodes = nodes
-        self._tracer = DiskTracer(nodes, started)
+    def __init__(self, servers: Mapping[str, LocalServer], started: Callable[[int], None]) -> None:
+        self._servers = servers
+        self._tracer = DiskTracer(servers, started)
 
     def cannot(self, fault: Fault) -> str | None:
         return no_strace()
@@ -117,7 +117,7 @@ class LogDiskFull:
 
     async def do(self, fault: Fault) -> None:
         for name in fault.nodes:
-            await self._tracer.attach(name, "write:error=ENOSPC", only=self._nodes[name].log)
+            await self._tracer.attach(name, "write:error=ENOSPC", only=self._servers[name].log)
 
     async def heal(self, fault: Fault) -> None:
         for name in fault.nodes:
@@ -130,7 +130,7 @@ def can_mount() -> bool:
 
 
 class SmallDisk:
-    """A small file system for one node, in an image file, so that it can be filled. Needs `can_mount`."""
+    """A small file system for one server, in an image file, so that it can be filled. Needs `can_mount`."""
 
     def __init__(self, folder: Path) -> None:
         self._image = folder / "disk.ext4"
@@ -141,7 +141,7 @@ class SmallDisk:
         """Raises TargetError."""
         with self._image.open("wb") as image:
             image.truncate(DISK_BYTES)
-        # Without reserved blocks: a node that runs as root could use them.
+        # Without reserved blocks: a server that runs as root could use them.
         await run(["mkfs.ext4", "-q", "-m", "0", str(self._image)])
         self.path.mkdir()
         await run(["mount", "-o", "loop", str(self._image), str(self.path)])
@@ -168,19 +168,19 @@ class SmallDisk:
 
 
 class DiskFull:
-    """Fills the node's small disk with a file. Without such a disk, strace makes writes fail with ENOSPC."""
+    """Fills the server's small disk with a file. Without such a disk, strace makes writes fail with ENOSPC."""
 
     def __init__(
         self,
-        nodes: Mapping[str, LocalNode],
+        servers: Mapping[str, LocalServer],
         disks: Mapping[str, SmallDisk],
         access: Callable[[], Access],
         started: Callable[[int], None],
     ) -> None:
-        self._nodes = nodes
+        self._servers = servers
         self._disks = disks
         self._access = access
-        self._tracer = DiskTracer(nodes, started)
+        self._tracer = DiskTracer(servers, started)
 
     def cannot(self, fault: Fault) -> str | None:
         return None if can_mount() else no_strace()
@@ -195,15 +195,15 @@ class DiskFull:
             await self._noticed(name)
 
     async def _noticed(self, name: str) -> None:
-        """Keep the disk full until the node reports it: its reserved space lasts for a while. Raises TargetError."""
+        """Keep the disk full until the server reports it: its reserved space lasts for a while. Raises TargetError."""
         end = time.monotonic() + _NOTICED_WITHIN
         exchange = Exchange(self._access())
         try:
             while True:
                 if name in self._disks:
-                    # Again and again: the node makes room by removing old files and unfinished snapshots.
+                    # Again and again: the server makes room by removing old files and unfinished snapshots.
                     await asyncio.to_thread(self._disks[name].fill)
-                answer = await exchange.ask("GET", self._nodes[name].node.url, "/v1/operator/node", within=_WITHIN)
+                answer = await exchange.ask("GET", self._servers[name].node.url, "/v1/operator/node", within=_WITHIN)
                 if answer.status == 200 and answer.json()["fault"]:
                     return
                 if time.monotonic() > end:

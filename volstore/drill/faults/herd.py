@@ -18,7 +18,7 @@ from volstore.client.connection import Connection, from_environment, tls_context
 from volstore.client.errors import ClientError
 from volstore.client.exchange import Transport, accepted, request_of
 from volstore.client.over_aiohttp import OverAiohttp
-from volstore.drill.targets.local_server import LocalNode
+from volstore.drill.targets.local_server import LocalServer
 from volstore.drill.targets.target import Fault, TargetError
 from volstore.drill.volumes import NAMESPACE
 
@@ -30,16 +30,16 @@ _TIMEOUT = 90.0
 
 class Herd:
     """Starts `fault.watchers` clients that watch the list of the drill's volumes, at first all at the fault's first
-    node."""
+    server."""
 
     def __init__(
         self,
-        nodes: Mapping[str, LocalNode],
+        servers: Mapping[str, LocalServer],
         environment: Callable[[], Mapping[str, str]],
         started: Callable[[int], None],
     ) -> None:
         """`environment` has the variables for the cluster. `started` is called with the id of each process."""
-        self._nodes = nodes
+        self._servers = servers
         self._environment = environment
         self._started = started
         self._herds: dict[Fault, asyncio.subprocess.Process] = {}
@@ -51,11 +51,11 @@ class Herd:
         return [f"{fault.watchers} clients watch the list of volumes, at first at {fault.nodes[0]}"]
 
     async def do(self, fault: Fault) -> None:
-        first = self._nodes[fault.nodes[0]]
-        others = [node for node in self._nodes.values() if node is not first]
+        first = self._servers[fault.nodes[0]]
+        others = [server for server in self._servers.values() if server is not first]
         herd = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-m", "volstore.drill.faults.herd", str(fault.watchers)),
-            *(node.node.url for node in (first, *others)),
+            *(server.node.url for server in (first, *others)),
             env={**os.environ, **self._environment()},
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
@@ -92,7 +92,7 @@ async def _why_ended(herd: asyncio.subprocess.Process) -> str:
 async def _watch(
     transport: Transport, connection: Connection, urls: Sequence[str], has_list: Callable[[], None]
 ) -> None:
-    """Watch for ever. A failed query goes to the next node, without a pause in the first round."""
+    """Watch for ever. A failed query goes to the next server, without a pause in the first round."""
     index = failed = 0
     while True:
         where = {"type": "csi", "namespace": NAMESPACE, "index": str(index), "wait": "60s"}
@@ -120,7 +120,7 @@ async def main(watchers: int, urls: Sequence[str]) -> None:
             sys.stdout.flush()
 
     connection = from_environment()
-    # Request compressed lists, as browsers do, but don't decompress them: leave the machine's time to the nodes.
+    # Request compressed lists, as browsers do, but don't decompress them: leave the machine's time to the servers.
     transport = OverAiohttp(tls_context(connection), decompress=False)
     try:
         async with asyncio.TaskGroup() as herd:

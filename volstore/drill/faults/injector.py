@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Protocol
 
 from volstore.drill.exchange import Exchange
-from volstore.drill.targets.local_server import LocalNode
+from volstore.drill.targets.local_server import LocalServer
 from volstore.drill.targets.target import Access, Fault, TargetError
 
 
@@ -33,25 +33,25 @@ class Injector(Protocol):
 class _Process:
     """Base of faults by signals, which are possible everywhere."""
 
-    def __init__(self, nodes: Mapping[str, LocalNode]) -> None:
-        self._nodes = nodes
+    def __init__(self, servers: Mapping[str, LocalServer]) -> None:
+        self._servers = servers
 
     def cannot(self, fault: Fault) -> str | None:
         return None
 
 
 class Kill(_Process):
-    """Kills all its nodes with SIGKILL at once. Healing starts them again from their disks."""
+    """Kills all its servers with SIGKILL at once. Healing starts them again from their disks."""
 
     def plan(self, fault: Fault) -> list[str]:
         return [f"kill -KILL (process of {name}); later: start it again" for name in fault.nodes]
 
     async def do(self, fault: Fault) -> None:
-        await asyncio.gather(*(self._nodes[name].kill() for name in fault.nodes))
+        await asyncio.gather(*(self._servers[name].kill() for name in fault.nodes))
 
     async def heal(self, fault: Fault) -> None:
         for name in fault.nodes:
-            await self._nodes[name].start()
+            await self._servers[name].start()
 
 
 class Pause(_Process):
@@ -62,29 +62,29 @@ class Pause(_Process):
 
     async def do(self, fault: Fault) -> None:
         for name in fault.nodes:
-            self._nodes[name].pause()
+            self._servers[name].pause()
 
     async def heal(self, fault: Fault) -> None:
         for name in fault.nodes:
-            self._nodes[name].resume()
+            self._servers[name].resume()
 
 
 class Restart(_Process):
-    """Stops nodes with SIGTERM, as an operator does, and starts them again."""
+    """Stops servers with SIGTERM, as an operator does, and starts them again."""
 
     def plan(self, fault: Fault) -> list[str]:
         return [f"kill -TERM (process of {name}), wait for its end, start it again" for name in fault.nodes]
 
     async def do(self, fault: Fault) -> None:
         for name in fault.nodes:
-            await self._nodes[name].stop()
+            await self._servers[name].stop()
 
     async def heal(self, fault: Fault) -> None:
         for name in fault.nodes:
-            await self._nodes[name].start()
+            await self._servers[name].start()
 
 
-# Jumps of a node's wall clock, with libfaketime. The monotonic clock stays unaffected, as on real machines.
+# Jumps of a server's wall clock, with libfaketime. The monotonic clock stays unaffected, as on real machines.
 
 
 _FOLDERS = ("/usr/lib", "/usr/local/lib", "/usr/lib64")
@@ -93,7 +93,7 @@ _SHOWS_WITHIN = 15.0
 _LOOK_EVERY = 0.1
 _WITHIN = 2.0
 _EXACT = 2.0
-"""Seconds: the node shows whole seconds, and libfaketime reads its file once per second."""
+"""Seconds: the server shows whole seconds, and libfaketime reads its file once per second."""
 
 
 def faketime_library() -> Path | None:
@@ -106,7 +106,7 @@ def faketime_library() -> Path | None:
 
 
 def faketime_environment(file: Path) -> dict[str, str]:
-    """The environment with which a node must start, so that `file` sets its clock."""
+    """The environment with which a server must start, so that `file` sets its clock."""
     found = faketime_library()
     if found is None:
         return {}
@@ -121,12 +121,12 @@ def faketime_environment(file: Path) -> dict[str, str]:
 
 
 class ClockJump:
-    """Sets a node's clock. `file_of` returns the file that libfaketime reads."""
+    """Sets a server's clock. `file_of` returns the file that libfaketime reads."""
 
     def __init__(
-        self, nodes: Mapping[str, LocalNode], file_of: Callable[[str], Path], access: Callable[[], Access]
+        self, servers: Mapping[str, LocalServer], file_of: Callable[[str], Path], access: Callable[[], Access]
     ) -> None:
-        self._nodes = nodes
+        self._servers = servers
         self._file_of = file_of
         self._access = access
 
@@ -146,11 +146,11 @@ class ClockJump:
 
     async def heal(self, fault: Fault) -> None:
         for name in fault.nodes:
-            if self._nodes[name].runs:
+            if self._servers[name].runs:
                 await self._jump(name, 0.0)
 
     async def _jump(self, name: str, offset: float) -> None:
-        """Set the clock, and wait until the node itself shows it. Raises TargetError."""
+        """Set the clock, and wait until the server itself shows it. Raises TargetError."""
         self._file_of(name).write_text(f"{offset:+.3f}\n")
         exchange = Exchange(self._access())
         end = time.monotonic() + _SHOWS_WITHIN
@@ -163,8 +163,8 @@ class ClockJump:
             await exchange.close()
 
     async def _ahead(self, exchange: Exchange, name: str) -> float:
-        """The seconds by which the node's clock is ahead of ours; infinity without an answer."""
-        answer = await exchange.ask("GET", self._nodes[name].node.url, "/v1/metrics", within=_WITHIN)
+        """The seconds by which the server's clock is ahead of ours; infinity without an answer."""
+        answer = await exchange.ask("GET", self._servers[name].node.url, "/v1/metrics", within=_WITHIN)
         if answer.status != 200:
             return float("inf")
         shown = datetime.strptime(answer.json()["Timestamp"], "%Y-%m-%d %H:%M:%S +0000 UTC")

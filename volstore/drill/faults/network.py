@@ -1,4 +1,5 @@
-"""Network faults between nodes: partition, one-way partition, and flapping links. Clients still reach every node."""
+"""Network faults between servers: partition, one-way partition, and flapping links. Clients still reach every
+server."""
 
 from __future__ import annotations
 
@@ -11,11 +12,11 @@ from volstore.drill.targets.namespaces import Network, run
 from volstore.drill.targets.target import Fault, TargetError
 
 Pairs = list[tuple[str, str]]
-NO_NETWORK = "links between nodes on loopback can't be broken"
+NO_NETWORK = "links between servers on loopback can't be broken"
 
 
 class Links:
-    """Base of network faults. `why` says why there is no own network, "" if there is one; `names` are the nodes."""
+    """Base of network faults. `why` says why there is no own network, "" if there is one; `names` are the servers."""
 
     def __init__(self, network: Network | None, names: Sequence[str], why: str) -> None:
         self._there = network
@@ -40,7 +41,7 @@ class Links:
 
 
 class Partition(Links):
-    """Cuts the nodes off from all others."""
+    """Cuts the servers off from all others."""
 
     async def do(self, fault: Fault) -> None:
         await self.network.cut(self.pairs(fault))
@@ -50,7 +51,7 @@ class Partition(Links):
 
 
 class OneWay(Partition):
-    """Cuts one direction only: the nodes receive nothing ("in"), or nobody receives what they send ("out")."""
+    """Cuts one direction only: the servers receive nothing ("in"), or nobody receives what they send ("out")."""
 
     def pairs(self, fault: Fault) -> Pairs:
         end = 1 if fault.direction == "in" else 0
@@ -87,7 +88,7 @@ class Flap(Links):
         await self.network.join(self.pairs(fault))
 
 
-# Slow links: delay and drop a node's packets, with `tc netem` if the kernel has it, otherwise with an emulator.
+# Slow links: delay and drop a server's packets, with `tc netem` if the kernel has it, otherwise with an emulator.
 
 
 _READY_WITHIN = 10.0
@@ -173,7 +174,7 @@ class SlowLink(Links):
         )
 
     def _rules(self, name: str) -> list[str]:
-        """Packets from the emulator take the main table; all others from or to the node go into the emulator."""
+        """Packets from the emulator take the main table; all others from or to the server go into the emulator."""
         address, table = self.network.address(name), self._table(name)
         return [
             f"pref {_RULES} iif {self._interface(name)} lookup main",

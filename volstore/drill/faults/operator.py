@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from volstore.drill.exchange import Exchange
-from volstore.drill.targets.local_server import LocalNode
-from volstore.drill.targets.target import Access, Fault, TargetError, TargetNode
+from volstore.drill.targets.local_server import LocalServer
+from volstore.drill.targets.target import Access, Fault, TargetError, TargetServer
 
 _NOTICED_WITHIN = 60.0
 _LOOK_EVERY = 0.05
@@ -25,7 +25,7 @@ class Operator:
     def __init__(self, environment: Callable[[], Mapping[str, str]]) -> None:
         self.environment = environment
 
-    async def run(self, at: TargetNode, *words: str) -> str:
+    async def run(self, at: TargetServer, *words: str) -> str:
         """Run a command and return its output. Raises TargetError if it fails."""
         inherited = {name: text for name, text in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_"))}
         process = await asyncio.create_subprocess_exec(
@@ -48,10 +48,11 @@ class Operator:
 
 
 class Replace:
-    """Kills a node and wipes its disk. Healing replaces it with an empty node of its name, as in docs/recovery.md."""
+    """Kills a server and wipes its disk. Healing replaces it with an empty server of its name, as in
+    docs/recovery.md."""
 
-    def __init__(self, nodes: Mapping[str, LocalNode], operator: Operator) -> None:
-        self._nodes = nodes
+    def __init__(self, servers: Mapping[str, LocalServer], operator: Operator) -> None:
+        self._servers = servers
         self._operator = operator
 
     def cannot(self, fault: Fault) -> str | None:
@@ -70,33 +71,33 @@ class Replace:
 
     async def do(self, fault: Fault) -> None:
         for name in fault.nodes:
-            await self._nodes[name].kill()
-            self._nodes[name].wipe()
+            await self._servers[name].kill()
+            self._servers[name].wipe()
 
     async def heal(self, fault: Fault) -> None:
         for name in fault.nodes:
-            await self._replace(self._nodes[name])
+            await self._replace(self._servers[name])
 
-    async def _replace(self, node: LocalNode) -> None:
-        if node.runs:
+    async def _replace(self, server: LocalServer) -> None:
+        if server.runs:
             return
-        others = [other.node for other in self._nodes.values() if other is not node and other.runs]
+        others = [other.node for other in self._servers.values() if other is not server and other.runs]
         if not others:
-            raise TargetError(f"{node.name} can't be replaced while no other node runs")
-        await node.start([other.url.partition("//")[2] for other in others], self._operator.environment())
-        await self._operator.run(others[0], "operator", "replace", node.name, node.name, "--timeout", "60")
+            raise TargetError(f"{server.name} can't be replaced while no other server runs")
+        await server.start([other.url.partition("//")[2] for other in others], self._operator.environment())
+        await self._operator.run(others[0], "operator", "replace", server.name, server.name, "--timeout", "60")
 
 
 class DiskWentBack(Replace):
-    """Makes a node continue with data from `age` seconds before, like a restored snapshot of a machine. The node must
-    report it, unless a new leader accepts it meanwhile and sends the missing entries. Healing replaces the node.
+    """Makes a server continue with data from `age` seconds before, like a restored snapshot of a machine. The server
+    must report it, unless a new leader accepts it meanwhile and sends the missing entries. Healing replaces the server.
     """
 
-    def __init__(self, nodes: Mapping[str, LocalNode], operator: Operator, access: Callable[[], Access]) -> None:
-        super().__init__(nodes, operator)
+    def __init__(self, servers: Mapping[str, LocalServer], operator: Operator, access: Callable[[], Access]) -> None:
+        super().__init__(servers, operator)
         self._access = access
         self._old: set[str] = set()
-        """The nodes whose disks went back and weren't replaced yet."""
+        """The servers whose disks went back and weren't replaced yet."""
 
     def plan(self, fault: Fault) -> list[str]:
         copied = [
@@ -107,43 +108,43 @@ class DiskWentBack(Replace):
 
     async def do(self, fault: Fault) -> None:
         for name in fault.nodes:
-            node = self._nodes[name]
-            copy = node.folder / "before"  # not on its own disk, which may be small
-            node.pause()  # so that the copy is of one moment
+            server = self._servers[name]
+            copy = server.folder / "before"  # not on its own disk, which may be small
+            server.pause()  # so that the copy is of one moment
             try:
-                await asyncio.to_thread(shutil.copytree, node.data, copy)
+                await asyncio.to_thread(shutil.copytree, server.data, copy)
             finally:
-                node.resume()
+                server.resume()
             await asyncio.sleep(fault.age)
             self._old.add(name)
-            await node.kill()
-            node.wipe()
-            await asyncio.to_thread(shutil.move, copy, node.data)
-            await node.start()
-            await self._noticed(node)
+            await server.kill()
+            server.wipe()
+            await asyncio.to_thread(shutil.move, copy, server.data)
+            await server.start()
+            await self._noticed(server)
 
     async def heal(self, fault: Fault) -> None:
         for name in fault.nodes:
-            node = self._nodes[name]
+            server = self._servers[name]
             if name in self._old:
-                await node.kill()
-                if node.data.exists():
-                    node.wipe()
+                await server.kill()
+                if server.data.exists():
+                    server.wipe()
                 self._old.remove(name)
-            await self._replace(node)
+            await self._replace(server)
 
-    async def _noticed(self, node: LocalNode) -> None:
-        """Wait until the node reports the reason, or is ready. Raises TargetError."""
+    async def _noticed(self, server: LocalServer) -> None:
+        """Wait until the server reports the reason, or is ready. Raises TargetError."""
         end = time.monotonic() + _NOTICED_WITHIN
         exchange = Exchange(self._access())
         try:
             while True:
-                answer = await exchange.ask("GET", node.node.url, "/v1/agent/health/ready", within=_WITHIN)
+                answer = await exchange.ask("GET", server.node.url, "/v1/agent/health/ready", within=_WITHIN)
                 if answer.status == 200 or "went back in time" in answer.text:
                     return
                 if time.monotonic() > end:
                     raise TargetError(
-                        f"{node.name} did not say within {_NOTICED_WITHIN:g} s that its disk went back: {answer.text}"
+                        f"{server.name} did not say within {_NOTICED_WITHIN:g} s that its disk went back: {answer.text}"
                     )
                 await asyncio.sleep(_LOOK_EVERY)
         finally:
@@ -151,10 +152,10 @@ class DiskWentBack(Replace):
 
 
 class AddressChange:
-    """Restarts a node with its disk at another raft address, and tells the others the address."""
+    """Restarts a server with its disk at another raft address, and tells the others the address."""
 
-    def __init__(self, nodes: Mapping[str, LocalNode], operator: Operator, free_port: Callable[[], int]) -> None:
-        self._nodes = nodes
+    def __init__(self, servers: Mapping[str, LocalServer], operator: Operator, free_port: Callable[[], int]) -> None:
+        self._servers = servers
         self._operator = operator
         self._free_port = free_port
 
@@ -173,25 +174,25 @@ class AddressChange:
 
     async def do(self, fault: Fault) -> None:
         for name in fault.nodes:
-            node = self._nodes[name]
-            host, _, _ = str(node.settings["raft_addr"]).rpartition(":")
+            server = self._servers[name]
+            host, _, _ = str(server.settings["raft_addr"]).rpartition(":")
             address = f"{host}:{self._free_port()}"
-            await node.stop()
-            node.settings = {**node.settings, "raft_addr": address, "raft_advertise": address}
-            await node.start()
-            asked = next((other for other in self._nodes.values() if other is not node and other.runs), node)
+            await server.stop()
+            server.settings = {**server.settings, "raft_addr": address, "raft_advertise": address}
+            await server.start()
+            asked = next((other for other in self._servers.values() if other is not server and other.runs), server)
             await self._operator.run(asked.node, "operator", "move-peer", name, address)
 
     async def heal(self, fault: Fault) -> None:
         for name in fault.nodes:
-            await self._nodes[name].start()
+            await self._servers[name].start()
 
 
 class Backup:
-    """Saves a backup from one node under load, and inspects it."""
+    """Saves a backup from one server under load, and inspects it."""
 
-    def __init__(self, nodes: Mapping[str, LocalNode], operator: Operator, file: Path) -> None:
-        self._nodes = nodes
+    def __init__(self, servers: Mapping[str, LocalServer], operator: Operator, file: Path) -> None:
+        self._servers = servers
         self._operator = operator
         self._file = file
 
@@ -203,8 +204,8 @@ class Backup:
 
     async def do(self, fault: Fault) -> None:
         for name in fault.nodes:
-            await self._operator.run(self._nodes[name].node, "operator", "snapshot", "save", str(self._file))
-            await self._operator.run(self._nodes[name].node, "operator", "snapshot", "inspect", str(self._file))
+            await self._operator.run(self._servers[name].node, "operator", "snapshot", "save", str(self._file))
+            await self._operator.run(self._servers[name].node, "operator", "snapshot", "inspect", str(self._file))
 
     async def heal(self, fault: Fault) -> None:
         self._file.unlink(missing_ok=True)

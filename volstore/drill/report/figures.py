@@ -55,7 +55,7 @@ def summary(result: Result) -> dict[str, Any]:
         "requests": {
             "all": _plain(felt(result.requests)),
             "by_kind": {kind.value: _plain(one) for kind, one in by_kind(result).items()},
-            "by_node": {node: _plain(one) for node, one in by_node(result).items()},
+            "by_node": {server: _plain(one) for server, one in by_node(result).items()},
         },
         "events": [
             {"at": round(one.at, 3), "what": one.what, "text": one.text, "node": one.node, "nodes": list(one.nodes)}
@@ -97,11 +97,11 @@ def by_kind(result: Result) -> dict[Kind, Felt]:
 
 
 def by_node(result: Result) -> dict[str, Felt]:
-    """The figures of every node of the cluster, also without requests."""
-    parts: dict[str, list[Request]] = {node: [] for node in result.nodes}
+    """The figures of every server of the cluster, also without requests."""
+    parts: dict[str, list[Request]] = {server: [] for server in result.nodes}
     for request in result.requests:
         parts.setdefault(request.node, []).append(request)
-    return {node: felt(requests) for node, requests in parts.items()}
+    return {server: felt(requests) for server, requests in parts.items()}
 
 
 def felt(requests: Iterable[Request]) -> Felt:
@@ -218,13 +218,13 @@ class Span:
     number: int
     text: str
     nodes: tuple[str, ...]
-    """The affected nodes; empty for the whole cluster."""
+    """The affected servers; empty for the whole cluster."""
     start: float
     end: float
 
 
 def faults(events: Iterable[Event], until: float) -> list[Span]:
-    """The faults. A heal ends the faults with its text, otherwise all on its nodes. Unhealed faults last `until`."""
+    """The faults. A heal ends the faults with its text, otherwise all on its servers. Unhealed faults last `until`."""
     ends: dict[int, float] = {}
     begun: list[Event] = []
     standing: dict[int, Event] = {}
@@ -259,8 +259,8 @@ def leaderships(events: Iterable[Event], until: float) -> list[Span]:
     ]
 
 
-def affects(one: Span, node: str) -> bool:
-    return not one.nodes or node in one.nodes
+def affects(one: Span, server: str) -> bool:
+    return not one.nodes or server in one.nodes
 
 
 # Formats durations, counts and settings for people, in the same way for page and comment.

@@ -127,7 +127,7 @@ def settings(result: Result) -> Markup:
     )
 
 
-# The sections of the page about users: outages, requests by kind and node, slowest requests, failures.
+# The sections of the page about users: outages, requests by kind and server, slowest requests, failures.
 
 
 _CHARTS = 4
@@ -156,7 +156,7 @@ def outages(result: Result) -> Markup:
         tag("h2", "Outages"),
         *(_spread(what, [one.seconds for one in result.outages if one.what == what]) for what in ("writes", "reads")),
         table(
-            "The longest silence after each fault, on nodes that should have answered",
+            "The longest silence after each fault, on servers that should have answered",
             ("fault", "writes", "from", "on", "reads", "from", "on"),
             rows,
             figures=(1, 2, 4, 5),
@@ -206,7 +206,7 @@ def _length(one: list[Outage]) -> float:
 def _silence(one: list[Outage], what: str) -> tuple[str, str, str]:
     for part in one:
         if part.what == what:
-            return duration(part.seconds), moment(part.start), part.node or "all nodes"
+            return duration(part.seconds), moment(part.start), part.node or "all servers"
     return "", "", ""
 
 
@@ -215,7 +215,7 @@ def requests(result: Result) -> Markup:
     figures = range(1, len(headings))
     parts = {
         "By kind": {kind.value: one for kind, one in by_kind(result).items()},
-        "By node": by_node(result),
+        "By server": by_node(result),
     }
     tables = [
         table(
@@ -265,7 +265,7 @@ def _during(broken: list[Span], start: float, end: float) -> str:
 
 
 def failures(result: Result) -> Markup:
-    """Requests that were refused or got no answer, on broken nodes too."""
+    """Requests that were refused or got no answer, on broken servers too."""
     counts = Counter(
         (r.node, r.outcome.value, str(r.status or ""), r.error.replace(r.volume, "VOLUME")[:160])
         for r in result.requests
@@ -279,7 +279,7 @@ def failures(result: Result) -> Markup:
         "section",
         tag("h2", "Not done"),
         table(
-            "Refused or without an answer, including nodes that were broken on purpose",
+            "Refused or without an answer, including servers that were broken on purpose",
             ("requests", "node", "outcome", "status", "text"),
             rows,
             figures=(0,),
@@ -338,7 +338,7 @@ _PATTERNS = Markup(
     '<rect width="6" height="6" class="hatch-ground"/><rect width="1.5" height="6" class="hatch-line"/></pattern>'
     "</defs></svg>"
 )
-"""Broken nodes are hatched, so that the charts can be read without colours."""
+"""Broken servers are hatched, so that the charts can be read without colours."""
 
 
 def _style() -> str:

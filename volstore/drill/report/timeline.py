@@ -22,7 +22,7 @@ class _Panel:
     title: str
     series: Series
     node: str | None
-    """None: all nodes, without latency."""
+    """None: all servers, without latency."""
 
 
 def timeline(result: Result, width: float, name: str) -> Markup:
@@ -32,15 +32,15 @@ def timeline(result: Result, width: float, name: str) -> Markup:
     points = int((width - _LEFT - _RIGHT) / 3)
     panels = [
         _Panel(
-            f"{what} done, all nodes",
+            f"{what} done, all servers",
             series((r for r in result.requests if r.kind in kinds), start, end, points),
             None,
         )
         for what, kinds in (("writes", WRITES), ("reads, not stale,", READS))
     ]
     panels += [
-        _Panel(node, series((r for r in result.requests if r.node == node), start, end, points), node)
-        for node in result.nodes
+        _Panel(server, series((r for r in result.requests if r.node == server), start, end, points), server)
+        for server in result.nodes
     ]
     broken = faults(result.events, end)
     led = leaderships(result.events, end)
@@ -87,7 +87,7 @@ def _panel(
     broken: Sequence[Span],
     led: Sequence[Span],
 ) -> Markup:
-    """A panel for one node or all nodes: faults in the background, rates, failures below, then latency."""
+    """A panel for one server or all servers: faults in the background, rates, failures below, then latency."""
     height = _RATE + (_STRIP + _LATENCY if panel.node is not None else 0.0)
     body = top + _TITLE
     hit = [one for one in broken if panel.node is None or affects(one, panel.node)]
@@ -205,11 +205,11 @@ def _duration(power: int) -> str:
 def _in_words(result: Result, broken: Sequence[Span]) -> str:
     done = [f"at {one.start:.1f} s: {one.text}" for one in broken[:20]]
     rest = f"; and {len(broken) - 20} more" if len(broken) > 20 else ""
-    nodes = f"Requests done a second and their latency on {len(result.nodes)} nodes"
-    return f"{nodes}. Faults: {'; '.join(done) or 'none'}{rest}."
+    servers = f"Requests done a second and their latency on {len(result.nodes)} servers"
+    return f"{servers}. Faults: {'; '.join(done) or 'none'}{rest}."
 
 
-# The chart of one outage: when each node answered writes and reads, and where the silence was.
+# The chart of one outage: when each server answered writes and reads, and where the silence was.
 
 
 _OUTAGE_LEFT, _OUTAGE_RIGHT, _TOP, _ROW, _OUTAGE_GAP, _OUTAGE_AXIS = 50.0, 10.0, 22.0, 13.0, 8.0, 24.0
@@ -219,8 +219,8 @@ _BEFORE, _LEAST = 0.5, 2.0
 def outage_chart(result: Result, outages: Sequence[Outage], width: float, name: str) -> Markup:
     """An SVG of the time around the outages of one fault (at least one), `width` CSS pixels wide.
 
-    Each node has a row of writes and a row of reads (without stale ones), with a stroke for each answer. A frame marks
-    each outage.
+    Each server has a row of writes and a row of reads (without stale ones), with a stroke for each answer. A frame
+    marks each outage.
     """
     begun = min(one.start for one in outages)
     ended = max(one.start + one.seconds for one in outages)
@@ -233,18 +233,18 @@ def outage_chart(result: Result, outages: Sequence[Outage], width: float, name: 
     parts: list[str] = []
     rows: dict[str | None, tuple[float, float]] = {}
     top = _TOP
-    for node in result.nodes:
-        struck = [(max(low, one.start), min(high, one.end)) for one in hit if affects(one, node)]
+    for server in result.nodes:
+        struck = [(max(low, one.start), min(high, one.end)) for one in hit if affects(one, server)]
         parts += [
             bands(columns(struck, x), top, 2 * _ROW + 2, class_="broken"),
-            label(_OUTAGE_LEFT - 6, top + _ROW + 5, node, class_="tick", text_anchor="end"),
+            label(_OUTAGE_LEFT - 6, top + _ROW + 5, server, class_="tick", text_anchor="end"),
         ]
         for row, kinds in enumerate((WRITES, READS)):
-            answered = columns(((r.end, r.end) for r in near if r.node == node and r.kind in kinds), x)
+            answered = columns(((r.end, r.end) for r in near if r.node == server and r.kind in kinds), x)
             parts.append(
                 bands(answered, top + row * (_ROW + 2), _ROW, class_="read" if row else "write"),
             )
-        rows[node] = top - 3, 2 * _ROW + 8
+        rows[server] = top - 3, 2 * _ROW + 8
         top += 2 * _ROW + 2 + _OUTAGE_GAP
     floor = top - _OUTAGE_GAP
     rows[None] = _TOP - 3, floor - _TOP + 6
@@ -278,7 +278,7 @@ def outage_chart(result: Result, outages: Sequence[Outage], width: float, name: 
     return tag(
         "svg",
         tag("title", f"Around {outages[0].fault}", id=f"{name}-title"),
-        tag("desc", f"When each node answered writes and reads: {silences}.", id=f"{name}-words"),
+        tag("desc", f"When each server answered writes and reads: {silences}.", id=f"{name}-words"),
         *parts,
         *ruled,
         *frames,

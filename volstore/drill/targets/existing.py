@@ -23,10 +23,10 @@ from volstore.common.units import parse_duration
 from volstore.drill.exchange import Answer, Exchange
 from volstore.drill.faults.watchdog import Watchdog, heal
 from volstore.drill.scenario import too_few
-from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetNode, run
+from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetServer, run
 from volstore.drill.volumes import remove_volumes
 
-# Reads the file of an existing cluster: the URLs of its nodes, and the commands that break and heal them.
+# Reads the file of an existing cluster: the URLs of its servers, and the commands that break and heal them.
 #
 #     token_file = "drill.token"          # a management token; otherwise VOLSTORE_TOKEN
 #     ca_file = "ca.pem"                  # your own authority, for https; cert_file and key_file: our certificate
@@ -37,14 +37,14 @@ from volstore.drill.volumes import remove_volumes
 #     url = "https://10.0.0.1:4646"
 #     values = { unit = "volstore@1" }    # your own placeholders
 #
-#     [faults.kill]                       # for all nodes; [nodes.faults.kill] below a node overrides it
+#     [faults.kill]                       # for all servers; [nodes.faults.kill] below a server overrides it
 #     do = "ssh {host} sudo systemctl kill --signal=KILL {unit}"
 #     heal = "ssh {host} sudo systemctl start {unit}"
 #
 # A command is split into words as by a shell, and run without a shell. Several commands in a list run in order.
-# Placeholders are {node}, {host} (of the url), {others} and {other_hosts} (all nodes that the fault doesn't affect,
+# Placeholders are {node}, {host} (of the url), {others} and {other_hosts} (all servers that the fault doesn't affect,
 # separated by spaces), the fault's {delay_ms}, {jitter_ms}, {loss_percent}, {megabits}, {watchers}, {direction},
-# {jump_s} and {lasts_s}, and the node's values.
+# {jump_s} and {lasts_s}, and the server's values.
 
 
 Command = tuple[str, ...]
@@ -56,7 +56,7 @@ class _Commands(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     heal: str | list[str] = []
 
 
-class _Node(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+class _Server(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     name: str
     url: str
     values: dict[str, str] = {}
@@ -64,7 +64,7 @@ class _Node(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 
 
 class _File(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    nodes: list[_Node]
+    nodes: list[_Server]
     faults: dict[str, _Commands] = {}
     token_file: str = ""
     ca_file: str = ""
@@ -77,18 +77,18 @@ class _File(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 class ClusterFile:
     """The checked file. `timeout` bounds each command, in seconds."""
 
-    nodes: tuple[TargetNode, ...]
+    nodes: tuple[TargetServer, ...]
     access: Access
     timeout: float
-    _own: Mapping[str, _Node]
+    _own: Mapping[str, _Server]
     _faults: Mapping[str, _Commands]
 
     def has(self, fault: Fault) -> str | None:
         """Why the file has no commands for `fault`; None if it has."""
-        known = {node.name for node in self.nodes}
+        known = {server.name for server in self.nodes}
         for name in fault.nodes:
             if name not in known:
-                return f"the file has no node {name}; it has {', '.join(sorted(known))}"
+                return f"the file has no server {name}; it has {', '.join(sorted(known))}"
             commands = self._commands(name, fault.kind)
             if commands is None:
                 return f"the file has no [faults.{fault.kind}] with its commands"
@@ -96,28 +96,28 @@ class ClusterFile:
                 return f"[faults.{fault.kind}] has no heal: add the commands that repair {name}"
         return None
 
-    def do(self, fault: Fault, node: str) -> list[Command]:
-        commands = self._commands(node, fault.kind)
-        return self._filled(commands.do if commands else [], fault, node)
+    def do(self, fault: Fault, server: str) -> list[Command]:
+        commands = self._commands(server, fault.kind)
+        return self._filled(commands.do if commands else [], fault, server)
 
-    def heal(self, fault: Fault, node: str) -> list[Command]:
-        commands = self._commands(node, fault.kind)
-        return self._filled(commands.heal if commands else [], fault, node)
+    def heal(self, fault: Fault, server: str) -> list[Command]:
+        commands = self._commands(server, fault.kind)
+        return self._filled(commands.heal if commands else [], fault, server)
 
-    def _commands(self, node: str, kind: FaultKind) -> _Commands | None:
-        return self._own[node].faults.get(kind) or self._faults.get(kind)
+    def _commands(self, server: str, kind: FaultKind) -> _Commands | None:
+        return self._own[server].faults.get(kind) or self._faults.get(kind)
 
-    def _filled(self, commands: str | list[str], fault: Fault, node: str) -> list[Command]:
-        values = _values(self._own, fault, node)
+    def _filled(self, commands: str | list[str], fault: Fault, server: str) -> list[Command]:
+        values = _values(self._own, fault, server)
         given = [commands] if isinstance(commands, str) else commands
         return [tuple(word.format_map(values) for word in shlex.split(command)) for command in given]
 
 
-def _values(nodes: Mapping[str, _Node], fault: Fault, node: str) -> dict[str, str]:
-    others = [other for other in nodes.values() if other.name not in fault.nodes]
+def _values(servers: Mapping[str, _Server], fault: Fault, server: str) -> dict[str, str]:
+    others = [other for other in servers.values() if other.name not in fault.nodes]
     return {
-        "node": node,
-        "host": _host(nodes[node].url),
+        "node": server,
+        "host": _host(servers[server].url),
         "others": " ".join(other.name for other in others),
         "other_hosts": " ".join(_host(other.url) for other in others),
         "delay_ms": f"{fault.delay * 1000:.0f}",
@@ -128,7 +128,7 @@ def _values(nodes: Mapping[str, _Node], fault: Fault, node: str) -> dict[str, st
         "direction": fault.direction,
         "jump_s": f"{fault.jump:.0f}",
         "lasts_s": f"{fault.lasts:g}",
-        **nodes[node].values,
+        **servers[server].values,
     }
 
 
@@ -151,40 +151,40 @@ def read_cluster_file(path: Path, environment: Mapping[str, str] = os.environ) -
         raise TargetError(f"{path}: command_timeout: {error}") from None
     if timeout <= 0:
         raise TargetError(f"{path}: command_timeout: it must be above 0; the default is 30s")
-    _check_nodes(path, file.nodes)
-    own = {node.name: node for node in file.nodes}
+    _check_servers(path, file.nodes)
+    own = {server.name: server for server in file.nodes}
     for where, faults in [("faults", file.faults), *((f"nodes.{n.name}.faults", n.faults) for n in file.nodes)]:
         _check_faults(f"{path}: {where}", faults, own)
-    nodes = tuple(TargetNode(node.name, node.url.rstrip("/")) for node in file.nodes)
-    return ClusterFile(nodes, _access(path, file, environment), timeout, own, file.faults)
+    servers = tuple(TargetServer(server.name, server.url.rstrip("/")) for server in file.nodes)
+    return ClusterFile(servers, _access(path, file, environment), timeout, own, file.faults)
 
 
-def _check_nodes(path: Path, nodes: Sequence[_Node]) -> None:
-    if not nodes:
-        raise TargetError(f"{path}: nodes: give a [[nodes]] with name and url for each node of the cluster")
-    for key, values in (("name", [node.name for node in nodes]), ("url", [node.url for node in nodes])):
+def _check_servers(path: Path, servers: Sequence[_Server]) -> None:
+    if not servers:
+        raise TargetError(f"{path}: nodes: give a [[nodes]] with name and url for each server of the cluster")
+    for key, values in (("name", [server.name for server in servers]), ("url", [server.url for server in servers])):
         if len(set(values)) < len(values):
             raise TargetError(f"{path}: nodes: two have the same {key}")
-    for node in nodes:
+    for server in servers:
         try:
-            parts = urlsplit(node.url)
+            parts = urlsplit(server.url)
             usable = parts.scheme in ("http", "https") and parts.hostname and not parts.path.strip("/")
             usable = usable and parts.port != 0 and not parts.query
         except ValueError:
             usable = False
         if not usable:
             raise TargetError(
-                f'{path}: nodes: {node.url!r} is not the URL of a node; write one like "https://10.0.0.1:4646"'
+                f'{path}: nodes: {server.url!r} is not the URL of a server; write one like "https://10.0.0.1:4646"'
             )
 
 
-def _check_faults(where: str, faults: Mapping[str, _Commands], nodes: Mapping[str, _Node]) -> None:
+def _check_faults(where: str, faults: Mapping[str, _Commands], servers: Mapping[str, _Server]) -> None:
     for kind, commands in faults.items():
         if kind not in list(FaultKind):
             meant = did_you_mean(kind, list(FaultKind))
             raise TargetError(f"{where}.{kind}: no such fault; {_hint(meant, list(FaultKind))}")
-        for node in nodes:
-            values = _values(nodes, Fault(FaultKind(kind), (node,)), node)
+        for server in servers:
+            values = _values(servers, Fault(FaultKind(kind), (server,)), server)
             for key, given in (("do", commands.do), ("heal", commands.heal)):
                 for command in [given] if isinstance(given, str) else given:
                     _check_command(f"{where}.{kind}.{key}", command, values)
@@ -255,7 +255,7 @@ class ExistingTarget:
         self._flaps: dict[Fault, asyncio.Task[None]] = {}
 
     @property
-    def nodes(self) -> Sequence[TargetNode]:
+    def nodes(self) -> Sequence[TargetServer]:
         return self._file.nodes
 
     @property
@@ -263,26 +263,28 @@ class ExistingTarget:
         return self._file.access
 
     def describe(self) -> str:
-        return f"the cluster of {', '.join(node.name for node in self.nodes)} in {self._path}"
+        return f"the cluster of {', '.join(server.name for server in self.nodes)} in {self._path}"
 
     async def start(self) -> None:
-        """Check that the nodes are the members of one cluster. Nothing is started."""
+        """Check that the servers are the members of one cluster. Nothing is started."""
         self._exchange = Exchange(self.access)
-        answers = await asyncio.gather(*(self._ask(node, "/v1/operator/node") for node in self.nodes))
+        answers = await asyncio.gather(*(self._ask(server, "/v1/operator/node") for server in self.nodes))
         clusters = set()
-        for node, answer in zip(self.nodes, answers, strict=True):
+        for server, answer in zip(self.nodes, answers, strict=True):
             if answer.status != 200:
                 raise TargetError(
-                    f"{node.name} at {node.url} does not answer as it should: {answer.status or ''} {answer.text}"
+                    f"{server.name} at {server.url} does not answer as it should: {answer.status or ''} {answer.text}"
                 )
             said = answer.json()
-            if said["name"] != node.name:
-                raise TargetError(f"the node at {node.url} is {said['name']}, but {self._path} calls it {node.name}")
+            if said["name"] != server.name:
+                raise TargetError(
+                    f"the server at {server.url} is {said['name']}, but {self._path} calls it {server.name}"
+                )
             clusters.add(said["cluster_id"])
         if len(clusters) > 1:
-            raise TargetError(f"the nodes in {self._path} belong to {len(clusters)} clusters")
+            raise TargetError(f"the servers in {self._path} belong to {len(clusters)} clusters")
         members = {peer["server"]["name"] for peer in answers[0].json()["peers"]}
-        missing = members - {node.name for node in self.nodes}
+        missing = members - {server.name for server in self.nodes}
         if missing:
             raise TargetError(f"{self._path} lacks {', '.join(sorted(missing))}, which belongs to the cluster too")
         self._watchdog = Watchdog(self._file.timeout)
@@ -303,18 +305,18 @@ class ExistingTarget:
             self._exchange = None
 
     async def keep(self) -> str:
-        return "keep the data directories of the nodes: they hold the state at the end of the drill"
+        return "keep the data directories of the servers: they hold the state at the end of the drill"
 
     # Faults.
 
     def cannot(self, fault: Fault) -> str | None:
         if fault.kind.costs_a_vote and len(fault.nodes) > may_fail(len(self.nodes)):
-            return f"{len(fault.nodes)} of {len(self.nodes)} nodes would break the majority of an existing cluster"
+            return f"{len(fault.nodes)} of {len(self.nodes)} servers would break the majority of an existing cluster"
         return self._file.has(fault)
 
     def plan(self, fault: Fault) -> list[str]:
         """The commands as one would type them, followed by those that heal."""
-        do = [shlex.join(command) for node in fault.nodes for command in self._file.do(fault, node)]
+        do = [shlex.join(command) for server in fault.nodes for command in self._file.do(fault, server)]
         undo = [shlex.join(command) for command in self._heals(fault)]
         return [*do, *(["then, to heal:", *undo] if undo else [])]
 
@@ -329,8 +331,8 @@ class ExistingTarget:
         if fault.kind is FaultKind.FLAP:
             self._flaps[fault] = asyncio.create_task(self._flap(fault), name=str(fault))
         elif fault.kind is FaultKind.RESTART:
-            for node in fault.nodes:
-                await self._run(self._file.do(fault, node))
+            for server in fault.nodes:
+                await self._run(self._file.do(fault, server))
         else:
             await self._each(fault, self._file.do)
 
@@ -362,12 +364,12 @@ class ExistingTarget:
     # Commands.
 
     def _heals(self, fault: Fault) -> list[Command]:
-        return [command for node in fault.nodes for command in self._file.heal(fault, node)]
+        return [command for server in fault.nodes for command in self._file.heal(fault, server)]
 
     async def _each(self, fault: Fault, commands: Callable[[Fault, str], list[Command]]) -> None:
-        """Run the commands of all nodes concurrently. Raises TargetError with all errors, once all have ended."""
+        """Run the commands of all servers concurrently. Raises TargetError with all errors, once all have ended."""
         results = await asyncio.gather(
-            *(self._run(commands(fault, node)) for node in fault.nodes), return_exceptions=True
+            *(self._run(commands(fault, server)) for server in fault.nodes), return_exceptions=True
         )
         failed = [result for result in results if isinstance(result, BaseException)]
         if failed and all(isinstance(error, TargetError) for error in failed):
@@ -397,24 +399,25 @@ class ExistingTarget:
                 raise result
 
     async def _must_survive(self, fault: Fault) -> None:
-        """Raises TargetError unless the cluster keeps a majority without the fault's nodes and those already broken."""
+        """Raises TargetError unless the cluster keeps a majority without the fault's servers and those already
+        broken."""
         gone = set(fault.nodes) | set(chain.from_iterable(broken.nodes for broken, _ in self._broken))
-        asked = [node for node in self.nodes if node.name not in gone]
-        answer = Answer(None, error="no node is left")
-        for node in asked:
-            answer = await self._ask(node, "/v1/operator/health")
+        asked = [server for server in self.nodes if server.name not in gone]
+        answer = Answer(None, error="no server is left")
+        for server in asked:
+            answer = await self._ask(server, "/v1/operator/health")
             if answer.status == 200:
                 if why := too_few(answer.json(), gone):
                     raise TargetError(f"{fault} is refused, because writes would stop: {why}")
                 return
         raise TargetError(
-            f"{fault} is refused, because no node reports its health: {answer.status or ''} {answer.text}"
+            f"{fault} is refused, because no server reports its health: {answer.status or ''} {answer.text}"
         )
 
-    async def _ask(self, node: TargetNode, path: str) -> Answer:
+    async def _ask(self, server: TargetServer, path: str) -> Answer:
         if self._exchange is None:
             raise TargetError("the target has not been started")
-        return await self._exchange.ask("GET", node.url, path, within=_WITHIN)
+        return await self._exchange.ask("GET", server.url, path, within=_WITHIN)
 
     def _started_watchdog(self) -> Watchdog:
         if self._watchdog is None:

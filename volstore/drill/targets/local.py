@@ -19,21 +19,21 @@ from volstore.drill.faults.network import Flap, OneWay, Partition, SlowLink
 from volstore.drill.faults.operator import AddressChange, Backup, DiskWentBack, Operator, Replace
 from volstore.drill.targets import namespaces
 from volstore.drill.targets.cleanup import Place, in_memory, remove_leftovers
-from volstore.drill.targets.local_server import LocalNode
+from volstore.drill.targets.local_server import LocalServer
 from volstore.drill.targets.namespaces import Network
-from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetNode
+from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetServer
 from volstore.tls.certificates import Role, create_authority, create_certificate
 
 HTTP_PORT, RAFT_PORT = 4646, 4647
 START_WITHIN = 60.0
-"""Seconds in which every node of a new cluster must become ready. Seven nodes on two cores need some."""
+"""Seconds in which every server of a new cluster must become ready. Seven servers on two cores need some."""
 _LOOK_EVERY = 0.05
 
 
 class LocalTarget:
-    """A `volstore.drill.targets.target.Target` with `count` nodes. `settings` are the agents', by name.
+    """A `volstore.drill.targets.target.Target` with `count` servers. `settings` are the servers', by name.
 
-    The nodes' logs are written to the folder `logs`, which must exist. `faults` are the kinds that the drill may
+    The servers' logs are written to the folder `logs`, which must exist. `faults` are the kinds that the drill may
     inject; `start` prepares what they need.
     """
 
@@ -47,11 +47,11 @@ class LocalTarget:
         own_network: bool = True,
     ) -> None:
         self._names = [f"s{n + 1}" for n in range(count)]
-        self._logs = logs.resolve()  # strace wants to know a node's log by its real path
+        self._logs = logs.resolve()  # strace wants to know a server's log by its real path
         self._faults = frozenset(faults)
         self._settings = dict(settings or {})
         self._place: Place | None = None
-        self._nodes: dict[str, LocalNode] = {}
+        self._servers: dict[str, LocalServer] = {}
         self._disks: dict[str, SmallDisk] = {}
         self._access = Access()
         self._environment: dict[str, str] = {}
@@ -61,27 +61,27 @@ class LocalTarget:
         links = (self._network, self._names, self._no_network)
         operator = Operator(lambda: self._environment)
         self._injectors: Mapping[FaultKind, Injector] = {
-            FaultKind.KILL: Kill(self._nodes),
-            FaultKind.PAUSE: Pause(self._nodes),
-            FaultKind.RESTART: Restart(self._nodes),
-            FaultKind.REPLACE: Replace(self._nodes, operator),
-            FaultKind.DISK_WENT_BACK: DiskWentBack(self._nodes, operator, lambda: self._access),
-            FaultKind.ADDRESS_CHANGE: AddressChange(self._nodes, operator, lambda: _free_ports(1)[0]),
-            FaultKind.BACKUP: Backup(self._nodes, operator, logs / "backup.snap"),
+            FaultKind.KILL: Kill(self._servers),
+            FaultKind.PAUSE: Pause(self._servers),
+            FaultKind.RESTART: Restart(self._servers),
+            FaultKind.REPLACE: Replace(self._servers, operator),
+            FaultKind.DISK_WENT_BACK: DiskWentBack(self._servers, operator, lambda: self._access),
+            FaultKind.ADDRESS_CHANGE: AddressChange(self._servers, operator, lambda: _free_ports(1)[0]),
+            FaultKind.BACKUP: Backup(self._servers, operator, logs / "backup.snap"),
             FaultKind.PARTITION: Partition(*links),
             FaultKind.ONE_WAY: OneWay(*links),
             FaultKind.FLAP: Flap(*links),
             FaultKind.SLOW_LINK: SlowLink(*links, self._started),
-            FaultKind.SLOW_DISK: SlowDisk(self._nodes, self._started),
-            FaultKind.DISK_FULL: DiskFull(self._nodes, self._disks, lambda: self._access, self._started),
-            FaultKind.LOG_DISK_FULL: LogDiskFull(self._nodes, self._started),
-            FaultKind.HERD: Herd(self._nodes, lambda: self._environment, self._started),
-            FaultKind.CLOCK_JUMP: ClockJump(self._nodes, self._clock, lambda: self._access),
+            FaultKind.SLOW_DISK: SlowDisk(self._servers, self._started),
+            FaultKind.DISK_FULL: DiskFull(self._servers, self._disks, lambda: self._access, self._started),
+            FaultKind.LOG_DISK_FULL: LogDiskFull(self._servers, self._started),
+            FaultKind.HERD: Herd(self._servers, lambda: self._environment, self._started),
+            FaultKind.CLOCK_JUMP: ClockJump(self._servers, self._clock, lambda: self._access),
         }
 
     @property
-    def nodes(self) -> Sequence[TargetNode]:
-        return [node.node for node in self._nodes.values()] or [TargetNode(name, "") for name in self._names]
+    def nodes(self) -> Sequence[TargetServer]:
+        return [server.node for server in self._servers.values()] or [TargetServer(name, "") for name in self._names]
 
     @property
     def access(self) -> Access:
@@ -90,7 +90,7 @@ class LocalTarget:
     def describe(self) -> str:
         where = "each in a network namespace, with TLS" if self._network else f"on loopback ({self._no_network})"
         disks = "; their disks are in memory, like TMPDIR" if in_memory() else ""
-        return f"{len(self._names)} nodes on this machine, {where}{disks}"
+        return f"{len(self._names)} servers on this machine, {where}{disks}"
 
     # Life cycle.
 
@@ -103,8 +103,8 @@ class LocalTarget:
         for name, (http, _) in addresses.items():
             folder = place.folder / name
             folder.mkdir()
-            self._nodes[name] = LocalNode(
-                TargetNode(name, f"{'https' if self._network else 'http'}://{http}"),
+            self._servers[name] = LocalServer(
+                TargetServer(name, f"{'https' if self._network else 'http'}://{http}"),
                 folder,
                 (await self._disk(name, folder)) / "data",
                 self._logs / f"{name}.log",
@@ -115,14 +115,14 @@ class LocalTarget:
             )
         if self._network is not None:
             self._network.enter()
-        for node in self._nodes.values():
-            await node.start()
+        for server in self._servers.values():
+            await server.start()
         await self._ready()
         if self._network is not None:
             await self._bootstrap()
 
     async def _disk(self, name: str, folder: Path) -> Path:
-        """The folder of a node's data: on its own small disk, if that may be filled."""
+        """The folder of a server's data: on its own small disk, if that may be filled."""
         if FaultKind.DISK_FULL not in self._faults or not can_mount():
             return folder
         disk = SmallDisk(folder)
@@ -144,7 +144,7 @@ class LocalTarget:
         self._place.note(pid)
 
     def _addresses(self) -> dict[str, tuple[str, str]]:
-        """The addresses of HTTP and Raft, by the node's name."""
+        """The addresses of HTTP and Raft, by the server's name."""
         if self._network is not None:
             hosts = {name: self._network.address(name) for name in self._names}
             return {name: (f"{host}:{HTTP_PORT}", f"{host}:{RAFT_PORT}") for name, host in hosts.items()}
@@ -160,7 +160,7 @@ class LocalTarget:
         return settings | self._settings
 
     def _secured(self, name: str, host: str) -> dict[str, str]:
-        """Create the node's certificate, and return the settings for TLS and access control, as in production."""
+        """Create the server's certificate, and return the settings for TLS and access control, as in production."""
         assert self._place is not None
         folder, now = self._place.folder, datetime.now(UTC)
         authority, key = folder / "ca.pem", folder / "ca-key.pem"
@@ -189,29 +189,31 @@ class LocalTarget:
         self._access = Access(token, self._access.tls)
 
     async def _ready(self) -> None:
-        """Wait until every node is ready. Raises TargetError."""
+        """Wait until every server is ready. Raises TargetError."""
         end = time.monotonic() + START_WITHIN
         exchange = Exchange(self._access)
         try:
-            for node in self._nodes.values():
-                while (answer := await _ask_ready(exchange, node)).status != 200:
-                    if not node.runs or time.monotonic() > end:
-                        raise TargetError(f"{node.name} could not be started: {answer.text}; see the end of {node.log}")
+            for server in self._servers.values():
+                while (answer := await _ask_ready(exchange, server)).status != 200:
+                    if not server.runs or time.monotonic() > end:
+                        raise TargetError(
+                            f"{server.name} could not be started: {answer.text}; see the end of {server.log}"
+                        )
                     await asyncio.sleep(_LOOK_EVERY)
         finally:
             await exchange.close()
 
     async def keep(self) -> str:
         try:
-            for name, node in self._nodes.items():
-                await asyncio.to_thread(shutil.copytree, node.data, self._logs / f"{name}-data", dirs_exist_ok=True)
+            for name, server in self._servers.items():
+                await asyncio.to_thread(shutil.copytree, server.data, self._logs / f"{name}-data", dirs_exist_ok=True)
         except OSError as error:
-            return f"the nodes' data directories could not be copied: {error}"
-        return f"the nodes' data directories are kept in {self._logs / 's1-data'} and so on"
+            return f"the servers' data directories could not be copied: {error}"
+        return f"the servers' data directories are kept in {self._logs / 's1-data'} and so on"
 
     async def stop(self) -> None:
-        """Kill the nodes with SIGKILL, and remove everything."""
-        await asyncio.gather(*(node.kill() for node in self._nodes.values()))
+        """Kill the servers with SIGKILL, and remove everything."""
+        await asyncio.gather(*(server.kill() for server in self._servers.values()))
         if self._network is not None:
             self._network.remove()
         if self._place is not None:
@@ -249,8 +251,8 @@ class LocalTarget:
         return failed
 
 
-def _ask_ready(exchange: Exchange, node: LocalNode) -> Awaitable[Answer]:
-    return exchange.ask("GET", node.node.url, "/v1/agent/health/ready", within=2)
+def _ask_ready(exchange: Exchange, server: LocalServer) -> Awaitable[Answer]:
+    return exchange.ask("GET", server.node.url, "/v1/agent/health/ready", within=2)
 
 
 def _free_ports(count: int) -> list[int]:

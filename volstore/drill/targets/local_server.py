@@ -1,4 +1,4 @@
-"""A node of a throw-away cluster: a real agent process that can be started, stopped, paused and killed."""
+"""A server of a throw-away cluster: a real server process that can be started, stopped, paused and killed."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from volstore.drill.targets.target import TargetError, TargetNode
+from volstore.drill.targets.target import TargetError, TargetServer
 from volstore.server.config.settings import BY_NAME
 
 STOP_WITHIN = 30.0
-"""Seconds in which a node must transfer its leadership and end after SIGTERM."""
+"""Seconds in which a server must transfer its leadership and end after SIGTERM."""
 
 
 @dataclass(slots=True)
-class LocalNode:
-    """One node. `settings` are the agent's, by name; its data directory is `data`, its log the file `log`.
+class LocalServer:
+    """One server. `settings` are the server's, by name; its data directory is `data`, its log the file `log`.
 
-    `prefix` precedes the agent's command, for example to enter a network namespace. `environment` extends the agent's.
-    `started` is called with the id of each process.
+    `prefix` precedes the server's command, for example to enter a network namespace. `environment` extends the
+    server's. `started` is called with the id of each process.
     """
 
-    node: TargetNode
+    node: TargetServer
     folder: Path
     data: Path
     log: Path
@@ -49,13 +49,13 @@ class LocalNode:
 
     @property
     def pid(self) -> int:
-        """The process id. Raises TargetError if the node doesn't run."""
+        """The process id. Raises TargetError if the server doesn't run."""
         if self.process is None or self.process.returncode is not None:
             raise TargetError(f"{self.name} doesn't run; the end of {self.log} says why")
         return self.process.pid
 
     async def start(self, join: Sequence[str] = (), environment: Mapping[str, str] | None = None) -> None:
-        """Start the node if it doesn't run.
+        """Start the server if it doesn't run.
 
         `join` are HTTP addresses of members whose cluster it joins; `environment` then has the token.
         """
@@ -82,7 +82,7 @@ class LocalNode:
         self.paused = False
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal. Raises TargetError if the node doesn't run."""
+        """Send a signal. Raises TargetError if the server doesn't run."""
         pid = self.pid
         try:
             os.kill(pid, number)
@@ -105,7 +105,7 @@ class LocalNode:
         return await self.process.wait()
 
     async def kill(self) -> None:
-        """Send SIGKILL and wait for the end. Does nothing if the node doesn't run."""
+        """Send SIGKILL and wait for the end. Does nothing if the server doesn't run."""
         if self.runs:
             with suppress(TargetError):
                 self.send(signal.SIGKILL)
@@ -113,7 +113,7 @@ class LocalNode:
         self.paused = False
 
     async def stop(self) -> None:
-        """Stop the node as an operator does. Raises TargetError if it doesn't end in time, or fails."""
+        """Stop the server as an operator does. Raises TargetError if it doesn't end in time, or fails."""
         self.send(signal.SIGTERM)
         try:
             async with asyncio.timeout(STOP_WITHIN):

@@ -1,6 +1,6 @@
-"""The own network of a throw-away cluster: each node in a network namespace, behind a router that can cut links.
+"""The own network of a throw-away cluster: each server in a network namespace, behind a router that can cut links.
 
-Every node has its own subnet, and so have the clients. All packets pass the router, in one more namespace. To cut a
+Every server has its own subnet, and so have the clients. All packets pass the router, in one more namespace. To cut a
 link from A to B, a rule there drops all packets from A to B silently, as a broken fibre does. Nothing outside these
 namespaces changes, so any number of drills can run at the same time.
 """
@@ -43,7 +43,7 @@ def missing() -> str | None:
 
 
 class Network:
-    """The network of the nodes `names`. The names of the namespaces contain this process's id."""
+    """The network of the servers `names`. The names of the namespaces contain this process's id."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._prefix = own_prefix()

@@ -47,22 +47,22 @@ class FaultKind(StrEnum):
 
     @property
     def silences(self) -> bool:
-        """Whether clients of its nodes can't expect answers meanwhile."""
+        """Whether clients of its servers can't expect answers meanwhile."""
         lonely = (FaultKind.PARTITION, FaultKind.ONE_WAY, FaultKind.FLAP)
         return self.ends_process or self in lonely or self in (FaultKind.PAUSE, FaultKind.DISK_FULL)
 
     @property
     def costs_a_vote(self) -> bool:
-        """Whether its nodes can't be part of a majority meanwhile."""
+        """Whether its servers can't be part of a majority meanwhile."""
         return self.silences
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One fault on selected nodes. Times are in seconds; only the fields of its kind count.
+    """One fault on selected servers. Times are in seconds; only the fields of its kind count.
 
     PARTITION cuts `nodes` off from all others, but not from each other or from clients. `direction` of ONE_WAY: with
-    "in" nothing arrives from the other nodes, with "out" nothing reaches them.
+    "in" nothing arrives from the other servers, with "out" nothing reaches them.
     """
 
     kind: FaultKind
@@ -91,7 +91,7 @@ class Fault:
 
 
 @dataclass(frozen=True, slots=True)
-class TargetNode:
+class TargetServer:
     """A member, and the URL of its HTTP API: "http://HOST:PORT", or https."""
 
     name: str
@@ -122,7 +122,7 @@ class Target(Protocol):
     """
 
     @property
-    def nodes(self) -> Sequence[TargetNode]: ...
+    def nodes(self) -> Sequence[TargetServer]: ...
 
     @property
     def access(self) -> Access: ...
@@ -140,11 +140,11 @@ class Target(Protocol):
         ...
 
     async def keep(self) -> str:
-        """Keep the nodes' data beyond `stop`, to investigate a failed drill. Returns a sentence that says where."""
+        """Keep the servers' data beyond `stop`, to investigate a failed drill. Returns a sentence that says where."""
         ...
 
     def describe(self) -> str:
-        """A description for people, such as "3 nodes on this machine, each in a network namespace"."""
+        """A description for people, such as "3 servers on this machine, each in a network namespace"."""
         ...
 
     def plan(self, fault: Fault) -> list[str]:

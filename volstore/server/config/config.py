@@ -1,4 +1,4 @@
-"""The configuration of an agent, checked as a whole."""
+"""The configuration of a server, checked as a whole."""
 
 from __future__ import annotations
 
@@ -36,12 +36,13 @@ class Server:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentConfig:
-    """All settings of an agent. Addresses are "HOST:PORT" (`host_and_port` splits them), times are in seconds.
+    """All settings of a server. Addresses are "HOST:PORT" (`host_and_port` splits them), times are in seconds.
 
-    `servers` always contains this node, at `raft_advertise` when it starts first. Port 0 in `http_addr` or `raft_addr`
-    means any free port; the advertised address then has port 0 too, and means the bound port. `servers` and
+    `servers` always contains this server, at `raft_advertise` when it starts first. Port 0 in `http_addr` or
+    `raft_addr` means any free port; the advertised address then has port 0 too, and means the bound port. `servers` and
     `cluster_id` are for the first start; later the data directory takes precedence (over `cluster_id` unless
-    `cluster_id_given`). With `join` this node asks the members at these HTTP addresses to add it, until it has a vote.
+    `cluster_id_given`). With `join` this server asks the members at these HTTP addresses to add it, until it has a
+    vote.
     """
 
     name: str
@@ -147,11 +148,11 @@ def load(
 def _check(given: Mapping[str, Given], dev: bool) -> None:
     """Check the settings that must or must not be set, before the others."""
     if dev and "servers" in given:
-        raise ConfigError(f"servers ({given['servers'].source}): --dev is one node alone; leave one of the two out")
+        raise ConfigError(f"servers ({given['servers'].source}): --dev is one server alone; leave one of the two out")
     if dev and "tls_http" in given:
         raise ConfigError(f"tls_http ({given['tls_http'].source}): --dev is plain HTTP on loopback; leave one out")
     if dev and "join" in given:
-        raise ConfigError(f"join ({given['join'].source}): --dev is one node alone; leave one of the two out")
+        raise ConfigError(f"join ({given['join'].source}): --dev is one server alone; leave one of the two out")
     if not dev and "data_dir" not in given:
         raise ConfigError(
             "data_dir is not set: give --data-dir DIR, VOLSTORE_DATA_DIR or data_dir in the file "
@@ -215,8 +216,8 @@ def _servers(settings: Mapping[str, Given], values: Mapping[str, Any]) -> tuple[
             return ()
         listed = ", ".join(server.name for server in servers) or "empty"
         raise ConfigError(
-            f"servers ({source}): this node, {name}, is not in the list ({listed}); "
-            "the first members include the node itself, by its --name"
+            f"servers ({source}): this server, {name}, is not in the list ({listed}); "
+            "the first members include the server itself, by its --name"
         )
     return servers
 

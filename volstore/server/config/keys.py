@@ -1,4 +1,4 @@
-"""Encryption keys of a node's files and of backups: read from a file or a variable, created, and rotated."""
+"""Encryption keys of a server's files and of backups: read from a file or a variable, created, and rotated."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from volstore.server.config.settings import KEYS_VARIABLE
 
 _HEADER = (
     "# Keys of volstore: the first encrypts, the others only decrypt what they encrypted before. Secret.\n"
-    "# Without its key nothing can be decrypted: the other members still have a node's data, nobody has a backup's.\n"
+    "# Without its key nothing can be decrypted: the other members still have a server's data, nobody has a backup's.\n"
 )
 
 BOOTSTRAP_RESET_FILE = "acl-bootstrap-reset"
@@ -116,7 +116,7 @@ def rotate_keys(file: Path) -> str:
     """
     keys = [os.urandom(KEY_BYTES), *read_keys(file)]
     try:
-        replace_private(file, _text(keys), like=file.stat())  # root may do this for the node's user
+        replace_private(file, _text(keys), like=file.stat())  # root may do this for the server's user
     except OSError as error:
         raise KeysError(f"can't write {file}: {error.strerror}") from None
     return key_name(key_id_of(keys[0]))

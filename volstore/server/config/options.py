@@ -1,4 +1,4 @@
-"""Translates a node's configuration into the options of its log and the settings of its HTTP server."""
+"""Translates a server's configuration into the options of its log and the settings of its HTTP server."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ VERSION = version("volstore")
 
 
 def log_options(config: AgentConfig, cluster_id: str, keys: Keyring) -> Options:
-    """A joining node has no first members: it waits until the cluster's log reaches it."""
+    """A joining server has no first members: it waits until the cluster's log reaches it."""
     first: tuple[Server, ...] = () if config.join else config.servers
     return Options(
         cluster_id=cluster_id,

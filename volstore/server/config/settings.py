@@ -1,4 +1,4 @@
-"""The table of all settings of an agent. It drives the flags, the variables, the file and `agent --help`."""
+"""The table of all settings of a server. It drives the flags, the variables, the file and `agent --help`."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def path(text: str) -> Path:
 
 
 def backup_place(text: str) -> str:
-    """The address of a place for backups. A folder needn't be there yet: a node starts without it."""
+    """The address of a place for backups. A folder needn't be there yet: a server starts without it."""
     if not text.startswith(S3):
         return str(path(text))
     try:
@@ -491,7 +491,7 @@ TABLE = Table(SETTINGS, "VOLSTORE_", ("acl", "audit", "limits", "metrics"), ("de
 BY_NAME = {setting.name: setting for setting in SETTINGS}
 DEV_DEFAULTS = {"name": "dev", "data_dir": ".volstore-dev"}
 
-# Variables with our prefix that the client reads, not the agent.
+# Variables with our prefix that the client reads, not the server.
 CLIENT_VARIABLES = frozenset(
     f"VOLSTORE_{name}"
     for name in ("ADDR", "TOKEN", "NAMESPACE", "REGION", "CACERT", "CLIENT_CERT", "CLIENT_KEY", "TLS_SERVER_NAME")

@@ -1,4 +1,4 @@
-"""A node's TLS contexts, made from its files: for the log, for HTTPS, and for requests to other members."""
+"""A server's TLS contexts, made from its files: for the log, for HTTPS, and for requests to other members."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class TlsFiles(Struct, frozen=True):
 
 
 class Tls(Struct, frozen=True):
-    """Contexts for new connections. They refuse the certificates in `revocations`, which all contexts of a node
+    """Contexts for new connections. They refuse the certificates in `revocations`, which all contexts of a server
     share. `revoked`: its next content, set by `enforce`.
 
     `expires` is the earliest end of our certificate and its authorities, the root included. `expiring_authority` names
@@ -80,11 +80,11 @@ class Tls(Struct, frozen=True):
 
 
 def tls_of(config: AgentConfig, before: Tls | None = None) -> Tls | None:
-    """Read the files in `config`; None if it has none. `before`: the node's previous contexts. Raises TlsError."""
+    """Read the files in `config`; None if it has none. `before`: the server's previous contexts. Raises TlsError."""
     authorities, certificate, key = config.tls_ca_file, config.tls_cert_file, config.tls_key_file
     if authorities is None or certificate is None or key is None:
         return None
-    # Here: X.509 takes a twentieth of a start, and a node without TLS never needs it.
+    # Here: X.509 takes a twentieth of a start, and a server without TLS never needs it.
     from volstore.tls.revocation import Revocations
 
     now = datetime.datetime.now(datetime.UTC)
@@ -114,7 +114,7 @@ def members_client(config: AgentConfig, tls: Tls | None) -> MembersClient:
     return MembersClient(tls.client, tls.members_host) if tls is not None and config.tls_http else MembersClient()
 
 
-# Checks a node's certificates, and makes its TLS contexts of them.
+# Checks a server's certificates, and makes its TLS contexts of them.
 
 
 # For TLS 1.2: only forward secrecy and authenticated encryption. All ciphers of TLS 1.3 have both.
@@ -164,9 +164,9 @@ def _check(
         raise TlsError(str(error)) from None
     proven = names_of(chain[0])
     if not identifies(name):
-        raise TlsError(f"a node with TLS can't be called {name!r}: every server's certificate has that name")
+        raise TlsError(f"a server with TLS can't be called {name!r}: every server's certificate has that name")
     how = f"make one with `volstore tls cert create --server --name {name} --region {region}`"
-    for wanted, why in ((name, "this node's name"), (member, "the role of a server")):
+    for wanted, why in ((name, "this server's name"), (member, "the role of a server")):
         if wanted not in proven:
             shown = ", ".join(sorted(proven)) or "no name at all"
             raise TlsError(f"{files.certificate} proves {shown}, but not {wanted!r}, {why}: {how}")
@@ -263,5 +263,5 @@ def _context(files: TlsFiles, *, server: bool) -> ssl.SSLContext:
 def _no_password() -> str:
     """Without this callback OpenSSL would prompt at the terminal, and the start would hang."""
     raise TlsError(
-        "the key is encrypted with a password: give the node a key without one, in a file that only it can read"
+        "the key is encrypted with a password: give the server a key without one, in a file that only it can read"
     )

@@ -176,9 +176,9 @@ _decode = msgspec.msgpack.Decoder(_Answer).decode
 
 
 class Leading:
-    """The leader's duties, done while this node leads. `term` returns the term in which it leads, otherwise None.
+    """The leader's duties, done while this server leads. `term` returns the term in which it leads, otherwise None.
 
-    `failed` is called with a defect, after which the node must stop.
+    `failed` is called with a defect, after which the server must stop.
     """
 
     def __init__(
@@ -209,7 +209,7 @@ class Leading:
     # Callbacks of the log.
 
     def leadership_changed(self) -> None:
-        """Begin or end the duties when this node's role or term changed."""
+        """Begin or end the duties when this server's role or term changed."""
         term = self._term()
         if term == self._led_term:
             return
@@ -252,7 +252,7 @@ class Leading:
         if task is not None:
             await asyncio.gather(task, return_exceptions=True)
 
-    # While this node leads.
+    # While this server leads.
 
     def _end(self) -> None:
         self._ready = False

@@ -18,7 +18,7 @@ from volstore.backup.pruning import Owner
 from volstore.core.store.errors import ApiError, NoLeader
 
 LOOK_EVERY = 1.0
-"""Seconds between two looks at whether this node leads, and whether a backup is due."""
+"""Seconds between two looks at whether this server leads, and whether a backup is due."""
 PATIENCE = 1800.0
 """Seconds that the place may take for one backup."""
 TRY_AGAIN = 300.0

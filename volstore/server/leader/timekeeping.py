@@ -101,8 +101,8 @@ def _waits_for_a_node(state: State, down_for: int) -> bool:
 class Timekeeper:
     """Advances log time while this member leads. `term` returns the term in which it leads, otherwise None.
 
-    `began` is called when this member has begun measured time. `failed` is called with a defect, after which the node
-    must stop.
+    `began` is called when this member has begun measured time. `failed` is called with a defect, after which the
+    server must stop.
     """
 
     def __init__(
@@ -125,7 +125,7 @@ class Timekeeper:
         self._task: asyncio.Task[None] | None = None
 
     def leadership_changed(self) -> None:
-        """Begin or end the work when this node's role or term changed."""
+        """Begin or end the work when this server's role or term changed."""
         term = self._term()
         if term == self._led_term:
             return
