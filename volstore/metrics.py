@@ -6,8 +6,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from volstore.http.server import metrics
-from volstore.http.server.metrics import CONTENT_TYPE_LATEST, Figures, Metric, families
+from prometheus_client.core import Metric
+from prometheus_client.exposition import CONTENT_TYPE_LATEST
+
+from volstore.api.operator import metrics
+from volstore.api.operator.metrics import Figures, families
 
 __all__ = ["CONTENT_TYPE_LATEST", "Family", "Figures", "as_json", "as_text", "families"]
 

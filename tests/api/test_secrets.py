@@ -13,6 +13,7 @@ from tests.http.conftest import SETTINGS, Api, stub, volume
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, make_token, served, with_token
 from tests.http.routes import API
 from volstore.api.operator.endpoints import operator_routes
+from volstore.api.routes import api_server
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
 from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
@@ -20,7 +21,6 @@ from volstore.core.model import READ, Allocation, MountOptions, Node
 from volstore.core.model import Volume as Row
 from volstore.core.store.idempotency import TOO_MANY_OF_ONE
 from volstore.http.server.declaration import Write
-from volstore.http.server.server import HttpServer
 
 SECRET, FLAG = "hush", "password=hush-too"
 PROD = "/v1/volume/csi/of-prod"
@@ -276,7 +276,7 @@ async def test_a_backup_is_for_who_may_save_one_and_is_put_back_by_management_al
     api: Api, rules: str | None, saves: bool
 ) -> None:
     secret = MANAGEMENT if rules is None else client(api, 1, rules)
-    server = HttpServer(api.registry, replace(SETTINGS, acl_enabled=True), operator_routes(OneNode()))
+    server = api_server(api.registry, replace(SETTINGS, acl_enabled=True), operator_routes(OneNode()))
     url = f"http://{await server.start('127.0.0.1', 0)}{SNAPSHOT}"
     try:
         async with api.session.get(url, **with_token(MANAGEMENT)) as response:

@@ -14,7 +14,7 @@ from tests.http.guarded import MANAGEMENT, make_token, with_token
 from tests.http.registry import InProcessRegistry
 from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.endpoints import operator_routes
-from volstore.http.server.server import HttpServer
+from volstore.api.routes import api_server
 from volstore.http.server.settings import HttpSettings
 
 KEPT_WHOLE = ("reportAllocation", "reportAllocations")
@@ -27,7 +27,7 @@ async def whole() -> AsyncIterator[Api]:
     """A server with all routes of an agent, and a management token."""
     registry = InProcessRegistry()
     more = (*operator_routes(OneNode()), metrics_route(lambda: ()))
-    server = HttpServer(registry, HttpSettings(deadline=0.3, acl_enabled=True), more)
+    server = api_server(registry, HttpSettings(deadline=0.3, acl_enabled=True), more)
     address = await server.start("127.0.0.1", 0)
     async with aiohttp.ClientSession() as session:
         api = Api(f"http://{address}", registry, server, session)

@@ -42,6 +42,7 @@ from tests.http.json.stuffed_bodies import stuffed
 from tests.http.registry import InProcessRegistry
 from tests.http.routes import API
 from volstore.api.operator.endpoints import operator_routes
+from volstore.api.routes import api_server
 from volstore.core.legacy.commands import PutAclToken, PutManagedNode
 from volstore.core.log_format import Outcome
 from volstore.core.model import Fingerprint, Node
@@ -90,7 +91,7 @@ def serving(
     thread.start()
 
     async def start() -> tuple[HttpServer, str]:
-        server = HttpServer(registry, replace(SETTINGS, acl_enabled=acl), more)
+        server = api_server(registry, replace(SETTINGS, acl_enabled=acl), more)
         return server, await server.start("127.0.0.1", 0)
 
     server, address = asyncio.run_coroutine_threadsafe(start(), loop).result(10)

@@ -24,8 +24,8 @@ import uvloop
 from tests.core.machine import volume
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
+from volstore.api.routes import api_server
 from volstore.core.volumes.commands import MergeVolumes
-from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes
 
@@ -62,7 +62,7 @@ async def _measure(count: int) -> dict[str, float]:
     registry = InProcessRegistry()
     for command in sample_nodes():
         registry.apply(command)
-    server = HttpServer(registry, HttpSettings())
+    server = api_server(registry, HttpSettings())
     host, _, port = (await server.start("127.0.0.1", 0)).rpartition(":")
     gc.collect()
     before = _resident()

@@ -18,6 +18,7 @@ from tests.cli.recorded import RecordedServer
 from tests.http.cluster_admin import OneNode
 from tests.http.registry import InProcessRegistry
 from volstore.api.operator.endpoints import operator_routes
+from volstore.api.routes import api_server
 from volstore.cli import main
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
@@ -92,7 +93,7 @@ async def registries() -> AsyncIterator[Registries]:
         registry = InProcessRegistry()
         for command in sample_nodes():
             registry.apply(command)
-        servers.append(HttpServer(registry, HttpSettings(deadline=5.0), more=operator_routes(OneNode())))
+        servers.append(api_server(registry, HttpSettings(deadline=5.0), more=operator_routes(OneNode())))
         return registry, f"http://{await servers[-1].start('127.0.0.1', 0)}"
 
     yield start

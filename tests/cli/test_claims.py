@@ -14,11 +14,11 @@ from tests.cli.conftest import Cli
 from tests.cli.recorded import RecordedServer
 from tests.core.machine import allocation, controller, fingerprint, node, volume
 from tests.http.registry import InProcessRegistry
+from volstore.api.routes import api_server
 from volstore.core.claims.allocation_commands import DeleteAllocation
 from volstore.core.commands import Command
 from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
-from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 
 ALLOCATION = "765d86f7-cdf4-f1ea-2437-f4adaababa28"
@@ -48,7 +48,7 @@ async def registry(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[InProcessRe
     )
     for command in commands:
         assert registry.apply(command).status == 200
-    server = HttpServer(registry, HttpSettings(deadline=0.3))
+    server = api_server(registry, HttpSettings(deadline=0.3))
     monkeypatch.setenv("VOLSTORE_ADDR", await server.start("127.0.0.1", 0))
     yield registry
     await server.stop()

@@ -17,9 +17,9 @@ from tests.cli.conftest import Cli, write
 from tests.core.machine import volume
 from tests.http.registry import InProcessRegistry
 from volstore.api import history as endpoint
+from volstore.api.routes import api_server
 from volstore.cli import history
 from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
-from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes, try_next
 
@@ -31,7 +31,7 @@ async def registry(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[InProcessRe
     registry = InProcessRegistry()
     for command in sample_nodes():
         registry.apply(command)
-    server = HttpServer(registry, HttpSettings(deadline=0.3))
+    server = api_server(registry, HttpSettings(deadline=0.3))
     monkeypatch.setenv("VOLSTORE_ADDR", await server.start("127.0.0.1", 0))
     yield registry
     await server.stop()

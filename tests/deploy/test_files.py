@@ -25,10 +25,10 @@ from tests.http.routes import API
 from volstore.api.attachments import health
 from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.endpoints import operator_routes
+from volstore.api.operator.metrics import Figures, as_text, families
 from volstore.api.unsupported import why_not
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.http.server.metrics import Figures, as_text, families
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.http.server.router import Router
 from volstore.node.settings import DEFAULT_SOCKET

@@ -6,15 +6,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import click
+from prometheus_client.core import Metric
 
 from tests.core.attachments.test_attachments import fleet
 from volstore.api.attachments import health
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
+from volstore.api.operator.metrics import Figures, families
 from volstore.cli import volstore
 from volstore.common.settings import Setting
 from volstore.http.limits.capacity import Admission, Outgoing
 from volstore.http.limits.scheduler import Scheduler
-from volstore.http.server.metrics import Figures, Metric, families
 from volstore.http.server.registry import ServerView
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.node.settings import SETTINGS as NODE_SETTINGS

@@ -6,8 +6,9 @@ import time
 from dataclasses import replace
 
 from tests.http.registry import SERVER
-from volstore.api.operator.cluster_admin import LeadershipMoved, NewPeer, Past, PeerView, Reach, ServerStatus
+from volstore.api.operator.cluster_admin import NewPeer, Past, PeerView, Reach, ServerStatus
 from volstore.core.store.errors import ApiError
+from volstore.http.server.registry import LeadershipMoved
 
 NODE = ServerStatus(
     name="server1",

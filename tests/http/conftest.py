@@ -14,6 +14,7 @@ import structlog
 from yarl import URL
 
 from tests.http.registry import InProcessRegistry
+from volstore.api.routes import api_server
 from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 
@@ -100,7 +101,7 @@ def stub(id: str, **fields: Any) -> dict[str, Any]:
 
 async def serve(settings: HttpSettings = SETTINGS, max_waiters: int = 50_000) -> AsyncIterator[Api]:
     registry = InProcessRegistry(max_waiters)
-    server = HttpServer(registry, settings, draw=lambda: 0.0)
+    server = api_server(registry, settings, draw=lambda: 0.0)
     address = await server.start("127.0.0.1", 0)
     session = aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(limit=0), auto_decompress=True, timeout=aiohttp.ClientTimeout(total=60)

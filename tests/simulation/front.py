@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, cast
 
 from cluster import api as cluster
 from cluster.log import ReplicatedLog
-from volstore.api.volumes.lists import VolumeLists
 from volstore.api.volumes.views import VolumeRenderer
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader
@@ -28,7 +27,7 @@ from volstore.http.server.call import Call, Service
 from volstore.http.server.declaration import NotFound, Query, Read
 from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.registry import Contact, Registry
-from volstore.http.server.settings import HttpSettings
+from volstore.http.server.settings import Caches, HttpSettings
 from volstore.http.watch.waiters import Topic
 from volstore.server.state_machine import WatchedFsm
 
@@ -238,7 +237,7 @@ class NoTurns(FairQueue):
 def _service(front: Front) -> Service:
     renderer = VolumeRenderer()
     # A read needs only the registry's state, waiters and barrier.
-    return Service(cast(Registry, front), SETTINGS, renderer, VolumeLists())
+    return Service(cast(Registry, front), SETTINGS, Caches(renderer))
 
 
 def _question(asked: Asked, service: Service) -> Query:

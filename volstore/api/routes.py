@@ -1,4 +1,4 @@
-"""Collects the endpoints of this package.
+"""Collects the endpoints of this package, and makes the HTTP server that serves them.
 
 An endpoint is served if it is a public constant of any module here, or is in a tuple that is one. Those that need a
 running server are made by functions in `operator/`, which `volstore/server/server.py` calls.
@@ -6,12 +6,18 @@ running server are made by functions in `operator/`, which `volstore/server/serv
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import random
+from collections.abc import Callable, Iterator
 from importlib import import_module
 from pkgutil import walk_packages
 
 from volstore import api
-from volstore.http.server.router import routes_of
+from volstore.api.console import CONSOLE
+from volstore.api.unsupported import why_not
+from volstore.http.server.registry import Registry
+from volstore.http.server.router import Route, routes_of
+from volstore.http.server.server import HttpServer
+from volstore.http.server.settings import HttpSettings
 
 
 def _constants() -> Iterator[object]:
@@ -22,3 +28,15 @@ def _constants() -> Iterator[object]:
 
 
 ROUTES = routes_of(_constants())
+
+
+def api_server(
+    registry: Registry,
+    settings: HttpSettings,
+    more: tuple[Route, ...] = (),
+    *,
+    draw: Callable[[], float] = random.random,
+) -> HttpServer:
+    """A server of `ROUTES` and `more`, and of the console if the settings want it."""
+    pages = CONSOLE if settings.ui else ()
+    return HttpServer(registry, settings, (*ROUTES, *more), pages=pages, why_not=why_not, draw=draw)

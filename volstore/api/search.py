@@ -310,7 +310,9 @@ def _ask_fuzzy(call: Call) -> Query:
         raise ApiError(400, f"fuzzy search query must be at least {LEAST} characters, got {len(request.text)}")
     kinds = contexts_of(request.context)
     namespace = call.query.namespace
-    return FuzzySearch(None if namespace == "*" else namespace, request.text, kinds, call.caller, call.service.catalog)
+    return FuzzySearch(
+        None if namespace == "*" else namespace, request.text, kinds, call.caller, call.service.caches.of(VolumeCatalog)
+    )
 
 
 FUZZY = Read(

@@ -15,13 +15,13 @@ from cluster.log import ReplicatedLog
 from cluster.storage import identity
 from cluster.storage.disk import RealDisk, Room
 from cluster.storage.sealing import Keyring
-from volstore.api.operator.cluster_admin import LeadershipMoved, NewPeer, Past, PeerView, Reach, ServerStatus
+from volstore.api.operator.cluster_admin import NewPeer, Past, PeerView, Reach, ServerStatus
 from volstore.api.operator.endpoints import Compacted
 from volstore.common.quorum import majority
 from volstore.core.store.errors import ApiError
 from volstore.core.store.levels import LEVEL
 from volstore.http.server.members import MembersClient
-from volstore.http.server.registry import ClusterView, ServerView
+from volstore.http.server.registry import ClusterView, LeadershipMoved, ServerView
 from volstore.server import joining, logs
 from volstore.server.config.config import AgentConfig
 from volstore.server.config.tls import Tls

@@ -12,6 +12,7 @@ from contextlib import suppress
 from itertools import chain
 
 import structlog
+from prometheus_client.core import Metric
 
 from cluster.api import Applied, LogError, NotApplied, ReadMode, Role
 from cluster.api import NoLeader as LogHasNoLeader
@@ -26,6 +27,8 @@ from volstore.api.backups import make_backup
 from volstore.api.events.buffer import EventBuffer
 from volstore.api.operator.cluster import metrics_route, monitor_route
 from volstore.api.operator.endpoints import compact_route, gc_route, operator_routes
+from volstore.api.operator.metrics import Figures, families
+from volstore.api.routes import api_server
 from volstore.api.volumes.watch import VolumeWatch
 from volstore.backup.pruning import Owner
 from volstore.backup.sealed import BackupKeys
@@ -42,10 +45,8 @@ from volstore.core.state import State
 from volstore.core.store.errors import NoLeader, NotKnownToAll, Overloaded
 from volstore.core.store.levels import FLOOR, LEVEL, Known, lacking
 from volstore.http.auth.audit import AuditLog
-from volstore.http.server.metrics import Figures, Metric, families
 from volstore.http.server.registry import ClusterView, Contact, Heard
 from volstore.http.server.request_metrics import Histogram, sample_delays
-from volstore.http.server.server import HttpServer
 from volstore.server import logs
 from volstore.server.cluster_admin import LogAdmin, cluster_view
 from volstore.server.config.config import AgentConfig
@@ -146,7 +147,7 @@ class RunningServer:
             compact_route(self.admin.compact),
             monitor_route(logs.tails.open, lambda: (logs.least, config.log_format)),
         )
-        self.http = HttpServer(self, http_settings(config, self._members, self._secrets, self._keys), more)
+        self.http = api_server(self, http_settings(config, self._members, self._secrets, self._keys), more)
         self._figures = Figures(
             self.http.requests,
             syncs,

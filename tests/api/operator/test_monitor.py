@@ -11,8 +11,8 @@ from tests.http.conftest import Api
 from tests.http.guarded import client, with_token
 from tests.http.registry import InProcessRegistry
 from volstore.api.operator.cluster import monitor_route
+from volstore.api.routes import api_server
 from volstore.core.acl.commands import DeleteAclToken
-from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 from volstore.server.logs import LogTails
 
@@ -22,7 +22,7 @@ TAILS = LogTails()
 
 async def _serve(settings: HttpSettings) -> AsyncIterator[Api]:
     registry = InProcessRegistry()
-    server = HttpServer(registry, settings, (monitor_route(TAILS.open, lambda: ("info", "console")),))
+    server = api_server(registry, settings, (monitor_route(TAILS.open, lambda: ("info", "console")),))
     address = await server.start("127.0.0.1", 0)
     async with aiohttp.ClientSession() as session:
         yield Api(f"http://{address}", registry, server, session)

@@ -17,14 +17,14 @@ from tests.http.registry import SERVER, InProcessRegistry
 from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.cluster_admin import NewPeer
 from volstore.api.operator.endpoints import operator_routes
+from volstore.api.operator.metrics import Figures, families
+from volstore.api.routes import api_server
 from volstore.backup.archive import digest_header, pack, unpack
 from volstore.backup.sealed import BackupKeys
 from volstore.core.legacy.commands import PutAclToken, PutNode
 from volstore.core.model import Node as NodeRow
 from volstore.core.nodes.commands import DeleteNode
-from volstore.http.server.metrics import Figures, families
 from volstore.http.server.registry import ClusterView
-from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 
 NEW_PEER = {"Name": "s4", "Address": "127.0.0.1:4677", "Incarnation": "00ff"}
@@ -60,7 +60,7 @@ async def serving(backup_keys: BackupKeys | None = None, *, acl_enabled: bool = 
     registry, operations = Registry(), OneNode()
     figures: list[Figures] = []
     metrics = metrics_route(lambda: families(operations.status(), registry.state, len(registry.watch), figures[0]))
-    server = HttpServer(
+    server = api_server(
         registry,
         HttpSettings(deadline=0.3, acl_enabled=acl_enabled),
         (*operator_routes(operations, backup_keys), metrics),

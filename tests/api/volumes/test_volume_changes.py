@@ -17,8 +17,6 @@ from tests.http.registry import InProcessRegistry
 from tests.http.watch.test_wakeups import BEGINNING, STEPS, Restore
 from volstore.api.volumes import changes as volume_changes
 from volstore.api.volumes.endpoints import LIST
-from volstore.api.volumes.lists import VolumeLists
-from volstore.api.volumes.views import VolumeRenderer
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
 from volstore.core.commands import Command
@@ -53,7 +51,7 @@ def test_changes_make_the_list_that_is_read_whole(steps: list[Command | Restore]
 async def _follow(steps: list[Command | Restore], every: int) -> None:
     """Ask for the changes of `every` so many steps."""
     registry = InProcessRegistry()
-    service = Service(registry, HttpSettings(), VolumeRenderer(), VolumeLists())
+    service = Service(registry, HttpSettings())
     pipeline = Pipeline(lambda: 0.0, WaitersOfCallers(0))
 
     async def ask(query: str) -> tuple[int, Any]:

@@ -15,7 +15,7 @@ import structlog
 from tests.cli.conftest import Cli, read, write
 from tests.cli.operator.test_init import files, mode
 from tests.http.registry import InProcessRegistry
-from volstore.http.server.server import HttpServer
+from volstore.api.routes import api_server
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes
 
@@ -30,7 +30,7 @@ async def registry(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> AsyncIter
     for command in sample_nodes():
         registry.apply(command)
     settings = HttpSettings(deadline=0.3, acl_enabled=True, bootstrap_reset=tmp_path / "acl-bootstrap-reset")
-    server = HttpServer(registry, settings)
+    server = api_server(registry, settings)
     monkeypatch.setenv("VOLSTORE_ADDR", await server.start("127.0.0.1", 0))
     yield registry
     await server.stop()

@@ -30,12 +30,12 @@ from tests.http.cluster_admin import NODE, OneNode
 from tests.http.registry import InProcessRegistry
 from volstore.api.operator.cluster_admin import BackupSchedule, Past
 from volstore.api.operator.endpoints import operator_routes
+from volstore.api.routes import api_server
 from volstore.backup.archive import BackupMeta, pack
 from volstore.backup.sealed import BackupKeys
 from volstore.cli.operator.health import risk_of_restarting
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.volumes.commands import MergeVolumes
-from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes
 
@@ -129,7 +129,7 @@ async def node(admin: OneNode, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
     registry = InProcessRegistry()
     for command in sample_nodes():
         registry.apply(command)
-    server = HttpServer(registry, HttpSettings(deadline=0.3), operator_routes(admin))
+    server = api_server(registry, HttpSettings(deadline=0.3), operator_routes(admin))
     monkeypatch.setenv("VOLSTORE_ADDR", await server.start("127.0.0.1", 0))
     yield registry
     await server.stop()

@@ -14,8 +14,8 @@ import uvloop
 from tests.http.registry import InProcessRegistry
 from tests.http.wire.test_connections import GET, answer, close, contexts
 from tests.process.agents import until
+from volstore.api.routes import api_server
 from volstore.http.limits import handshakes
-from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 
 CLIENTS = 40
@@ -43,7 +43,7 @@ async def _crowd(*, holding_back: bool, patch: pytest.MonkeyPatch) -> tuple[int,
             super().do_handshake()
 
     server.sslobject_class = Counted
-    served = HttpServer(InProcessRegistry(10), HttpSettings(head_deadline=600.0))
+    served = api_server(InProcessRegistry(10), HttpSettings(head_deadline=600.0))
     host, port = (await served.start("127.0.0.1", 0, server)).split(":")
     hello, answered = _hello(client), 0
     with ExitStack() as stack, patch.context() as patched:

@@ -14,6 +14,7 @@ import structlog
 from tests.http.conftest import SETTINGS, Api
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
+from volstore.api.routes import api_server
 from volstore.http.auth.rights import nothing
 from volstore.http.json.replies import Json, Reply
 from volstore.http.limits import table
@@ -21,7 +22,6 @@ from volstore.http.limits.capacity import Outgoing
 from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.declaration import Local
 from volstore.http.server.router import route_of
-from volstore.http.server.server import HttpServer
 from volstore.http.wire.answers import answer_to
 
 SIZE = 16 * 1024 * 1024
@@ -105,7 +105,7 @@ async def large() -> AsyncIterator[Api]:
     endpoint = Local(
         route="GET /large", name="large", need=nothing, summary="", reply=lambda call: Reply(content=bytes(SIZE))
     )
-    server = HttpServer(registry := InProcessRegistry(), SETTINGS, (route_of(endpoint),))
+    server = api_server(registry := InProcessRegistry(), SETTINGS, (route_of(endpoint),))
     server.outgoing.most = 2 * SIZE
     async with asyncio.timeout(60):
         yield Api(f"http://{await server.start('127.0.0.1', 0)}", registry, server, None)  # type: ignore[arg-type]

@@ -20,6 +20,7 @@ from tests.http.fuzzer import fuzz
 from tests.http.json.hostile_bodies import SHAPES, bodies
 from tests.http.registry import InProcessRegistry
 from tests.http.routes import API
+from volstore.api.routes import api_server
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.server.openapi import document
 from volstore.http.server.router import Route
@@ -68,7 +69,7 @@ def serving(http: HttpSettings = SETTINGS) -> Iterator[Served]:
 
     async def start() -> tuple[InProcessRegistry, HttpServer, str]:
         registry = InProcessRegistry()
-        server = HttpServer(registry, http, draw=lambda: 0.0)
+        server = api_server(registry, http, draw=lambda: 0.0)
         return registry, server, await server.start("127.0.0.1", 0)
 
     registry, server, address = asyncio.run_coroutine_threadsafe(start(), loop).result(10)

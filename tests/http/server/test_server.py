@@ -13,8 +13,8 @@ import pytest
 import structlog
 
 from tests.http.conftest import Api, serve, volume
+from volstore.api.routes import api_server
 from volstore.core.store.errors import NoLeader
-from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 
 REGISTER = "/v1/volume/csi/v"
@@ -207,13 +207,13 @@ async def test_a_write_of_unknown_fate_says_so(api: Api, monkeypatch: pytest.Mon
 
 
 async def test_an_address_in_use_is_told_at_the_start(api: Api) -> None:
-    other = HttpServer(api.registry, HttpSettings())
+    other = api_server(api.registry, HttpSettings())
     with pytest.raises(OSError, match="in use"):
         await other.start("127.0.0.1", int(api.url.rpartition(":")[2]))
 
 
 async def test_it_serves_ipv6_and_stops_twice(api: Api) -> None:
-    other = HttpServer(api.registry, HttpSettings())
+    other = api_server(api.registry, HttpSettings())
     address = await other.start("::1", 0)
     assert address.startswith("[::1]:")
     async with api.session.get(f"http://{address}/v1/regions") as response:

@@ -14,7 +14,6 @@ from volstore.api.claims import allocations
 from volstore.api.nodes import endpoints as nodes
 from volstore.api.nodes import plugins
 from volstore.api.volumes import endpoints as volumes
-from volstore.api.volumes.lists import VolumeLists
 from volstore.api.volumes.views import VolumeRenderer
 from volstore.core.claims.allocation_commands import DeleteAllocation
 from volstore.core.claims.commands import DetachVolume
@@ -29,7 +28,7 @@ from volstore.http.limits.capacity import WaitersOfCallers
 from volstore.http.server.call import Call, Service
 from volstore.http.server.declaration import Endpoint
 from volstore.http.server.pipeline import Pipeline
-from volstore.http.server.settings import HttpSettings
+from volstore.http.server.settings import Caches, HttpSettings
 
 FILTERS = ("", "namespace=*", "prefix=a", "plugin_id=p", "plugin_id=q1", "node_id=n", "prefix=b&plugin_id=q")
 A_PAGE = "type=csi&per_page=1"
@@ -127,7 +126,7 @@ def test_a_client_that_waits_is_answered_at_every_change_of_the_answer_and_at_ha
 async def _play(steps: list[Command | Restore]) -> None:
     registry = InProcessRegistry()
     renderer = VolumeRenderer()
-    service = Service(registry, HttpSettings(), renderer, VolumeLists())
+    service = Service(registry, HttpSettings(), Caches(renderer))
     service.scheduler.work = NoTurns(
         lambda waiting: 0
     )  # On a busy machine, real turns rest longer than `_settle` waits.

@@ -15,10 +15,10 @@ from tests.http.cluster_admin import ONE_NODE
 from tests.http.conftest import SETTINGS, Api, serve
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
+from volstore.api.operator.metrics import Figures, as_text, families
+from volstore.api.routes import api_server
 from volstore.http.limits.capacity import Admission, Ticket, TurnedAway
 from volstore.http.limits.table import CLIENT_CONNECTIONS
-from volstore.http.server.metrics import Figures, as_text, families
-from volstore.http.server.server import HttpServer
 from volstore.http.server.settings import HttpSettings
 
 GET = b"GET /v1/regions HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -275,7 +275,7 @@ def contexts(authority: trustme.CA) -> tuple[ssl.SSLContext, ssl.SSLContext]:
 
 async def test_https_serves_turns_away_and_takes_new_certificates_without_dropping_connections() -> None:
     registry = InProcessRegistry(10)
-    served = HttpServer(registry, HttpSettings(head_deadline=0.3, max_connections_per_client=2))
+    served = api_server(registry, HttpSettings(head_deadline=0.3, max_connections_per_client=2))
     old, new = trustme.CA(), trustme.CA()
     server, client = contexts(old)
     host, port = (await served.start("127.0.0.1", 0, server)).split(":")
@@ -308,7 +308,7 @@ async def test_https_serves_turns_away_and_takes_new_certificates_without_droppi
 
 
 async def test_a_server_stops_while_handshakes_go_on() -> None:
-    served = HttpServer(InProcessRegistry(10), HttpSettings(head_deadline=60.0))
+    served = api_server(InProcessRegistry(10), HttpSettings(head_deadline=60.0))
     host, port = (await served.start("127.0.0.1", 0, contexts(trustme.CA())[0])).split(":")
     silent = [await asyncio.open_connection(host, int(port)) for _ in range(3)]
     await until(lambda: served.admission.connections == 3)

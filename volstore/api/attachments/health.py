@@ -6,6 +6,9 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
+from prometheus_client.core import Metric
+
+from volstore.api.operator.metrics import counter, gauge, gauges
 from volstore.core.attachments import problems as troubles
 from volstore.core.attachments.problems import Problem
 from volstore.core.attachments.rows import STATES
@@ -13,7 +16,6 @@ from volstore.core.events import Event, NodeChanged
 from volstore.core.model import Fingerprint, Node
 from volstore.core.state import State
 from volstore.core.wording import for_people
-from volstore.http.server.metrics import Metric, counter, gauge, gauges
 
 WINDOW_SECONDS = 600.0
 LOSSES = 3

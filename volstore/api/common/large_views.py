@@ -14,8 +14,9 @@ from volstore.api.claims.allocation_views import stub_of
 from volstore.api.common.views import View, encode_into
 from volstore.core.model import Allocation
 from volstore.core.state import State
-from volstore.http.json.replies import Json
+from volstore.http.json.replies import Json, Reply
 from volstore.http.limits.scheduler import next_slice
+from volstore.http.server.call import Call
 
 AT_ONCE_BYTES = 256 * 1024
 """Up to this weight of other rows, an answer is made in one turn of the loop."""
@@ -109,6 +110,16 @@ class LargeViews:
                 if len(shared.answer.raw) <= _KEPT_BYTES:
                     self._kept.append(shared)
             return shared.answer
+
+
+async def large_reply(
+    call: Call, state: State, what: Hashable, begin: Callable[[], Render], moved: Moved | None = None
+) -> Reply:
+    """Render the object `what` as it is now, in slices, once for all callers with the same rights."""
+    rights = call.caller.rights(state)
+    key = what, rights.acl, rights.node_secret_hash
+    with call.in_slices():
+        return Reply(json=await call.service.caches.of(LargeViews).json(state, key, begin, moved))
 
 
 def _is_current(shared: _Shared, state: State, moved: Moved | None) -> bool:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from typing import cast
 
+from volstore.api.events.buffer import EventBuffer
 from volstore.api.events.lines import LineView
 from volstore.api.events.stream import EventStream
 from volstore.api.events.topics import Topics
@@ -40,13 +42,14 @@ def _start(call: Call) -> int:
 
 def _open(call: Call) -> Reply:
     registry = call.service.registry
+    events = cast(EventBuffer, registry.events)
     framed = _SERVER_SENT in call.origin.headers.get("Accept", "")
 
     async def catch_up() -> None:
         await registry.barrier(stale=False, deadline=asyncio.get_running_loop().time() + call.service.settings.deadline)
 
     stream = EventStream(
-        registry.events,
+        events,
         lambda: registry.state,
         call.caller,
         _topics(call),
@@ -57,16 +60,16 @@ def _open(call: Call) -> Reply:
         framed=framed,
         stale=call.query.stale,
     )
-    if registry.events.cut_off and not call.query.stale:
+    if events.cut_off and not call.query.stale:
         raise NoLeader
-    registry.events.check_room()
+    events.check_room()
     return Reply(
         stream=stream,
         headers={
             "Content-Type": _SERVER_SENT if framed else "application/json",
             "Cache-Control": "no-cache",
             "X-Nomad-Index": str(registry.state.index),
-            FIRST_INDEX: str(registry.events.floor + 1),
+            FIRST_INDEX: str(events.floor + 1),
         },
     )
 

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from volstore.api.attachments.views import Body, HostVolumeBody, ReportedView
 from volstore.api.common.filters import schema_of
-from volstore.api.common.large_views import AT_ONCE_BYTES, Render, encoded, stubs, weight
+from volstore.api.common.large_views import AT_ONCE_BYTES, Render, encoded, large_reply, stubs, weight
 from volstore.api.common.paging import BY_NAMESPACE_AND_ID
 from volstore.api.common.parameters import FORCE
 from volstore.api.common.resource import Events, Resource, Right, Search
@@ -251,7 +251,7 @@ def _read(call: Call) -> Query:
             shown = visible_users(state, call.caller.rights(state), volume)
             return lambda: encoded(host_volume_view(volume), allocations=stubs(shown))
 
-        return await call.large_reply(state, (HOST_VOLUMES.kind, id), begin)
+        return await large_reply(call, state, (HOST_VOLUMES.kind, id), begin)
 
     return HOST_VOLUMES.watch_row(id, reply)
 

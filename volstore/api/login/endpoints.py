@@ -15,7 +15,7 @@ from volstore.api.acl.tokens import draw
 from volstore.api.acl.views import AclTokenView, token_view
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import bind, known_of, token_name
-from volstore.api.login.provider import ProviderError
+from volstore.api.login.provider import ProviderError, Providers
 from volstore.api.login.signed import Unverified, address, claims_for, verified
 from volstore.core.acl.methods import JWT, OIDC, LogIn
 from volstore.core.acl.rows import AuthMethod
@@ -95,7 +95,7 @@ async def _login(call: Call) -> Reply:
     method = await _method(call, body.method, JWT)
     await _ready_to_verify(call)
     try:
-        claims = await verified(body.token, method.config, call.service.settings.providers, time.time_ns())
+        claims = await verified(body.token, method.config, call.service.settings.caches.of(Providers), time.time_ns())
     except (Unverified, ProviderError) as error:
         raise _unverified(call, method, error) from None
     return await _token_for(call, method, claims, f"\n{hash_secret(body.token)[0] % SHARES}")
@@ -109,7 +109,9 @@ async def _begin(call: Call) -> Reply:
         raise ApiError(400, "missing client nonce")
     await _ready_to_verify(call)
     try:
-        url = await address(method, body.redirect_uri, body.nonce, call.service.settings.providers, time.time_ns())
+        url = await address(
+            method, body.redirect_uri, body.nonce, call.service.settings.caches.of(Providers), time.time_ns()
+        )
     except Unverified as error:
         raise ApiError(400, f"unauthorized redirect_uri: {error}") from None
     except ProviderError as error:
@@ -130,7 +132,7 @@ async def _complete(call: Call) -> Reply:
             body.redirect_uri,
             body.nonce,
             body.issuer,
-            call.service.settings.providers,
+            call.service.settings.caches.of(Providers),
             time.time_ns(),
         )
     except (Unverified, ProviderError) as error:

@@ -7,6 +7,7 @@ from functools import partial
 from operator import attrgetter
 
 from volstore.api.common.filters import schema_of
+from volstore.api.common.large_views import large_reply
 from volstore.api.common.parameters import TYPE
 from volstore.api.common.resource import Resource, Right, Search
 from volstore.api.nodes.plugin_views import PluginItem, PluginView, plugin_item, plugin_view
@@ -63,7 +64,7 @@ def _read(call: Call) -> Query:
 
     def reply(state: State) -> Awaitable[Reply]:
         begin = partial(plugin_view, state, PLUGINS.find(state, id), call.caller.rights(state).acl)
-        return call.large_reply(state, (PLUGINS.kind, id), begin)
+        return large_reply(call, state, (PLUGINS.kind, id), begin)
 
     return PLUGINS.watch_row(id, reply)
 

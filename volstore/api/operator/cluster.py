@@ -9,9 +9,12 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from msgspec import Struct
+from prometheus_client.core import Metric
+from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from volstore.api.common.parameters import NODE_ID, SERVER_ID, TYPE
 from volstore.api.common.views import View, encode
+from volstore.api.operator.metrics import as_json, as_text
 from volstore.core.acl.callers import Rights
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader
@@ -23,7 +26,6 @@ from volstore.http.json.replies import Json, Reply, Stream
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Local, Streaming
-from volstore.http.server.metrics import CONTENT_TYPE_LATEST, Metric, as_json, as_text
 from volstore.http.server.registry import ClusterView, ServerView
 from volstore.http.server.router import Route, route_of
 

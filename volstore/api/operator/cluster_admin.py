@@ -135,10 +135,6 @@ class Reach:
     kept_bytes: int
 
 
-class LeadershipMoved(Exception):
-    """This server doesn't lead, or no longer: ask the leader."""
-
-
 class ClusterAdmin(Protocol):
     """The administration of a running server's cluster.
 

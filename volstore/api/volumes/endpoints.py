@@ -8,7 +8,7 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from volstore.api.common.large_views import AT_ONCE_BYTES
+from volstore.api.common.large_views import AT_ONCE_BYTES, large_reply
 from volstore.api.common.paging import NEXT, wanted
 from volstore.api.common.parameters import AS_OF, FORCE, NODE_ID, PLUGIN_ID, TYPE
 from volstore.api.common.views import encode
@@ -23,6 +23,7 @@ from volstore.api.volumes.views import (
     RegisteredView,
     Sees,
     VolumeItem,
+    VolumeRenderer,
     crowded_view,
     nobody,
     volume_view,
@@ -137,10 +138,10 @@ class ReadVolume(Struct, frozen=True):
         if volume is None:
             raise NotFound(not_found(state, self.namespace, self.id))
         rights = self.call.caller.rights(state)
-        json = self.call.service.renderer.view(state, volume, rights)
+        json = self.call.service.caches.of(VolumeRenderer).view(state, volume, rights)
         if json is None:
             begin = partial(crowded_view, state, volume, partial(sees_allocation, state, rights))
-            return await self.call.large_reply(state, VolumeTopic(self.namespace, self.id), begin, self.moved_since)
+            return await large_reply(self.call, state, VolumeTopic(self.namespace, self.id), begin, self.moved_since)
         return Reply(json=Json(with_attachments(state, volume, json) if state.attachments.rows.rows else json))
 
 
@@ -164,7 +165,7 @@ def _list(call: Call) -> Query | Reply:
         node_id=query.text("node_id"),
     )
     page = Page(filters, _start(want.token) if want.token else None, want.size, want.reverse, want.filter, since=since)
-    return ListVolumes(call.service.lists, page, call.caller)
+    return ListVolumes(call.service.caches.of(VolumeLists), page, call.caller)
 
 
 def _since(call: Call) -> int:

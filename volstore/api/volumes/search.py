@@ -359,7 +359,7 @@ def _find(call: Call) -> FindVolumes:
             offset=offset,
         ),
         call.caller,
-        call.service.catalog,
+        call.service.caches.of(VolumeCatalog),
     )
 
 

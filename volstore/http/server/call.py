@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Any
@@ -12,24 +12,18 @@ from typing import Any
 import msgspec
 import structlog
 
-from volstore.api.common.large_views import LargeViews, Moved, Render
-from volstore.api.volumes.catalog import VolumeCatalog
-from volstore.api.volumes.lists import VolumeLists
-from volstore.api.volumes.views import VolumeRenderer
 from volstore.core.log_format import Idempotency
-from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest
 from volstore.http.auth.caller import ANYBODY, HttpCaller
 from volstore.http.json.parameters import Parameters
-from volstore.http.json.replies import Reply
 from volstore.http.json.schema import printable
 from volstore.http.limits.capacity import Lanes, WaitersOfCallers
 from volstore.http.limits.rate import Rate
 from volstore.http.limits.scheduler import Scheduler
 from volstore.http.limits.table import WARNINGS_A_SECOND, WRITTEN_A_SECOND
 from volstore.http.server.registry import Contact, Registry
-from volstore.http.server.settings import HttpSettings
+from volstore.http.server.settings import Caches, HttpSettings
 
 _log = structlog.get_logger("volstore.http")
 
@@ -44,11 +38,8 @@ class Service:
 
     registry: Registry
     settings: HttpSettings
-    renderer: VolumeRenderer
-    lists: VolumeLists
+    caches: Caches = field(default_factory=Caches)
     scheduler: Scheduler = field(default_factory=Scheduler)
-    catalog: VolumeCatalog = field(default_factory=VolumeCatalog)
-    large: LargeViews = field(default_factory=LargeViews)
     warnings: Rate = field(default_factory=lambda: Rate(WARNINGS_A_SECOND, time.monotonic))
     written: Rate = field(default_factory=lambda: Rate(WRITTEN_A_SECOND, _now, "bytes for the log"))
     lanes: Lanes = field(default_factory=lambda: Lanes(_now))
@@ -58,7 +49,7 @@ class Service:
 @dataclass(frozen=True, slots=True, repr=False)
 class Origin:
     """The original request, for forwarding. `target`: path and query. `headers`: those that identify the caller,
-    or choose the answer's form. `hops`: the number of nodes that forwarded it already.
+    or choose the answer's form. `hops`: the number of servers that forwarded it already.
     """
 
     method: str = "GET"
@@ -127,15 +118,6 @@ class Call(msgspec.Struct, frozen=True, gc=False):
         """Log a warning that a caller can cause at will. Each caller has a share of such lines."""
         if not self.service.warnings.wait_for(self.caller.name(self.service.registry.state)):
             _log.warning(event, **fields)
-
-    async def large_reply(
-        self, state: State, what: Hashable, begin: Callable[[], Render], moved: Moved | None = None
-    ) -> Reply:
-        """Render the object `what` as it is now, in slices, once for all callers with the same rights."""
-        rights = self.caller.rights(state)
-        key = what, rights.acl, rights.node_secret_hash
-        with self.in_slices():
-            return Reply(json=await self.service.large.json(state, key, begin, moved))
 
     def path_id(self, missing: str) -> str:
         """The only variable segment of the path. Raises ApiError 400 with the text `missing` if it is empty."""

@@ -5,22 +5,21 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from volstore.api.operator.cluster_admin import LeadershipMoved
 from volstore.core.store.errors import ApiError
 from volstore.http.json.replies import WARNING, Reply
 from volstore.http.server.call import Call
 from volstore.http.server.members import MemberUnreachable
-from volstore.http.server.registry import ServerView
+from volstore.http.server.registry import LeadershipMoved, ServerView
 
 HOPS_HEADER = "X-Volstore-Hops"
-"""Header with the number of nodes that forwarded the request."""
+"""Header with the number of servers that forwarded the request."""
 _MOST_HOPS = 2
 _SECONDS, _CONNECT_SECONDS = 60.0, 2.0
 _KEPT_HEADERS = ("Content-Type", "X-Nomad-Index", "Retry-After", "Digest", WARNING)
 
 
 async def on_leader(call: Call, reply: Callable[[Call], Awaitable[Reply]]) -> Reply:
-    """The leader's answer; this node answers itself if it leads. Raises NoLeader past the deadline, and ApiError."""
+    """The leader's answer; this server answers itself if it leads. Raises NoLeader past the deadline, and ApiError."""
     name, leader = await _leader(call)
     if leader.name == name:
         try:
@@ -33,7 +32,7 @@ async def on_leader(call: Call, reply: Callable[[Call], Awaitable[Reply]]) -> Re
 
 
 async def _leader(call: Call) -> tuple[str, ServerView]:
-    """This node's name, and the leader. Waits for a leader as a write does."""
+    """This server's name, and the leader. Waits for a leader as a write does."""
     registry = call.service.registry
     deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
     while (view := registry.cluster()).leader is None:

@@ -1,5 +1,4 @@
-"""The interface of a running node for the HTTP API. The agent implements it, so that the HTTP API doesn't depend on
-`cluster`."""
+"""What the HTTP API needs of a running server. `volstore.server` implements it, so nothing here knows `cluster`."""
 
 from __future__ import annotations
 
@@ -9,7 +8,6 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from volstore.api.events.buffer import EventBuffer
 from volstore.core.acl.rows import Caller
 from volstore.core.commands import Command
 from volstore.core.log_format import Idempotency, Outcome
@@ -18,7 +16,7 @@ from volstore.http.watch.waiters import Watch
 
 
 class Contact(Struct, frozen=True):
-    """The freshness of an answer: milliseconds since this node heard from the leader, and whether it knows one."""
+    """The freshness of an answer: milliseconds since this server heard from the leader, and whether it knows one."""
 
     last_contact: int
     known_leader: bool
@@ -49,7 +47,7 @@ class ServerView:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """The cluster as this node sees it now. `stats` are the figures for agent/self, as strings. `seen_at`: the HTTP
+    """The cluster as this server sees it now. `stats` are the figures for agent/self, as strings. `seen_at`: the HTTP
     addresses of all members, also of absent ones.
     """
 
@@ -71,8 +69,22 @@ class Heard(Struct, frozen=True, array_like=True):
     index: int
 
 
+class LeadershipMoved(Exception):
+    """This server doesn't lead: ask the leader."""
+
+
+class Streams(Protocol):
+    """The endless answers of a server. `cut_off`: it has been without a leader for too long to serve them."""
+
+    cut_off: bool
+
+    def wake_all(self) -> None: ...
+
+    def close(self) -> None: ...
+
+
 class Registry(Protocol):
-    """One running node of volstore."""
+    """One running server of volstore."""
 
     @property
     def state(self) -> State:
@@ -83,10 +95,10 @@ class Registry(Protocol):
     def watch(self) -> Watch: ...
 
     @property
-    def events(self) -> EventBuffer: ...
+    def events(self) -> Streams: ...
 
     def log_now(self) -> int:
-        """Log time, as measured by this node (timekeeping.py), for the expiry of tokens."""
+        """Log time, as measured by this server (timekeeping.py), for the expiry of tokens."""
         ...
 
     async def submit(
@@ -96,7 +108,7 @@ class Registry(Protocol):
         idempotency: Idempotency | None = None,
         caller: Caller | None = None,
     ) -> Outcome:
-        """Propose `command`. Returns its outcome once this node has applied it. `deadline`: seconds of the loop's
+        """Propose `command`. Returns its outcome once this server has applied it. `deadline`: seconds of the loop's
         clock. `caller`: its rights are checked again when the command is applied (None: the cluster itself). Raises
         NoLeader (with may_happen) past the deadline, Overloaded at a limit.
         """
@@ -105,12 +117,12 @@ class Registry(Protocol):
     async def barrier(self, *, stale: bool, deadline: float, began: float = math.inf) -> Contact:
         """Wait until a read of `state` is linearizable; with `stale`, return at once. Raises NoLeader past the
         deadline. `began`: the loop's time at which the read began, if it has waited since. Any later barrier of this
-        node serves for it."""
+        server serves for it."""
         ...
 
     async def heartbeat(self, node_id: str, deadline: float) -> Heard:
-        """Send a node's heartbeat to the leader. A node that was down becomes ready. Raises NoLeader past the deadline,
-        Overloaded, and ApiError 404 for an unknown node.
+        """Send a node's heartbeat to the leader. A node that was down becomes ready. Raises NoLeader past the
+        deadline, Overloaded, and ApiError 404 for an unknown node.
         """
         ...
 

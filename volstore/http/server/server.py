@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import random
 import re
 import socket
 import ssl
@@ -18,11 +17,6 @@ import structlog
 from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
-from volstore.api.console import CONSOLE
-from volstore.api.routes import ROUTES
-from volstore.api.unsupported import why_not
-from volstore.api.volumes.lists import VolumeLists
-from volstore.api.volumes.views import VolumeRenderer
 from volstore.common.text import join_address
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest, AuditLog
@@ -69,26 +63,26 @@ class HttpServer:
         self,
         registry: Registry,
         settings: HttpSettings,
-        more: tuple[Route, ...] = (),
+        routes: tuple[Route, ...],
         *,
-        draw: Callable[[], float] = random.random,
+        pages: tuple[Route, ...],
+        why_not: Callable[[str, bool], str],
+        draw: Callable[[], float],
     ) -> None:
-        """`more`: the operators' routes, besides the registry's own."""
+        """`pages`: routes that are no API, and so not in its document. `why_not` explains an unknown path."""
         self.requests = RequestFigures()
         self.audit: AuditLog | None = None
         """The audit log. The caller that opens it must close it."""
         self._log = _log.bind()  # not looked up for every request
         self._registry = registry
         self._settings = settings
-        self._service = Service(registry, settings, VolumeRenderer(), VolumeLists())
+        self._service = Service(registry, settings)
         self._waiters = self._service.waiters
         self.outgoing = Outgoing(self._service.scheduler.send)
         self._pipeline = Pipeline(draw, self._waiters)
         self._scheduler = self._service.scheduler
         self._bodies = Bodies(settings.max_bodies_bytes)
         self._limit_callers()
-        routes = (*ROUTES, *more)
-        pages = CONSOLE if settings.ui else ()  # no API, so not in its document
         self._router = Router((*routes, document_route(settings.version, routes), *pages), why_not)
         self._runner: web.ServerRunner | None = None
         self._plain: PlainConnections | None = None

@@ -5,10 +5,25 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any, TypeVar
 
-from volstore.api.login.provider import Providers
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.http.server.members import MembersClient
+
+T = TypeVar("T")
+
+
+class Caches:
+    """What endpoints keep between requests: one object of each class, made when it is first asked for."""
+
+    def __init__(self, *given: object) -> None:
+        self._made: dict[type, Any] = {type(one): one for one in given}
+
+    def of(self, kind: type[T]) -> T:
+        if kind not in self._made:
+            self._made[kind] = kind()
+        made: T = self._made[kind]
+        return made
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +38,7 @@ class HttpSettings:
     console is served. `data_dir`: on the disk whose size and free space are shown. `bootstrap_reset`: the file by which
     an operator allows another bootstrap of access control. `requests_per_second` and `waiters_per_token` bound each
     caller while access control is on; 0: no limit. `members` sends requests to other members; the server closes it.
-    `names`: this node's names in lower case, besides its addresses. `providers` sends requests to identity providers.
+    `names`: this server's names in lower case, besides its addresses. `caches` last until the settings are read again.
     `token_secrets` encrypts copies of tokens' secrets; None: none are stored.
     """
 
@@ -57,5 +72,5 @@ class HttpSettings:
     namespace_bytes: int = 0
     """The bound of core/quota.py while access control is on; 0: none."""
     members: MembersClient = field(default_factory=MembersClient)
-    providers: Providers = field(default_factory=Providers)
+    caches: Caches = field(default_factory=Caches)
     token_secrets: TokenSecrets | None = None

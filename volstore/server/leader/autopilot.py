@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 
 from cluster.api import MemberStatus
-from volstore.api.operator.cluster_admin import LeadershipMoved
 from volstore.common.text import host_and_port
 from volstore.core.store.errors import ApiError
+from volstore.http.server.registry import LeadershipMoved
 from volstore.server.config.settings import is_loopback, reachable
 
 _FEWEST = 3

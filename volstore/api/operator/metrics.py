@@ -1,0 +1,241 @@
+"""A server's metrics as Prometheus' families, and as the JSON of Nomad's `/v1/metrics`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Any
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
+from prometheus_client.exposition import generate_latest
+from prometheus_client.registry import Collector
+
+from volstore.api.operator.cluster_admin import ServerStatus
+from volstore.core.state import State
+from volstore.http.limits.capacity import Admission, Outgoing
+from volstore.http.server.request_metrics import BOUNDS, Histogram, RequestFigures
+
+_PREFIX = "volstore_"
+
+
+@dataclass(slots=True)
+class Figures:
+    """The counters of a running server. `events` counts the cluster's log events by name."""
+
+    requests: RequestFigures
+    syncs: Histogram = field(default_factory=Histogram)
+    applies: Histogram = field(default_factory=Histogram)
+    events: Mapping[str, int] = field(default_factory=dict)
+    delays: Histogram = field(default_factory=Histogram)
+    certificate_expires: float | None = None
+    """Seconds since 1970; None without TLS."""
+    admission: Admission | None = None
+    outgoing: Outgoing | None = None
+    started: float = field(default_factory=time.monotonic)
+
+
+class _Durations(HistogramMetricFamily):
+    """Histograms that also have the longest and shortest duration, for Nomad's JSON."""
+
+    def __init__(self, name: str, help: str, labels: Iterable[str] = ()) -> None:
+        super().__init__(_PREFIX + name, help, labels=list(labels))
+        self.histograms: list[tuple[dict[str, str], Histogram]] = []
+
+    def add(self, histogram: Histogram, **labels: str) -> _Durations:
+        below, buckets = 0, []
+        for bound, count in zip((*map(str, BOUNDS), "+Inf"), histogram.counts, strict=True):
+            below += count
+            buckets.append((bound, below))
+        self.add_metric(list(labels.values()), buckets, histogram.sum)
+        self.histograms.append((labels, histogram))
+        return self
+
+
+def families(node: ServerStatus, state: State, waiters: int, figures: Figures) -> Iterator[Metric]:
+    """All metrics, as of now."""
+    yield gauge("up", "1 while the server answers", 1, version=node.version)
+    yield gauge("uptime_seconds", "Time since the server started", time.monotonic() - figures.started)
+    if figures.certificate_expires is not None:
+        yield gauge(
+            "tls_certificate_expires",
+            "When this server's certificate, or an authority of it, expires (since 1970)",
+            figures.certificate_expires,
+        )
+    if node.last_backup is not None:
+        yield gauge("last_backup_seconds", "When this server last made a backup (since 1970)", node.last_backup)
+    yield from _raft(node)
+    yield from _peers(node)
+    yield _Durations("raft_sync_seconds", "Syncs of the log to disk").add(figures.syncs)
+    yield _Durations("fsm_apply_seconds", "Commands applied to the state").add(figures.applies)
+    yield _Durations("event_loop_delay_seconds", "How late a timer ran; all requests waited as long").add(
+        figures.delays
+    )
+    yield counts(
+        "cluster_events",
+        "Events of the replicated log, by their names in the server's log",
+        ("event",),
+        (((name,), count) for name, count in sorted(figures.events.items())),
+    )
+    yield from _registry(state, waiters)
+    yield from _requests(figures.requests, figures.admission)
+    if figures.outgoing is not None:
+        yield from _outgoing(figures.outgoing)
+
+
+Series = Iterable[tuple[tuple[str, ...], float]]
+"""Values with those of their labels."""
+
+
+def gauge(name: str, help: str, value: float, **labels: str) -> Metric:
+    return gauges(name, help, tuple(labels), ((tuple(labels.values()), value),))
+
+
+def counter(name: str, help: str, value: float) -> Metric:
+    return CounterMetricFamily(_PREFIX + name, help, value=float(value))
+
+
+def gauges(name: str, help: str, labels: tuple[str, ...], series: Series) -> Metric:
+    """`series`: the values of `labels`, and the metric's value."""
+    metric = GaugeMetricFamily(_PREFIX + name, help, labels=labels)
+    for values, value in series:
+        metric.add_metric(values, float(value))
+    return metric
+
+
+def counts(name: str, help: str, labels: tuple[str, ...], series: Series) -> Metric:
+    metric = CounterMetricFamily(_PREFIX + name, help, labels=labels)
+    for values, value in series:
+        metric.add_metric(values, float(value))
+    return metric
+
+
+def _raft(node: ServerStatus) -> Iterator[Metric]:
+    yield gauge("raft_term", "Raft's term", node.term)
+    yield gauge("raft_is_leader", "1 on the leader", node.role == "leader")
+    yield gauge("raft_has_leader", "1 while this server knows a leader", bool(node.leader))
+    yield gauge("raft_role", "1 for the role that this server has", 1, role=node.role)
+    yield gauge("raft_first_index", "The first entry that is still in the log", node.first_index)
+    yield gauge("raft_last_index", "The last entry in the log", node.last_index)
+    yield gauge("raft_commit_index", "The last entry known to be on a majority of disks", node.commit_index)
+    yield gauge("raft_applied_index", "The last entry that was applied", node.applied_index)
+    yield gauge("raft_snapshot_index", "The last entry in the newest snapshot", node.snapshot_index)
+    yield gauge("raft_last_contact_seconds", "Time since the leader was heard, 0 on the leader", node.last_contact)
+    yield gauge("raft_last_sync_seconds", "Duration of the latest sync of the log", node.last_sync_seconds)
+    yield gauge("raft_fault", "1 while this server acknowledges nothing", bool(node.fault))
+    yield counter("log_lines_dropped", "Lines of the server's log that could not be written", node.log_dropped)
+    yield gauge("log_fault", "1 while the server's log can't be written, or lately couldn't", bool(node.log_fault))
+    yield gauge("disk_free_bytes", "Free bytes of the file system with the data directory", node.disk_free_bytes)
+    yield gauge("disk_bytes", "Size of the file system with the data directory", node.disk_bytes)
+    yield gauge("disk_free_inodes", "Files that can still be made in the data directory", node.disk_free_inodes)
+    yield gauge("disk_inodes", "Files that the file system with the data directory can have", node.disk_inodes)
+    yield gauge("raft_has_reserve", "1 while the log has room in reserve on its disk", node.has_reserve)
+    yield gauge("raft_caught_up", "1 once this server has caught up since it started", node.caught_up)
+    yield gauge("raft_voters", "Members with a vote", sum(peer.server.voter for peer in node.peers))
+
+
+def _peers(node: ServerStatus) -> Iterator[Metric]:
+    peers = [(peer, (peer.server.name,)) for peer in node.peers]
+    yield gauges(
+        "raft_peer_connected",
+        "1 while the member is connected",
+        ("peer",),
+        ((name, peer.server.status == "alive") for peer, name in peers),
+    )
+    yield gauges(
+        "raft_peer_lag_entries",
+        "Entries that the member lacks; on the leader only",
+        ("peer",),
+        ((name, peer.lag) for peer, name in peers if peer.lag is not None),
+    )
+    yield gauges(
+        "raft_peer_last_contact_seconds",
+        "Time since the member was heard; on the leader only",
+        ("peer",),
+        ((name, peer.last_contact) for peer, name in peers if peer.last_contact is not None),
+    )
+
+
+def _registry(state: State, waiters: int) -> Iterator[Metric]:
+    yield gauge("fsm_index", "The index of the state", state.index)
+    objects = (((name,), count) for name, count in state.counts().items())
+    yield gauges("fsm_objects", "Rows of each table of the state", ("kind",), objects)
+    yield gauge("blocking_queries", "Blocking queries that wait now", waiters)
+
+
+def _requests(requests: RequestFigures, admission: Admission | None) -> Iterator[Metric]:
+    answered = (
+        ((route, method, str(status)), count) for (route, method, status), count in sorted(requests.counts.items())
+    )
+    yield counts("http_requests", "Requests by route, method and status", ("route", "method", "code"), answered)
+    if admission is not None:
+        refused = (((str(status),), count) for status, count in sorted(admission.refused.items()))
+        yield gauge("http_connections", "Connections that are open", admission.connections)
+        yield gauge("http_connections_limit", "Connections that may be open at a time", admission.most)
+        yield counts("http_refused", "Requests refused before routing, by status", ("code",), refused)
+    durations = _Durations("http_request_seconds", "From a request's first byte to its answer", ("route", "method"))
+    for (route, method), histogram in sorted(requests.durations.items(), key=lambda item: item[0]):
+        durations.add(histogram, route=route, method=method)
+    yield durations
+
+
+def _outgoing(outgoing: Outgoing) -> Iterator[Metric]:
+    yield gauge("http_unsent_bytes", "Bytes of large answers that clients are still being sent", outgoing.held)
+    yield counter(
+        "http_slow_readers_closed",
+        "Connections closed since large answers on their way took too much memory",
+        outgoing.closed,
+    )
+
+
+def as_json(found: Iterable[Metric], now: float) -> dict[str, Any]:
+    """In the shape of Nomad's `/v1/metrics`; `now` in seconds since 1970. Counters and samples count from the start."""
+    gauges: list[dict[str, Any]] = []
+    counters: list[dict[str, Any]] = []
+    samples: list[dict[str, Any]] = []
+    for metric in found:
+        name = metric.name.replace("_", ".", 2)
+        if isinstance(metric, _Durations):
+            samples.extend(
+                {"Labels": labels, "Name": name} | _sample(histogram) for labels, histogram in metric.histograms
+            )
+            continue
+        for sample in metric.samples:
+            head, value = {"Labels": sample.labels, "Name": name}, sample.value
+            if metric.type == "counter":
+                counters.append(
+                    head
+                    | {"Count": int(value), "Max": value, "Mean": value, "Min": value, "Rate": 0.0}
+                    | {"Stddev": 0.0, "Sum": value}
+                )
+            else:
+                gauges.append(head | {"Value": value})
+    stamp = datetime.fromtimestamp(now, UTC).strftime("%Y-%m-%d %H:%M:%S +0000 UTC")
+    return {"Counters": counters, "Gauges": gauges, "Points": [], "Samples": samples, "Timestamp": stamp}
+
+
+def _sample(histogram: Histogram) -> dict[str, Any]:
+    count = histogram.count
+    return {
+        "Count": count,
+        "Max": histogram.longest,
+        "Mean": histogram.sum / count if count else 0.0,
+        "Min": histogram.shortest if count else 0.0,
+        "Rate": 0.0,
+        "Stddev": 0.0,
+        "Sum": histogram.sum,
+    }
+
+
+def as_text(found: Iterable[Metric]) -> bytes:
+    """Prometheus' text, of type CONTENT_TYPE_LATEST."""
+    return generate_latest(_Collected(found))
+
+
+class _Collected(Collector):
+    def __init__(self, metrics: Iterable[Metric]) -> None:
+        self._metrics = metrics
+
+    def collect(self) -> Iterable[Metric]:
+        return self._metrics
