@@ -185,7 +185,7 @@ def file(toml: str, name: str) -> str:
         ("heartbeat_interval = 50", 'expected a string like "50ms", got an integer'),
         ('servers = "a=b:1"', 'expected a list of strings like ["NAME=HOST:PORT"], got a string'),
         ("servers = [1]", "expected a list of strings"),
-        ("servers = []", "servers (key servers in volstore.toml): this node, host1, is not in the list (empty)"),
+        ("servers = []", "servers (key servers in volstore.toml): this server, host1, is not in the list (empty)"),
         ("name = ", "volstore.toml is not valid TOML: "),
     ],
 )
@@ -219,7 +219,7 @@ def test_a_mistake_in_the_file_is_told_with_its_key_and_place(toml: str, expecte
         ({"servers": ("a=b",)}, "is not HOST:PORT"),
         ({"servers": ("host1=h:1", "host1=i:1")}, "the name host1 is listed twice"),
         ({"servers": ("host1=h:1", "b=h:1")}, "the address h:1 is listed twice"),
-        ({"servers": ("a=h:1", "b=i:1")}, "this node, host1, is not in the list (a, b)"),
+        ({"servers": ("a=h:1", "b=i:1")}, "this server, host1, is not in the list (a, b)"),
         (
             {"heartbeat_interval": "1ms"},
             "heartbeat_interval (flag --heartbeat-interval): '1ms' must be between 5ms and 10s",
