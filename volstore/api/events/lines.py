@@ -17,7 +17,7 @@ from volstore.api.common.views import View, encode
 from volstore.api.events.buffer import Entry, EventBuffer, Rendered
 from volstore.api.events.summaries import plugin_words, volume_words
 from volstore.api.events.topics import keys_of
-from volstore.api.nodes.plugin_views import plugin_item
+from volstore.api.nodes.plugins import plugin_item
 from volstore.api.resources import RESOURCES
 from volstore.api.volumes.views import crowded_payload, nobody, volume_view
 from volstore.core.claims import counts

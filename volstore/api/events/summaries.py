@@ -1,4 +1,4 @@
-"""Short texts for events, without secrets, for people who follow the stream."""
+"""Short texts for the changes of volumes and plugins, without secrets, in the event stream and in histories."""
 
 from __future__ import annotations
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from volstore.api.common.resource import MANAGEMENT, Right
-from volstore.api.events.buffer import Entry, Rendered
-from volstore.api.events.sleepers import Subject
+from volstore.api.events.buffer import Entry, Rendered, Subject
 from volstore.api.resources import RESOURCES
 from volstore.common.topics import TOPICS
 from volstore.core.acl.callers import READ_JOB

@@ -1,7 +1,7 @@
-"""The endpoints of host volumes.
+"""The views, bodies and endpoints of host volumes.
 
-The node's agent makes a volume. A request waits for that as long as requests wait for a leader. If it takes longer, the
-answer says `pending`, and the agent goes on.
+The node agent makes a volume. A request waits for that as long as requests wait for a leader. If it takes longer, the
+answer says `pending`, and the node agent goes on.
 """
 
 from __future__ import annotations
@@ -9,35 +9,43 @@ from __future__ import annotations
 import asyncio
 import time
 import uuid
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from contextlib import suppress
 from dataclasses import replace as replaced
 from functools import lru_cache, partial
 from operator import attrgetter
 from typing import Any, TypeVar
 
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from volstore.api.attachments.views import Body, HostVolumeBody, ReportedView
+from volstore.api.claims.allocation_views import stub_of
 from volstore.api.common.filters import schema_of
 from volstore.api.common.large_views import AT_ONCE_BYTES, Render, encoded, large_reply, stubs, weight
 from volstore.api.common.paging import BY_NAMESPACE_AND_ID
 from volstore.api.common.parameters import FORCE
 from volstore.api.common.resource import Events, Resource, Right, Search
 from volstore.api.common.schemas import CAPABILITY, IDENTIFIER, NAME, TEXT_MAP
-from volstore.api.common.views import IndexView, encode
-from volstore.api.host_volumes.views import (
-    HostVolumePutView,
-    HostVolumeView,
-    host_volume_item,
-    host_volume_view,
-    visible_users,
+from volstore.api.common.views import IndexView, View, encode
+from volstore.api.volumes.views import CapabilityView
+from volstore.core.acl.callers import (
+    HOST_VOLUME_CREATE,
+    HOST_VOLUME_READ,
+    HOST_VOLUME_REGISTER,
+    Rights,
+    sees_allocation,
 )
-from volstore.core.acl.callers import HOST_VOLUME_CREATE, HOST_VOLUME_READ, HOST_VOLUME_REGISTER, Rights
-from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume, refusal_anywhere
+from volstore.core.host_volumes.commands import (
+    DeleteHostVolume,
+    PutHostVolume,
+    ReportHostVolume,
+    refusal_anywhere,
+    users,
+)
 from volstore.core.host_volumes.placement import MOST_CONSTRAINTS, constraint_flaw, place
 from volstore.core.host_volumes.rows import DEFAULT_PLUGIN, Constraint, HostVolume
-from volstore.core.model import Capability
+from volstore.core.model import Allocation, Capability
 from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
@@ -72,6 +80,118 @@ from volstore.http.server.commit import (
 )
 from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.watch.waiters import RowTopic
+
+# Views.
+
+
+class ConstraintView(View):
+    """A constraint on nodes, as in Nomad's jobs."""
+
+    l_target: str
+    operand: str
+    r_target: str
+
+
+class HostVolumeItem(View):
+    """A host volume in a list. Times are nanoseconds since 1970."""
+
+    capacity_bytes: int
+    create_index: int
+    create_time: int
+    id: str
+    modify_index: int
+    modify_time: int
+    name: str
+    namespace: str
+    node_id: str
+    node_pool: str
+    plugin_id: str
+    state: str
+
+
+class HostVolumeView(View, kw_only=True):
+    """A single host volume. `Error`: why its node failed to make, change or remove it."""
+
+    allocations: list[dict[str, Any]] | UnsetType = UNSET
+    capacity_bytes: int
+    constraints: list[ConstraintView] | UnsetType = UNSET
+    create_index: int
+    create_time: int
+    error: str | UnsetType = UNSET
+    host_path: str
+    id: str
+    modify_index: int
+    modify_time: int
+    name: str
+    namespace: str
+    node_id: str
+    node_pool: str
+    parameters: dict[str, str] | UnsetType = UNSET
+    plugin_id: str
+    requested_capabilities: list[CapabilityView]
+    requested_capacity_max_bytes: int
+    requested_capacity_min_bytes: int
+    state: str
+
+
+class HostVolumePutView(View):
+    index: int
+    volume: HostVolumeView
+    warnings: str
+
+
+def host_volume_item(volume: HostVolume) -> HostVolumeItem:
+    return HostVolumeItem(
+        capacity_bytes=volume.capacity,
+        create_index=volume.create_index,
+        create_time=volume.create_time,
+        id=volume.id,
+        modify_index=volume.modify_index,
+        modify_time=volume.modify_time,
+        name=volume.name,
+        namespace=volume.namespace,
+        node_id=volume.node_id,
+        node_pool=volume.node_pool,
+        plugin_id=volume.plugin_id,
+        state=volume.state,
+    )
+
+
+def visible_users(state: State, rights: Rights, volume: HostVolume) -> list[Allocation]:
+    used_by = filter(None, map(state.allocation, users(state, volume)))
+    return [one for one in used_by if sees_allocation(state, rights, one)]
+
+
+def host_volume_view(volume: HostVolume, allocations: Iterable[Allocation] = ()) -> HostVolumeView:
+    return HostVolumeView(
+        allocations=[stub_of(one) for one in allocations] or UNSET,
+        capacity_bytes=volume.capacity,
+        constraints=[
+            ConstraintView(l_target=one.left, operand=one.operand, r_target=one.right) for one in volume.constraints
+        ]
+        or UNSET,
+        create_index=volume.create_index,
+        create_time=volume.create_time,
+        error=volume.error or UNSET,
+        host_path=volume.path,
+        id=volume.id,
+        modify_index=volume.modify_index,
+        modify_time=volume.modify_time,
+        name=volume.name,
+        namespace=volume.namespace,
+        node_id=volume.node_id,
+        node_pool=volume.node_pool,
+        parameters=volume.parameters or UNSET,
+        plugin_id=volume.plugin_id,
+        requested_capabilities=[
+            CapabilityView(access_mode=one.access_mode, attachment_mode=one.attachment_mode)
+            for one in volume.capabilities
+        ],
+        requested_capacity_max_bytes=volume.capacity_max,
+        requested_capacity_min_bytes=volume.capacity_min,
+        state=volume.state,
+    )
+
 
 # Reads bodies with a host volume: `{"Volume": {…}}`, as Nomad's client sends them.
 
@@ -167,7 +287,7 @@ def found_in(pattern: str, text: str) -> bool:
     return compiled.steps(value) <= _MOST_STEPS and compiled.search(value)
 
 
-# The endpoints of host volumes.
+# Reading.
 
 
 T = TypeVar("T")
@@ -398,7 +518,7 @@ async def _until_removed(call: Call, command: DeleteHostVolume) -> None:
         )
 
 
-# The outcome that a node's agent reports.
+# The outcome that a node agent reports.
 
 
 async def _report(call: Call) -> Reply:

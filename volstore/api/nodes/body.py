@@ -28,7 +28,7 @@ from volstore.http.json.schema import (
     expected,
 )
 
-# Kinds of JSON values in bodies about nodes: secrets and statuses.
+# Schemas of JSON values in bodies about nodes: secrets and statuses.
 
 
 _STATUS = Text(longest=LONGEST_NAME, one_line=True, one_of=NODE_STATUSES)

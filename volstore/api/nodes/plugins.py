@@ -1,17 +1,23 @@
-"""The endpoints of plugins: list and read. Nodes' reports create and remove plugins."""
+"""The views and endpoints of plugins. Nodes' reports create and remove plugins."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Iterator
 from functools import partial
 from operator import attrgetter
+from typing import Any
 
 from volstore.api.common.filters import schema_of
-from volstore.api.common.large_views import large_reply
+from volstore.api.common.large_views import Render, encoded, large_reply, stubs
+from volstore.api.common.paging import in_order, picked
 from volstore.api.common.parameters import TYPE
 from volstore.api.common.resource import Resource, Right, Search
-from volstore.api.nodes.plugin_views import PluginItem, PluginView, plugin_item, plugin_view
-from volstore.core.model import Plugin
+from volstore.api.common.views import View
+from volstore.api.nodes.views import FingerprintView, fingerprint_view
+from volstore.core.acl.callers import READ_JOB
+from volstore.core.acl.rights import Acl
+from volstore.core.model import Allocation, Fingerprint, Node, Plugin, dates, shows_controller
+from volstore.core.nodes.instances import effective
 from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.http.auth.rights import Need
@@ -20,6 +26,137 @@ from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Query, Read
+
+# Views.
+
+
+_Instances = list[tuple[Node, Fingerprint]]
+_id = attrgetter("id")
+
+
+class PluginItem(View):
+    """A plugin in a list. `Schedulable`: its volumes can be claimed. That needs a controller only if it attaches."""
+
+    controller_required: bool
+    controllers_expected: int
+    controllers_healthy: int
+    create_index: int
+    id: str
+    modify_index: int
+    nodes_expected: int
+    nodes_healthy: int
+    provider: str
+    schedulable: bool
+
+
+class JobDescriptionView(View):
+    """A job that runs instances of a plugin, with their expected number."""
+
+    expected: int
+    id: str
+    namespace: str
+
+
+class PluginView(View):
+    """A single plugin, with instances by node ID and jobs by namespace and ID."""
+
+    allocations: list[dict[str, Any]] | None
+    controller_jobs: dict[str, dict[str, JobDescriptionView]]
+    controller_required: bool
+    controllers: dict[str, FingerprintView]
+    controllers_expected: int
+    controllers_healthy: int
+    create_index: int
+    create_time: int
+    id: str
+    modify_index: int
+    modify_time: int
+    node_jobs: dict[str, dict[str, JobDescriptionView]]
+    nodes: dict[str, FingerprintView]
+    nodes_expected: int
+    nodes_healthy: int
+    provider: str
+    schedulable: bool
+    version: str
+
+
+def plugin_item(plugin: Plugin) -> PluginItem:
+    return PluginItem(
+        controller_required=shows_controller(plugin),
+        controllers_expected=plugin.controllers_expected,
+        controllers_healthy=plugin.controllers_healthy,
+        create_index=plugin.create_index,
+        id=plugin.id,
+        modify_index=plugin.modify_index,
+        nodes_expected=plugin.nodes_expected,
+        nodes_healthy=plugin.nodes_healthy,
+        provider=plugin.provider,
+        schedulable=plugin.schedulable,
+    )
+
+
+def plugin_view(state: State, plugin: Plugin, acl: Acl) -> Render:
+    """The plugin with the allocations of its instances that the caller may see. An empty list is null, as in Nomad.
+    This takes a reference to each node and allocation; the result does the rest in slices."""
+    controlling, serving = (list(filter(None, map(state.node, ids))) for ids in state.instances.node_ids(plugin.id))
+    ids = {node.controller_plugins[plugin.id].alloc_id for node in controlling}
+    ids.update(node.node_plugins[plugin.id].alloc_id for node in serving)
+    found = list(filter(None, map(state.allocation, ids)))
+
+    async def render() -> bytes:
+        shown = await in_order(await picked(found, lambda row: acl.allows_one(READ_JOB, row.namespace)), _id)
+        controllers = [(node, node.controller_plugins[plugin.id]) for node in await in_order(controlling, _id)]
+        nodes = [(node, node.node_plugins[plugin.id]) for node in await in_order(serving, _id)]
+        view = _without_instances(plugin, controllers, nodes, {row.id: row for row in shown})
+        return await encoded(view, allocations=stubs(shown), controllers=_views(controllers), nodes=_views(nodes))
+
+    return render
+
+
+def _views(instances: _Instances) -> Iterator[dict[str, Any]]:
+    return ({node.id: fingerprint_view(effective(node, seen))} for node, seen in instances)
+
+
+def _without_instances(
+    plugin: Plugin, controllers: _Instances, nodes: _Instances, by_id: dict[str, Allocation]
+) -> PluginView:
+    created, modified = dates(plugin)
+    return PluginView(
+        allocations=None,
+        controller_jobs=_jobs(controllers, by_id),
+        controller_required=shows_controller(plugin),
+        controllers={},
+        controllers_expected=plugin.controllers_expected,
+        controllers_healthy=plugin.controllers_healthy,
+        create_index=plugin.create_index,
+        create_time=created,
+        id=plugin.id,
+        modify_index=plugin.modify_index,
+        modify_time=modified,
+        node_jobs=_jobs(nodes, by_id),
+        nodes={},
+        nodes_expected=plugin.nodes_expected,
+        nodes_healthy=plugin.nodes_healthy,
+        provider=plugin.provider,
+        schedulable=plugin.schedulable,
+        version=plugin.version,
+    )
+
+
+def _jobs(instances: _Instances, allocations: dict[str, Allocation]) -> dict[str, dict[str, JobDescriptionView]]:
+    """The jobs of the visible allocations. The expected number is that of the instances they run."""
+    jobs: dict[str, dict[str, JobDescriptionView]] = {}
+    for _, seen in instances:
+        found = allocations.get(seen.alloc_id)
+        if found is not None:
+            of_namespace = jobs.setdefault(found.namespace, {})
+            if (job := of_namespace.get(found.job_id)) is None:
+                job = of_namespace[found.job_id] = JobDescriptionView(0, found.job_id, found.namespace)
+            job.expected += 1
+    return jobs
+
+
+# Endpoints.
 
 
 class _Present:
