@@ -16,7 +16,7 @@ MARK_EVERY = 1024
 """Log entries between two digests that members compare (a digest costs little, but not nothing)."""
 _MARKS_KEPT = 16
 _STEP_BYTES = 256 << 10
-"""Entry data that one step applies before the loop gets its turn (hole 25)."""
+"""Entry data that one step applies before the loop gets its turn (hole "long log")."""
 _STEP_COMMANDS = 256
 """Commands that one step applies before the loop gets its turn. The entry that crosses the bound is applied whole: it
 has at most `MAX_ENTRY_ITEMS` commands, so a step stays under 20 ms. Entries of older versions may hold more and take
@@ -51,7 +51,7 @@ class Applier:
             data = journal.data(index)
             answers = self._apply(index, data)
             commands += len(answers)
-            # Move the position before the callbacks: a callback may lead back here (hole 20).
+            # Move the position before the callbacks: a callback may lead back here (hole "callback before position").
             self.index = index
             if index % MARK_EVERY == 0:
                 self._mark()

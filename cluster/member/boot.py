@@ -93,7 +93,8 @@ async def _restore_from(
 
 
 def _choose(journal: Journal, found: Found) -> SnapshotMeta | None:
-    """The snapshot to start from. Raises LogError if the log builds on one that can't be read (hole 24)."""
+    """The snapshot to start from. Raises LogError if the log builds on one that can't be read (hole "unreadable
+    snapshot")."""
     snapshot = found.intact[0] if found.intact else None
     if journal.base_index > (snapshot.index if snapshot is not None else 0):
         reason = str(found.damaged[0]) if found.damaged else "there is none"

@@ -125,7 +125,8 @@ class Changes:
         host.engine.append(host.loop.time(), bytes([CONFIGURATION]) + configuration.encode())
 
     async def _caught_up(self, name: str, deadline: float) -> bytes:
-        """Wait until learner `name` has caught up. Returns the incarnation of its disk (hole 12)."""
+        """Wait until learner `name` has caught up. Returns the incarnation of its disk (hole "vote before catching
+        up")."""
         await self._until(
             lambda: not self._host.engine.leads or self._has_caught_up(name),
             deadline,

@@ -138,7 +138,7 @@ class Proposals:
         self._cancel_expiry()
 
 
-# The leader's queue of commands for the next entry: commands that arrive together share one (hole 14).
+# The leader's queue of commands for the next entry: commands that arrive together share one (hole "slow batching").
 
 
 MAX_ENTRY_BYTES = 1 << 20

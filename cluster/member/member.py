@@ -533,7 +533,7 @@ class LocalMember:
                 self._stepping = False
 
     def _step_failed(self, error: Exception) -> None:
-        """A defect: acting on would risk the data (hole 16)."""
+        """A defect: acting on would risk the data (hole "swallowed exceptions")."""
         self.fail(error)
 
     def _make_engine(self, configurations: Configurations) -> Engine:

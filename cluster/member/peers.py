@@ -314,7 +314,8 @@ class Peers:
         host.transport.set_peers(peers)
 
     def _keep_pinned(self, name: str) -> None:
-        """A peer connected before its incarnation was in our log may have a different disk: recheck (hole 23)."""
+        """A peer connected before its incarnation was in our log may have a different disk: recheck (hole "wiped
+        disk")."""
         host = self._host
         member = host.engine.configuration.member(name)
         if name in self.outside.admitted:
@@ -347,7 +348,7 @@ class Peers:
     def _admit(self, known: Known, name: str, incarnation: bytes, meta: Mapping[str, str]) -> str | None:
         """The reason to refuse a peer that dials or answers under this name; None to accept it.
 
-        It may be the member that the log names (hole 23), or an outsider (`outsiders.py`).
+        It may be the member that the log names (hole "wiped disk"), or an outsider (`outsiders.py`).
         """
         refuses = self._host.options.refuses
         if refuses is not None and (unfit := refuses(name, meta)):

@@ -103,7 +103,8 @@ class Persistence:
         host.engine.durable(host.loop.time())
 
     def judge(self, now: float) -> None:
-        """Treat a disk as failed if a sync takes longer than an election: heartbeats must not hide it (hole 18)."""
+        """Treat a disk as failed if a sync takes longer than an election: heartbeats must not hide it (hole "stalled
+        disk")."""
         host = self._host
         limit = host.options.timing.election_min
         started = self._journal.sync_started_at

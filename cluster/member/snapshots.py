@@ -22,8 +22,8 @@ from cluster.storage.snapshots import Incoming, SnapshotDamaged, SnapshotMeta, S
 # Sends a snapshot to a member that is too far behind, piece by piece between the heartbeats.
 #
 # Flow control: one piece is in flight at a time, and the next waits for its acknowledgement. After a lost connection
-# the transfer resumes where the receiver stands. Pieces carry no commit index (hole 2). The receiver verifies and syncs
-# the file before it acknowledges the installation (hole 5).
+# the transfer resumes where the receiver stands. Pieces carry no commit index (hole "unverified commit"). The receiver
+# verifies and syncs the file before it acknowledges the installation (hole "damaged snapshot").
 
 
 PIECE_BYTES = 128 << 10
@@ -177,7 +177,7 @@ class Receiving:
         self._host.limited.warning(self._host.loop.time(), "snapshot", "snapshot_refused", reason=str(error))
 
     def _found_damaged(self, peer: str, term: int, index: int, error: SnapshotDamaged) -> None:
-        """Discard the file and ask for all of it again (hole 5)."""
+        """Discard the file and ask for all of it again (hole "damaged snapshot")."""
         self._refused(error)
         self._host.send(peer, ["snapack", term, index, 0, False])
 

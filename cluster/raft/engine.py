@@ -115,7 +115,7 @@ class Election:
             engine.send(peer, ["vote", engine.term, again, False], after_sync=True)
 
     def _leader_is_heard(self) -> bool:
-        """Stickiness: a candidate that can't reach the leader must not depose it (hole 6)."""
+        """Stickiness: a candidate that can't reach the leader must not depose it (hole "no pre-vote")."""
         engine = self._engine
         fresh = engine.now < engine.last_contact + engine.timing.election_min
         return engine.leads or (engine.leader is not None and fresh)
@@ -132,7 +132,7 @@ class Election:
         """Whether a new cluster still waits for some of its first members.
 
         Until a configuration is in this member's log, it can't tell a member's first disk from an empty one under an
-        old name (hole 23). So a cluster forms with all its first members connected."""
+        old name (hole "wiped disk"). So a cluster forms with all its first members connected."""
         engine = self._engine
         if engine.configuration.index > 0 or engine.journal.base_index > 0:
             return False
@@ -182,7 +182,7 @@ class Election:
             engine.raft.deliver(engine.now, peer, {"type": "response_vote", "term": term})
 
     def _counts(self, peer: str, pre: bool) -> bool:
-        """Votes are a set of voting members (hole 19)."""
+        """Votes are a set of voting members (hole "votes counted twice")."""
         return peer in self._engine.configuration.voters and (pre or peer not in self._votes)
 
     def on_timeout_now(self, peer: str, term: int) -> None:
@@ -194,8 +194,9 @@ class Election:
 
 # The leader: sends members the entries that they lack, notes their answers, serves reads, hands over.
 #
-# pysyncobj's sending isn't used: it has no window, walks the log and cuts entries in pieces (holes 11, 24, 25).
-# ReadIndex is the dissertation's §6.4, CheckQuorum §6.2, transfer §3.10. pysyncobj decides what is committed.
+# pysyncobj's sending isn't used: it has no window, walks the log and cuts entries in pieces (holes "mislabelled
+# pieces", "no window", "long log"). ReadIndex is the dissertation's §6.4, CheckQuorum §6.2, transfer §3.10. pysyncobj
+# decides what is committed.
 
 
 MAX_MESSAGE_BYTES = 1 << 20
@@ -312,7 +313,8 @@ class Leadership:
         progress = self.progress.get(peer)
         if not engine.leads or progress is None:
             return
-        # An answer proves contact at the time when its round was sent, not when the answer arrives (hole 22).
+        # An answer proves contact at the time when its round was sent, not when the answer arrives (hole "old
+        # acknowledgements").
         sent_at = self._round_times.of(round_)
         if round_ <= self._round:
             progress.answered(round_, sent_at)

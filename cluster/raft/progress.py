@@ -40,10 +40,11 @@ class Progress:
     `match`, the last entry that it acknowledged, is kept by pysyncobj (`Engine.match_index`). Invariants:
 
     - 0 <= match < next.
-    - `next` never goes back to or behind `match`: acknowledged entries aren't sent again (hole 1).
+    - `next` never goes back to or behind `match`: acknowledged entries aren't sent again (hole "late messages").
     - `unacknowledged` holds the last index of each message with entries in flight, in rising order: at most one
-      message in PROBE, at most a window of them in REPLICATE, no new ones in SNAPSHOT (hole 24).
-    - `round` and `contact` never decrease. `contact` is never later than the time when `round` was sent (hole 22).
+      message in PROBE, at most a window of them in REPLICATE, no new ones in SNAPSHOT (hole "no window").
+    - `round` and `contact` never decrease. `contact` is never later than the time when `round` was sent (hole "old
+      acknowledgements").
 
     `round` is the last round that it answered, `contact` when that was sent (seconds). `commit_sent` is the last
     commit index that was sent to it.
@@ -202,7 +203,8 @@ class RoundTimes:
     def of(self, round_: int) -> float:
         """The time when `round_` was sent, or somewhat before; -inf for a round of another leadership.
 
-        Never later than the truth: a leader may step down too early, but never too late (hole 22)."""
+        Never later than the truth: a leader may step down too early, but never too late (hole "old
+        acknowledgements")."""
         rounds = self._rounds
         if rounds and round_ >= rounds[-1]:
             return self._times[-1]  # As nearly always.

@@ -42,7 +42,7 @@ _NOBODY = _Peer("")
 
 
 class _NoPickle:
-    """Replaces pickle in pysyncobj: nothing from outside may ever be unpickled (hole 10)."""
+    """Replaces pickle in pysyncobj: nothing from outside may ever be unpickled (hole "pickle")."""
 
     @staticmethod
     def _refuse(*_: object) -> Any:
@@ -53,11 +53,12 @@ class _NoPickle:
 
 class _NoPoller:
     def poll(self, _timeout: float) -> None:
-        """Sockets are asyncio's (hole 15)."""
+        """Sockets are asyncio's (hole "threads")."""
 
 
 class _NoSerializer:
-    """Replaces pysyncobj's snapshot files and transfers with none. Ours are in other modules (holes 2, 5, 13)."""
+    """Replaces pysyncobj's snapshot files and transfers with none. Ours are in other modules (holes "unverified
+    commit", "damaged snapshot", "snapshots in the tick")."""
 
     def checkSerializing(self) -> tuple[int, None]:
         return SERIALIZER_STATE.NOT_SERIALIZING, None
@@ -125,7 +126,7 @@ class JournalView:
         return self._journal.voted_for
 
     def getRaftCommitIndex(self) -> int:
-        """The commit index on the disk. About later entries, only the leader knows (hole 17)."""
+        """The commit index on the disk. About later entries, only the leader knows (hole "stored commit index")."""
         return self._journal.committed_index
 
     def setRaftCommitIndex(self, index: int) -> None:
@@ -235,19 +236,20 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     # Overrides of pysyncobj's private methods, by their mangled names.
 
     def _SyncObj__generateRaftTimeout(self) -> float:
-        """Never campaign: the engine has its own time-out, and a pre-vote comes first (holes 6, 21)."""
+        """Never campaign: the engine has its own time-out, and a pre-vote comes first (holes "no pre-vote", "stale
+        election deadline")."""
         return math.inf
 
     def _SyncObj__sendAppendEntries(self) -> None:
         self._owner.send_round()
 
     def _SyncObj__applyLogEntries(self) -> bool:
-        """Apply nothing: the member does, in bounded steps, with callbacks after its position moved (holes 9, 20,
-        25)."""
+        """Apply nothing: the member does, in bounded steps, with callbacks after its position moved (holes "failed
+        apply", "callback before position", "long log")."""
         return False
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """Compact nothing: the member does, off the loop (hole 13)."""
+        """Compact nothing: the member does, off the loop (hole "snapshots in the tick")."""
 
     def _SyncObj__getCurrentLogIndex(self) -> int:
         return self._journal.last_index
@@ -265,11 +267,11 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def _SyncObj__getEntries(
         self, start: int | None, count: int | None = None, max_bytes: int | None = None
     ) -> list[tuple[bytes, int, int]]:
-        """Bounded slices of the log (hole 25).
+        """Bounded slices of the log (hole "long log").
 
         Only the leader's commit rule calls this with `count` 1. It sees no more than this member's own disk has, since
-        pysyncobj counts the leader into every majority (hole 4, dissertation §10.2.1). A follower calls it without
-        `count`, to see whether `start` and an entry after it are there.
+        pysyncobj counts the leader into every majority (hole "no sync", dissertation §10.2.1). A follower calls it
+        without `count`, to see whether `start` and an entry after it are there.
         """
         journal = self._journal
         term = None if start is None else journal.term_at(start)
@@ -371,7 +373,8 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def append(self, now: float, data: bytes) -> None:
         """Append `data` as the leader. AssertionError when this member doesn't lead.
 
-        pysyncobj would do the same after a way through its queue, with a callback whose answer means nothing (hole 8).
+        pysyncobj would do the same after a way through its queue, with a callback whose answer means nothing (hole
+        "unreliable callbacks").
         """
         if self._SyncObj__raftState != LEADER:
             raise AssertionError("only a leader appends")

@@ -99,7 +99,8 @@ class Verified(NamedTuple):
     upto: int
 
     def may_commit(self, commit: int) -> int:
-        """The index up to which the follower may commit when its leader has committed `commit` (hole 2)."""
+        """The index up to which the follower may commit when its leader has committed `commit` (hole "unverified
+        commit")."""
         return min(commit, self.upto)
 
 

@@ -22,7 +22,8 @@ def _ready(world: World, fault: Fault) -> Server | None:
 
 
 async def poison(world: World, fault: Fault) -> None:
-    """The state machine of one node raises when it has applied its next command, before anybody knows (hole 9)."""
+    """The state machine of one node raises when it has applied its next command, before anybody knows (hole "failed
+    apply")."""
     server = _ready(world, fault)
     if server is None:
         return
@@ -38,7 +39,7 @@ async def poison(world: World, fault: Fault) -> None:
 
 
 async def stumble(world: World, fault: Fault) -> None:
-    """One node raises at every tick, for as long as its process lives (hole 16)."""
+    """One node raises at every tick, for as long as its process lives (hole "swallowed exceptions")."""
     server = _ready(world, fault)
     if server is None or server.node is None:
         return
@@ -50,7 +51,8 @@ async def stumble(world: World, fault: Fault) -> None:
 
 
 async def reenter(world: World, fault: Fault) -> None:
-    """Each outcome's callback makes the node apply further entries at once, until the process ends (hole 20)."""
+    """Each outcome's callback makes the node apply further entries at once, until the process ends (hole "callback
+    before position")."""
     server = _ready(world, fault)
     if server is None or server.node is None:
         return
@@ -70,7 +72,7 @@ async def reenter(world: World, fault: Fault) -> None:
 
 
 async def spoil(world: World, fault: Fault) -> None:
-    """A bit changes in the next snapshot that a node receives, on its way to the disk (hole 5)."""
+    """A bit changes in the next snapshot that a node receives, on its way to the disk (hole "damaged snapshot")."""
     server = _ready(world, fault)
     if server is None or server.node is None:
         return

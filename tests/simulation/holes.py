@@ -1,7 +1,16 @@
 """The holes of pysyncobj, one function each: it patches `cluster` so that the hole is open again.
 
-The numbers are the rows of the list of holes (README.md). A run opens the hole that its settings name, and no other
-run sees it: `run.run` undoes the patch. `teeth.py` has the seeds that find each.
+Comments in `cluster` call a hole by the words before the colon in its docstring here. A run opens the hole that its
+settings name, and no other run sees it: `run.run` undoes the patch. `mutants.py` has the seeds that find each.
+
+Six holes have no function, as the simulator can't show them:
+
+- Pickle: pysyncobj unpickles what comes from an open port, so whoever connects runs code.
+- Mislabelled pieces: it cuts entries of 64 KiB or more in pieces, and marks the wrong one as the last.
+- Snapshots in the tick: it writes and sends snapshots while everything else waits.
+- Slow batching: a write waits up to 100 ms for others, or else costs a message of its own.
+- Threads: its sockets and timers use a thread and blocking sleeps.
+- Long log: it copies and applies entries without a bound, for seconds at a million of them.
 """
 
 from __future__ import annotations
@@ -36,7 +45,8 @@ Hole = Callable[[Patch], None]
 
 
 def drop_matching_entries(patch: Patch) -> None:
-    """1: a follower drops all that follows the message's first entry, and acknowledges what it didn't verify."""
+    """Late messages: a follower drops all that follows the message's first entry, and acknowledges what it didn't
+    verify."""
 
     def believe(
         _log: LogView, previous: int, previous_term: int, entries: list[tuple[int, bytes]], _committed: int
@@ -47,7 +57,7 @@ def drop_matching_entries(patch: Patch) -> None:
 
 
 def move_next_back(patch: Patch) -> None:
-    """1: a late acknowledgement moves the leader's next index back."""
+    """Late messages: a late acknowledgement moves the leader's next index back."""
     acknowledged = Raft.acknowledged
     newest = 0
 
@@ -66,12 +76,14 @@ def move_next_back(patch: Patch) -> None:
 
 
 def commit_unverified(patch: Patch) -> None:
-    """2: a follower commits what its leader has committed, whether it has the leader's entries there or not."""
+    """Unverified commit: a follower commits what its leader has committed, whether it has the leader's entries there or
+    not."""
     patch.setattr(Verified, "may_commit", lambda _verified, commit: commit)
 
 
 def count_acks_of_any_term(patch: Patch) -> None:
-    """3: an acknowledgement of another term counts, and one of a higher term doesn't end a leadership."""
+    """Acknowledgements without a term: an acknowledgement of another term counts, and one of a higher term doesn't end
+    a leadership."""
     on_ack = Leadership.on_ack
 
     def counted(self: Leadership, peer: str, _term: int, round_: int, ok: bool, index: int) -> None:
@@ -81,7 +93,7 @@ def count_acks_of_any_term(patch: Patch) -> None:
 
 
 def send_before_sync(patch: Patch) -> None:
-    """4: messages leave before the disk has what they say, and a leader counts itself at once."""
+    """No sync: messages leave before the disk has what they say, and a leader counts itself at once."""
     send = Engine.send
 
     def at_once(self: Engine, peer: str, frame: Any, *, after_sync: bool) -> None:
@@ -92,7 +104,7 @@ def send_before_sync(patch: Patch) -> None:
 
 
 def acknowledge_damaged_snapshots(patch: Patch) -> None:
-    """5: a snapshot that arrived damaged is acknowledged as installed."""
+    """Damaged snapshot: a snapshot that arrived damaged is acknowledged as installed."""
 
     def acknowledge(self: Receiving, peer: str, term: int, index: int, error: Exception) -> None:
         self._refused(error)
@@ -102,7 +114,7 @@ def acknowledge_damaged_snapshots(patch: Patch) -> None:
 
 
 def stand_without_prevote(patch: Patch) -> None:
-    """6: a node stands for election without asking first, and anybody may depose a leader that is heard."""
+    """No pre-vote: a node stands for election without asking first, and anybody may depose a leader that is heard."""
 
     def stand(self: Election) -> None:
         if self._may_stand():
@@ -113,7 +125,7 @@ def stand_without_prevote(patch: Patch) -> None:
 
 
 def lead_without_majority(patch: Patch) -> None:
-    """7: a leader that hears no majority goes on for 30 s (no CheckQuorum)."""
+    """Leader without a majority: a leader that hears no majority goes on for 30 s (no CheckQuorum)."""
     make = Raft.__init__
 
     def patient(self: Raft, *arguments: Any, quorum_timeout: float, **rest: Any) -> None:
@@ -123,7 +135,8 @@ def lead_without_majority(patch: Patch) -> None:
 
 
 def read_without_round(patch: Patch) -> None:
-    """7: a leader answers linearizable reads without a proof that it still leads (no ReadIndex)."""
+    """Leader without a majority: a leader answers linearizable reads without a proof that it still leads (no
+    ReadIndex)."""
 
     def read(self: Engine, _now: float, answer: Callable[[int | None], None]) -> None:
         answer(self.commit_index)
@@ -132,7 +145,8 @@ def read_without_round(patch: Patch) -> None:
 
 
 def apply_again(patch: Patch) -> None:
-    """8: a leader writes a command that its log has already, and a second copy is applied like the first."""
+    """Unreliable callbacks: a leader writes a command that its log has already, and a second copy is applied like the
+    first."""
     propose, make = ReplicatedState._propose, Intake.__init__
 
     class Forgetful(set[tuple[bytes, int]]):
@@ -156,7 +170,8 @@ class _Failed(Exception):
 
 
 def survive_failed_apply(patch: Patch) -> None:
-    """9: an exception in `apply` is swallowed, and the entry tried again on a state that may hold half of it."""
+    """Failed apply: an exception in `apply` is swallowed, and the entry tried again on a state that may hold half of
+    it."""
     apply, advance = Applier._apply, Applier.advance
 
     def applied(self: Applier, index: int, data: bytes) -> list[Answer]:
@@ -176,7 +191,7 @@ def survive_failed_apply(patch: Patch) -> None:
 
 
 def vote_at_once(patch: Patch) -> None:
-    """12: a new member gets its vote before it has anything of the log."""
+    """Vote before catching up: a new member gets its vote before it has anything of the log."""
 
     async def caught_up(_changes: Changes, _name: str, _deadline: float) -> bytes:
         return b""
@@ -185,7 +200,7 @@ def vote_at_once(patch: Patch) -> None:
 
 
 def survive_failed_step(patch: Patch) -> None:
-    """16: an exception in a tick or in the handling of a message is logged, and the node goes on."""
+    """Swallowed exceptions: an exception in a tick or in the handling of a message is logged, and the node goes on."""
 
     def log(self: LocalMember, error: Exception) -> None:
         self.log.error("step_failed", reason=str(error))
@@ -194,7 +209,7 @@ def survive_failed_step(patch: Patch) -> None:
 
 
 def believe_own_log(patch: Patch) -> None:
-    """17: after a start a node takes all of its log as committed."""
+    """Stored commit index: after a start a node takes all of its log as committed."""
     make = Engine.__init__
 
     def made(self: Engine, now: float, *, journal: Journal, applied: int, **rest: Any) -> None:
@@ -204,17 +219,17 @@ def believe_own_log(patch: Patch) -> None:
 
 
 def lead_with_slow_disk(patch: Patch) -> None:
-    """18: a leader whose disk hangs goes on leading."""
+    """Stalled disk: a leader whose disk hangs goes on leading."""
     patch.setattr(Persistence, "_found_slow", lambda *_: None)
 
 
 def count_any_vote(patch: Patch) -> None:
-    """19: a vote counts as often as it comes, from any sender."""
+    """Votes counted twice: a vote counts as often as it comes, from any sender."""
     patch.setattr(Election, "_counts", lambda *_: True)
 
 
 def answer_before_position(patch: Patch) -> None:
-    """20: results are handed over before the position has moved past their entry."""
+    """Callback before position: results are handed over before the position has moved past their entry."""
     apply = Applier._apply
 
     def told(self: Applier, index: int, data: bytes) -> list[Answer]:
@@ -225,12 +240,13 @@ def answer_before_position(patch: Patch) -> None:
 
 
 def stand_again_at_once(patch: Patch) -> None:
-    """21: a leader that steps down stands for election again without a time-out."""
+    """Stale election deadline: a leader that steps down stands for election again without a time-out."""
     patch.setattr(Election, "stepped_down", Election.due_now)
 
 
 def contact_when_answered(patch: Patch) -> None:
-    """22: a member counts as in contact when its answer comes, however old the round that it echoes."""
+    """Old acknowledgements: a member counts as in contact when its answer comes, however old the round that it
+    echoes."""
     on_ack = Leadership.on_ack
     now = 0.0
 
@@ -244,14 +260,14 @@ def contact_when_answered(patch: Patch) -> None:
 
 
 def ignore_incarnations(patch: Patch) -> None:
-    """23: a wiped disk under an old name passes for the member."""
+    """Wiped disk: a wiped disk under an old name passes for the member."""
     patch.setattr(Election, "_forming_incomplete", lambda _election: False)
     patch.setattr(Peers, "_is_its_disk", lambda *_: True)
     patch.setattr(Peers, "_keep_pinned", lambda *_: None)
 
 
 def start_without_snapshot(patch: Patch) -> None:
-    """24: a node whose log builds on a snapshot that can't be read starts with an empty state."""
+    """Unreadable snapshot: a node whose log builds on a snapshot that can't be read starts with an empty state."""
     advance = Applier.advance
 
     def chosen(journal: Journal, found: Found) -> SnapshotMeta | None:
@@ -266,7 +282,7 @@ def start_without_snapshot(patch: Patch) -> None:
 
 
 def number_proposals_again(patch: Patch) -> None:
-    """24: each run of a member uses the same session, and so the numbers of the run before it."""
+    """Reused numbers: each run of a member uses the same session, and so the numbers of the run before it."""
     make = Intake.__init__
 
     def made(
@@ -278,7 +294,7 @@ def number_proposals_again(patch: Patch) -> None:
 
 
 def wait_for_ever(patch: Patch) -> None:
-    """24: a proposal doesn't end at its deadline."""
+    """No deadline: a proposal doesn't end at its deadline."""
     add = Proposals.add
 
     def added(self: Proposals, command: bytes, _deadline: float) -> Pending | Any:
@@ -288,12 +304,12 @@ def wait_for_ever(patch: Patch) -> None:
 
 
 def send_without_window(patch: Patch) -> None:
-    """24: any number of messages with entries may be in flight to a member."""
+    """No window: any number of messages with entries may be in flight to a member."""
     patch.setattr(engine, "WINDOW", sys.maxsize)
 
 
 def propose_while_handing_over(patch: Patch) -> None:
-    """24: a leader takes proposals while it hands over, so that its successor never has all of its log."""
+    """No handover: a leader takes proposals while it hands over, so that its successor never has all of its log."""
 
     def takes(self: Engine) -> bool:
         return self.leads and self.commit_index >= self.led_from > 0

@@ -33,7 +33,7 @@ async def _well(world: World) -> Server | None:
 
 
 async def estrange(world: World, fault: Fault) -> None:
-    """A follower loses its leader and nobody else: the leader stays, in its term (hole 6)."""
+    """A follower loses its leader and nobody else: the leader stays, in its term (hole "no pre-vote")."""
     async with world.stage:
         leader = await _well(world)
         if leader is None or leader.node is None or world.calm:
@@ -50,7 +50,7 @@ async def estrange(world: World, fault: Fault) -> None:
 
 
 async def cut_off_leader(world: World, fault: Fault) -> None:
-    """A leader that reaches nobody knows it within an election time-out or two (hole 7)."""
+    """A leader that reaches nobody knows it within an election time-out or two (hole "leader without a majority")."""
     async with world.stage:
         leader = await _well(world)
         if leader is None or world.calm:
@@ -66,7 +66,7 @@ async def cut_off_leader(world: World, fault: Fault) -> None:
 
 
 async def stall_leader_disk(world: World, fault: Fault) -> None:
-    """A leader whose disk hangs is replaced, and writes go on (hole 18)."""
+    """A leader whose disk hangs is replaced, and writes go on (hole "stalled disk")."""
     async with world.stage:
         leader = await _well(world)
         if leader is None or world.calm:
@@ -113,7 +113,8 @@ def _stall_once_it_leads(server: Server, seconds: float) -> None:
 
 
 async def hand_over(world: World, fault: Fault) -> None:
-    """A leader under load hands over to a member that is well: it leads, in the term after, at once (hole 24)."""
+    """A leader under load hands over to a member that is well: it leads, in the term after, at once (hole "no
+    handover")."""
     async with world.stage:
         leader = await _well(world)
         if leader is None or leader.node is None or leader.log is None or leader.loop is None or world.calm:
@@ -207,7 +208,7 @@ async def _renew(world: World, server: Server) -> None:
 
 
 async def stutter(world: World, fault: Fault) -> None:
-    """A member says each of its votes twice, for as long as its process lives (hole 19)."""
+    """A member says each of its votes twice, for as long as its process lives (hole "votes counted twice")."""
     server = world.find(fault.who)
     if server is None or server.node is None:
         return

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.holes import ignore_incarnations
+from tests.simulation.mutants import MUTANTS
 from tests.simulation.run import Plan, Result, draw_plan, run
 from tests.simulation.shrink import shrink
-from tests.simulation.teeth import TEETH
 
 FOUND = {
     1: "a node spun its event loop while an entry was under way and another proposal waited",
@@ -142,8 +142,8 @@ def test_earlier_runs_change_nothing() -> None:
 
 
 def test_a_failing_run_shrinks_to_fewer_faults_that_fail_the_same_way() -> None:
-    tooth = next(tooth for tooth in TEETH if tooth.hole is ignore_incarnations)
-    plan = tooth.plan(tooth.seeds[0], open=True)
+    mutant = next(mutant for mutant in MUTANTS if mutant.hole is ignore_incarnations)
+    plan = mutant.plan(mutant.seeds[0], open=True)
     found = run(plan).violation
     assert found is not None
     small = shrink(plan, found[0], attempts=40)

@@ -56,7 +56,7 @@ async def test_concurrent_proposals_share_entries(three: Members) -> None:
 
 
 async def test_commands_larger_than_a_message_arrive_whole(three: Members) -> None:
-    """pysyncobj cuts messages of 64 KiB or more in pieces, and mislabels them (hole 11)."""
+    """pysyncobj cuts messages of 64 KiB or more in pieces, and mislabels them (hole "mislabelled pieces")."""
     sizes = (65_535, 65_536, 65_537, 3 * 65_536, (1 << 20) + 1, 4 << 20)
     for size in sizes:
         assert isinstance(await three.propose("s2", bytes([size % 251]) * size, seconds=30), Applied)

@@ -40,7 +40,8 @@ async def test_a_leader_does_not_count_itself_before_its_own_disk_has_the_entry(
 
 
 async def test_a_heartbeat_commits_no_more_than_it_verified() -> None:
-    """Hole 2: an old leader's own tail must not be committed on the strength of the new leader's commit index."""
+    """Hole "unverified commit": an old leader's own tail must not be committed on the strength of the new leader's
+    commit index."""
     talk = Conversation("abc")
     leader = await talk.elect("a")
     base = leader.journal.last_index
@@ -192,7 +193,7 @@ async def test_a_leader_that_others_hear_stays_though_one_member_takes_its_proce
 
 
 async def test_a_member_that_led_until_now_lets_others_stand_first() -> None:
-    """Its successor's end is no reason to stand again within an election time-out (hole 21)."""
+    """Its successor's end is no reason to stand again within an election time-out (hole "stale election deadline")."""
     talk = Conversation("abc")
     await talk.elect("a")
     talk["a"].transfer(talk.now, "b")
