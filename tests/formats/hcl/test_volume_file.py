@@ -452,3 +452,9 @@ def test_an_object_that_is_a_value_may_be_written_as_in_hcl_2(value):
     assert volume["Parameters"] == {"1": "b", "c": "d"}
     with pytest.raises(VolumeFileError, match="unexpected ':'"):
         parse(f'{START}parameters = {value}\ncontext {{ a : "b" }}', "v.hcl")
+
+
+def test_names_in_an_object_that_is_a_value_may_have_slashes():
+    value = '{ csi.storage.k8s.io/fstype = "xfs", a/b-c/1 : "d", e/* why */ = "f" }'
+    volume = parse(f"{START}parameters = {value}\n", "v.hcl")
+    assert volume["Parameters"] == {"csi.storage.k8s.io/fstype": "xfs", "a/b-c/1": "d", "e": "f"}

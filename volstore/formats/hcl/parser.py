@@ -95,6 +95,7 @@ _TOKEN = re.compile(
       | (?P<LBRACE>\{) | (?P<RBRACE>\}) | (?P<LBRACK>\[) | (?P<RBRACK>\]) | (?P<ASSIGN>=) | (?P<COMMA>,))""",
     re.VERBOSE,
 )
+_SLASHED = re.compile(r"(?:/[\w.-]+)+")
 _GLUED = re.compile(r"[\w.]")
 _OCTAL = re.compile(r"-?0[0-9]*[89][0-9]*")
 _PLAIN = re.compile(r'[^"\\\n$]+')
@@ -140,6 +141,14 @@ class Lexer:
         elif text in ("true", "false"):
             kind = "BOOL"
         return Token(kind, text, at)
+
+    def with_slashes(self, name: Token) -> Token:
+        """The name that was scanned last, with the rest of it if slashes follow: `kubernetes.io/zone`."""
+        rest = _SLASHED.match(self._text, self._at)
+        if rest is None:
+            return name
+        self._at = rest.end()
+        return name._replace(text=name.text + rest[0])
 
     def _scan_rare(self) -> Token:
         """The next token where it comes after a comment, is the end, or is a string with more than plain text."""
@@ -320,7 +329,7 @@ _SHOWN = {
 
 def parse(text: str, *, hcl2_objects: bool = False) -> Items:
     """The items of an HCL text, in order. Raises HclError. `hcl2_objects`: an object that is a value may have colons,
-    and numbers as names, as in HCL 2: `a = { "b" : "c", 1 = "d" }`."""
+    and numbers as names, as in HCL 2, and names with slashes: `a = { "b" : "c", 1 = "d", e/f = "g" }`."""
     return _Parser(text, hcl2_objects).file()
 
 
@@ -349,6 +358,8 @@ class _Parser:
         keys: list[str] = []
         if first.kind == "NUMBER" and self._lexer.takes_colons:
             keys.append(self._take().text)
+        elif first.kind == "IDENT" and self._lexer.takes_colons:
+            self._next = self._lexer.with_slashes(first)
         while self._next.kind in ("IDENT", "STRING"):
             keys.append(self._take().text)
         place = self._lexer.place(first.at)
