@@ -21,7 +21,8 @@ from volstore.http.auth.rights import must_be_on, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Reply
-from volstore.http.limits.bodies import QUICK, apart
+from volstore.http.limits.scheduler import apart
+from volstore.http.limits.table import LIGHT_BODY
 from volstore.http.server.call import Call
 from volstore.http.server.commit import (
     commit,
@@ -67,7 +68,7 @@ def _list_own(call: Call) -> Query:
 
 
 async def _put_policy(call: Call) -> Reply:
-    if len(call.body) > QUICK:  # Long rules are parsed in a thread.
+    if len(call.body) > LIGHT_BODY:  # Long rules are parsed in a thread.
         with call.in_slices():
             command = await apart(partial(_policy_command, call))
     else:

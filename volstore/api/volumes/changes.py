@@ -21,7 +21,7 @@ from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.http.limits.slices import next_slice
+from volstore.http.limits.scheduler import next_slice
 
 COMPARED = 10_000
 """Volumes checked before other tasks of the loop get a turn: about 2 ms of work."""

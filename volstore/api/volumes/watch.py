@@ -18,7 +18,7 @@ from volstore.core.model import Volume
 from volstore.core.state import State
 from volstore.core.store.tombstones import PLUGIN
 from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
-from volstore.http.limits.pacing import Pacer
+from volstore.http.limits.rate import WakeUps
 from volstore.http.watch.waiters import (
     MAX_WAITERS,
     ByPrefixes,
@@ -86,7 +86,7 @@ class VolumeWatch(Watch):
         super().__init__(limit)
         self._volumes_of_plugin: dict[str, dict[VolumeTopic, None]] = {}
         self._volume_lists = _VolumeLists()
-        self._recounts: Pacer[Topic, Topic] = Pacer(self._showing, self._wake)
+        self._recounts: WakeUps[Topic, Topic] = WakeUps(self._showing, self._wake)
         self._only_recounts_after = math.inf
         """An FSM index after which plugins had no other changes that volumes show."""
 

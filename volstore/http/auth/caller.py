@@ -10,7 +10,7 @@ from volstore.core.acl.rows import MANAGEMENT_TYPE, Caller
 from volstore.core.acl.tables import ANONYMOUS, Source
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.http.limits.addresses import client_of
+from volstore.http.limits.capacity import client_of
 
 TOKEN_HEADER = "X-Nomad-Token"
 _BEARER = "bearer "

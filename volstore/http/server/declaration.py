@@ -113,7 +113,7 @@ class Read(Endpoint):
     gives_leases: bool = False
     """Its answer must be current when it leaves: to be linearizable isn't enough after a long wait."""
     is_costly: bool = field(init=False)
-    """A list or a search: its cost grows with the state, so it takes turns (slices.py)."""
+    """A list or a search: its cost grows with the state, so it takes turns (limits/scheduler.py)."""
 
     def __post_init__(self) -> None:
         Endpoint.__post_init__(self)
