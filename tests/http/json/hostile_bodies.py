@@ -11,7 +11,7 @@ from collections.abc import Callable
 from hypothesis import strategies as st
 
 FULL = 4 * 1024 * 1024
-"""The default limit of a node for one body."""
+"""The default limit of a server for one body."""
 VALID = {
     "Volumes": b'{"ID":"x%d","PluginID":"p","AccessMode":"single-node-writer","AttachmentMode":"file-system"}',
     "Allocations": b'{"ID":"x%d","JobID":"j","NodeID":"x","ClientStatus":"running","DesiredStatus":"run"}',

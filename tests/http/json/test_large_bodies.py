@@ -45,9 +45,9 @@ from volstore.http.server.declaration import Write
 from volstore.http.wire.over_aiohttp import Connection
 
 
-def outcome(body: bytes, kind: Batch[Any]) -> object:
+def outcome(body: bytes, schema: Batch[Any]) -> object:
     try:
-        return at_once(read_batch(body, kind))
+        return at_once(read_batch(body, schema))
     except InvalidBody as error:
         return error.text
 
@@ -227,9 +227,9 @@ def test_data_that_is_kept_unread_of_an_allocation_has_bounds() -> None:
 @pytest.mark.parametrize("shape", sorted(SHAPES))
 def test_no_malformed_body_takes_more_memory_than_four_times_the_largest(shape: str) -> None:
     body = SHAPES[shape](FULL)
-    kind: Batch[Any] = MANY if "allocation" in shape else REGISTER
+    schema: Batch[Any] = MANY if "allocation" in shape else REGISTER
     tracemalloc.start()
-    outcome(body, kind)
+    outcome(body, schema)
     _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert peak <= 4 * FULL
@@ -260,13 +260,13 @@ def test_a_text_about_a_body_is_short() -> None:
 # The budget.
 
 
-@pytest.mark.parametrize("kind", [REGISTER, MANY], ids=["volumes", "allocations"])
-def test_a_share_counts_an_eighth_of_what_its_decoded_body_holds(kind: Batch[Any]) -> None:
-    for shape, body in stored_batches(kind.list_name, 3).items():
+@pytest.mark.parametrize("schema", [REGISTER, MANY], ids=["volumes", "allocations"])
+def test_a_share_counts_an_eighth_of_what_its_decoded_body_holds(schema: Batch[Any]) -> None:
+    for shape, body in stored_batches(schema.list_name, 3).items():
         share = Bodies(8 * FULL).share("a")
         share.add(body)
         tracemalloc.start()
-        command = msgspec.msgpack.encode(rows := json_input.read_json(body, kind))
+        command = msgspec.msgpack.encode(rows := json_input.read_json(body, schema))
         held, _ = tracemalloc.get_traced_memory()
         tracemalloc.stop()
         assert len(rows) == 3
@@ -346,7 +346,7 @@ async def test_work_in_turns_is_done_one_after_the_other_and_lets_others_run_bet
 
 @pytest.fixture
 async def narrow() -> AsyncIterator[Api]:
-    """A node with room for four bodies of SMALL_BODY."""
+    """A server with room for four bodies of SMALL_BODY."""
     async for api in serve(replace(SETTINGS, max_bodies_bytes=4 * SMALL_BODY, body_deadline=20.0)):
         yield api
 

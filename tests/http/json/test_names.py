@@ -26,7 +26,7 @@ WITH_BODIES = {endpoint.name: endpoint.body for _, _, endpoint in ALL_OPERATIONS
 KEPT_WHOLE = {"reportAllocation"}
 """An allocation's stub is kept as it came."""
 OURS = {"fenceNode", "reportHostVolume", "reportAttachments", "reportOutcome"}
-"""Only volstore's own agent and command line send these: they have no fields of others' to pass over."""
+"""Only volstore's own node agent and command line send these: they have no fields of others' to pass over."""
 
 
 def body(value: Any) -> bytes:
@@ -35,23 +35,23 @@ def body(value: Any) -> bytes:
 
 @pytest.mark.parametrize("name", sorted(WITH_BODIES))
 def test_every_body_refuses_a_field_that_nobody_reads_and_takes_one_that_says_nothing(name: str) -> None:
-    kind: Schema[Any] = WITH_BODIES[name]
+    schema: Schema[Any] = WITH_BODIES[name]
     good = BODIES_WITH_RIGHTS.get(name) or {}
-    read_json(body(good), kind)
+    read_json(body(good), schema)
     if name in OURS:
         with pytest.raises(InvalidBody, match="unknown field `Bogus`"):
-            read_json(body({**good, "Bogus": None}), kind)
+            read_json(body({**good, "Bogus": None}), schema)
     elif name not in KEPT_WHOLE:
         for nothing in ("null", '""', "0", "false", "[]", "{}"):
             more = {**good, "FieldOfANewerClient": json.loads(nothing)}
-            assert read_json(body(more), kind) == read_json(body(good), kind)
+            assert read_json(body(more), schema) == read_json(body(good), schema)
         for unknown in ("x", 1, True, ["x"], {"a": 1}):
             with pytest.raises(InvalidBody, match="Bogus: unknown field, expected one of: "):
-                read_json(body({**good, "Bogus": unknown}), kind)
+                read_json(body({**good, "Bogus": unknown}), schema)
 
 
 @pytest.mark.parametrize(
-    ("kind", "value", "place"),
+    ("schema", "value", "place"),
     [
         (REGISTER, {"Volumes": [{"ID": "v", "Secrts": {"a": "b"}}]}, "Volumes[0].Secrts"),
         (REGISTER, {"Volumes": [{"ID": "v", "MountOptions": {"FsTyp": "ext4"}}]}, "Volumes[0].MountOptions.FsTyp"),
@@ -68,9 +68,9 @@ def test_every_body_refuses_a_field_that_nobody_reads_and_takes_one_that_says_no
         (REQUEST, {"AllocationID": "a", "Mode": "read", "Access": "x"}, "Access"),
     ],
 )
-def test_the_field_is_named_with_its_place(kind: Schema[Any], value: Any, place: str) -> None:
+def test_the_field_is_named_with_its_place(schema: Schema[Any], value: Any, place: str) -> None:
     with pytest.raises(InvalidBody) as refused:
-        read_json(body(value), kind)
+        read_json(body(value), schema)
     assert refused.value.text.startswith(f"validation: {place}: unknown field, expected one of: ")
 
 

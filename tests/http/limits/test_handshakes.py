@@ -31,7 +31,7 @@ def _hello(client: ssl.SSLContext) -> bytes:
 async def _crowd(*, holding_back: bool, patch: pytest.MonkeyPatch) -> tuple[int, int]:
     """The most steps of handshakes in one turn, and the clients whose hello was answered."""
     loop, faults = asyncio.get_running_loop(), list[object]()
-    loop.set_exception_handler(lambda _, fault: faults.append(fault))  # A node would end.
+    loop.set_exception_handler(lambda _, fault: faults.append(fault))  # A server would end.
     server, client = contexts(trustme.CA())
     turn, sizes = list[None](), list[int]()
 
@@ -53,7 +53,7 @@ async def _crowd(*, holding_back: bool, patch: pytest.MonkeyPatch) -> tuple[int,
             for one in crowd:
                 one.sendall(hello[:-1])
             await until(lambda: len(sizes) == 2 * CLIENTS)  # one step at the start, and one for these bytes
-            patched.setattr(handshakes, "MOST_SECONDS", 0.0005)
+            patched.setattr(handshakes, "HANDSHAKES_IN_A_TURN", 0.0005)
         for one in crowd:
             one.sendall(hello[-1:] if holding_back else hello)
             one.setblocking(False)

@@ -96,12 +96,12 @@ async def test_a_report_without_a_token_counts_for_the_node_whose_secret_it_has(
 
 
 async def test_a_write_is_weighed_after_those_before_it() -> None:
-    lanes, effort = Lanes(asyncio.get_running_loop().time), COST_IN_LOG
-    leave = await lanes.enter("a", lambda: effort, 0)
-    effort = 1
-    second, third = (asyncio.create_task(lanes.enter("a", lambda: effort, 600)) for _ in range(2))
+    lanes, cost = Lanes(asyncio.get_running_loop().time), COST_IN_LOG
+    leave = await lanes.enter("a", lambda: cost, 0)
+    cost = 1
+    second, third = (asyncio.create_task(lanes.enter("a", lambda: cost, 600)) for _ in range(2))
     await asyncio.sleep(0)
-    effort = COST_IN_LOG
+    cost = COST_IN_LOG
     leave()
     leave = await second
     await asyncio.sleep(0)
@@ -110,7 +110,7 @@ async def test_a_write_is_weighed_after_those_before_it() -> None:
     (await third)()
 
 
-async def test_a_caller_that_hangs_up_still_pays_for_its_effort() -> None:
+async def test_a_caller_that_hangs_up_still_pays_for_its_cost() -> None:
     now = 0.0
     lanes = Lanes(lambda: now)
     (await lanes.enter("a", lambda: WRITTEN_A_SECOND, 0))()

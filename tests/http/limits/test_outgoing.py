@@ -99,6 +99,20 @@ async def test_the_client_that_holds_most_makes_room_and_not_the_oldest() -> Non
     assert (outgoing.held, outgoing.of_callers) == (0, {})
 
 
+async def test_a_body_counts_for_a_client_only_while_no_other_receives_it() -> None:
+    outgoing, body = Outgoing(Scheduler().send), bytes(100)
+    first = _Reader().begin(outgoing, body, "192.0.2.1")
+    await asyncio.sleep(0)
+    assert outgoing.of_callers == {"192.0.2.1": 100}
+    second = _Reader().begin(outgoing, body, "192.0.2.2")
+    await asyncio.sleep(0)
+    assert outgoing.of_callers == {"": 100}
+    for reader, left in ((first, {"192.0.2.2": 100}), (second, {})):
+        reader.reads.set()
+        await reader.task
+        assert outgoing.of_callers == left
+
+
 @pytest.fixture
 async def large() -> AsyncIterator[Api]:
     """Every answer of `/large` is a body of its own."""

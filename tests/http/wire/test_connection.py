@@ -80,7 +80,7 @@ class _Watched(Connection):
 async def test_what_a_client_left_behind_is_freed_without_the_garbage_collector(
     head: bytes, rest: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A node hardly ever collects old objects, and each of these connections can hold hundreds of kilobytes."""
+    """A server hardly ever collects old objects, and each of these connections can hold hundreds of kilobytes."""
     caplog.set_level("CRITICAL", "aiohttp.server")  # pytest would keep a logged error, with its frames.
     handling, admission, loop = asyncio.Event(), Admission(10, None), asyncio.get_running_loop()
     connections: list[weakref.ref[Connection]] = []

@@ -1,8 +1,8 @@
 """Bounds the time of one turn of the loop that goes into TLS handshakes.
 
 A handshake takes some milliseconds, and anybody can ask for one. A few hundred at once would hold up a leader for
-longer than its followers wait. Handshakes begin in turns (`Pace.handshake`), so honest clients don't meet this bound.
-It stops those that hold back the last byte of many handshakes, and then send them all.
+longer than its followers wait. Handshakes begin in turns (`Scheduler.handshake`), so honest clients don't meet this
+bound. It stops those that hold back the last byte of many handshakes, and then send them all.
 """
 
 from __future__ import annotations
@@ -12,8 +12,7 @@ import ssl
 import time
 from typing import ClassVar
 
-MOST_SECONDS = 0.05
-"""Processor time for the handshakes of one turn. Further ones fail."""
+from volstore.http.limits.table import HANDSHAKES_IN_A_TURN
 
 
 def bounded(context: ssl.SSLContext) -> ssl.SSLContext:
@@ -29,7 +28,7 @@ class _Bounded(ssl.SSLObject):
 
     def do_handshake(self) -> None:
         asyncio.get_running_loop().call_soon(self.spent.clear)
-        if sum(self.spent) >= MOST_SECONDS:
+        if sum(self.spent) >= HANDSHAKES_IN_A_TURN:
             raise ssl.SSLError("too many handshakes at once")
         began = time.thread_time()
         try:

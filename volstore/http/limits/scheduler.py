@@ -44,7 +44,12 @@ _SWITCH_SECONDS = 0.0001
 
 
 class Scheduler:
-    """Schedules the loop of one server."""
+    """Schedules the loop of one server.
+
+    Large bodies and TLS handshakes have queues of their own, as they come in crowds and need other rests. In a common
+    queue a new connection or a list waits for every piece of the crowd, and for each rest: beside the 200 uploads of
+    `tests.bench.hostile`, a write on a new connection then takes several times as long.
+    """
 
     def __init__(self) -> None:
         self.writes = 0

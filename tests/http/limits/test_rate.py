@@ -1,4 +1,4 @@
-"""Limits of a caller: the token bucket, with the test's clock, and the number of waiters."""
+"""A caller's token bucket, with the test's clock."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.core.store.errors import ApiError, Overloaded
-from volstore.http.limits.capacity import WaitersOfCallers
+from volstore.core.store.errors import ApiError
 from volstore.http.limits.rate import Rate
 from volstore.http.limits.table import BURST_SECONDS
 
@@ -95,17 +94,3 @@ def test_over_any_time_no_more_than_the_burst_and_the_rate_get_through(pauses: l
         clock.now += pause
         through += taken(rate, "a", 3)
         assert through <= 4 * BURST_SECONDS + 4 * (clock.now - 1000) + 1e-6
-
-
-def test_waiters_count_while_they_wait_and_no_longer() -> None:
-    waiters = WaitersOfCallers(2)
-    with waiters.one("a"), waiters.one("a"), waiters.one("b"):
-        with pytest.raises(Overloaded), waiters.one("a"):
-            raise AssertionError("a third one waits")
-        with waiters.one("b"):
-            pass
-    with pytest.raises(ValueError, match="hung up"), waiters.one("a"):
-        raise ValueError("hung up")
-    with waiters.one("a"), waiters.one("a"):
-        pass
-    assert not waiters.of_callers

@@ -18,6 +18,7 @@ from tests.process.agents import until
 from volstore.api.volumes import lists
 from volstore.core.state import State
 from volstore.http.limits import table
+from volstore.http.limits.capacity import Outgoing
 from volstore.http.limits.scheduler import Scheduler, apart, next_slice
 from volstore.http.limits.table import FREE_SECONDS, INPUT_SECONDS, LIGHT_BODY, SMALL_INPUT
 
@@ -92,6 +93,42 @@ async def test_the_loop_rests_for_a_write_but_not_for_ever(clock: Clock, end: st
     else:
         clock.now += table.LONGEST_REST
     await asyncio.wait_for(waiting, 20)
+
+
+@pytest.mark.parametrize("crowd", ["bodies", "handshakes"])
+async def test_a_crowd_of_bodies_or_handshakes_holds_up_no_list_and_no_new_connection(clock: Clock, crowd: str) -> None:
+    scheduler = Scheduler()
+
+    async def costly(client: str) -> None:
+        await (scheduler.bulk.wait(client) if crowd == "bodies" else scheduler.handshake(client))
+        clock.now += table.SLICE
+
+    tasks = [asyncio.create_task(costly(f"10.0.0.{number}")) for number in range(200)]
+    await asyncio.sleep(0)
+    async with asyncio.timeout(20):
+        await scheduler.welcome("10.0.0.1")
+        with scheduler.in_slices("a"):
+            await next_slice()
+    assert sum(task.done() for task in tasks) < 20
+    for task in tasks:
+        task.cancel()
+    await asyncio.wait(tasks)
+
+
+async def test_pieces_of_large_answers_alternate_between_clients_one_round_at_a_time(clock: Clock) -> None:
+    outgoing, seen = Outgoing(Scheduler().send), list[str]()
+
+    async def write(client: str, piece: memoryview) -> None:
+        clock.now += 2 * table.SLICE
+        seen.append(client)
+
+    content = bytes(table.ANSWER_PIECE)
+    done = asyncio.gather(*(outgoing.send(content, partial(write, one), pytest.fail, one) for one in "aaaaaabb"))
+    while not done.done():
+        seen.append(".")
+        await asyncio.sleep(0)
+    assert "".join(seen).replace(".", "") == "aababaaa"
+    assert all("." in pair for pair in pairwise(seen))
 
 
 async def test_a_caller_has_a_share_of_long_lists_and_others_do_not_wait_for_them(

@@ -1,11 +1,14 @@
-"""Connections are counted by client: one with a network of addresses counts once, and can't take all places."""
+"""What callers hold: connections by client, waiters, and long answers."""
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
-from volstore.http.limits.capacity import Admission, Ticket, TurnedAway, client_of
-from volstore.http.limits.table import FEW_CONNECTIONS
+from volstore.core.store.errors import Overloaded
+from volstore.http.limits.capacity import Admission, LongAnswers, Ticket, TurnedAway, WaitersOfCallers, client_of
+from volstore.http.limits.table import FEW_CONNECTIONS, LONG_ANSWERS_AT_WORK
 
 
 @pytest.mark.parametrize(
@@ -51,3 +54,33 @@ def test_a_proxy_on_this_machine_may_take_all_places() -> None:
     admission = Admission(100, None)
     assert all(isinstance(admission.admit("127.0.0.1"), Ticket) for _ in range(100))
     assert isinstance(admission.admit("127.0.0.1"), TurnedAway)
+
+
+def test_waiters_count_while_they_wait_and_no_longer() -> None:
+    waiters = WaitersOfCallers(2)
+    with waiters.one("a"), waiters.one("a"), waiters.one("b"):
+        with pytest.raises(Overloaded), waiters.one("a"):
+            raise AssertionError("a third one waits")
+        with waiters.one("b"):
+            pass
+    with pytest.raises(ValueError, match="hung up"), waiters.one("a"):
+        raise ValueError("hung up")
+    with waiters.one("a"), waiters.one("a"):
+        pass
+    assert not waiters.of_callers
+
+
+async def test_long_answers_begin_in_order_and_one_that_leaves_holds_nobody_up() -> None:
+    answers = LongAnswers()
+    at_work = [await answers.enter("a") for _ in range(LONG_ANSWERS_AT_WORK)]
+    gone, second, third = (asyncio.create_task(answers.enter("a")) for _ in range(3))
+    await asyncio.sleep(0)
+    (await answers.enter("b"))()
+    at_work.pop()()
+    gone.cancel()
+    at_work.append(await second)
+    assert (gone.cancelled(), third.done()) == (True, False)
+    for leave in at_work:
+        leave()
+    (await third)()
+    assert (answers.held, answers.of_callers, answers._queues) == (0, {}, {})
