@@ -38,14 +38,24 @@ test: export PYTHONDONTWRITEBYTECODE =
 test: $(READY)
 	$(BIN)/python -m pytest -n auto $(ARGS)
 
-# For between two edits: formatting, and the rules of registry, policies and API in one process each; under a minute.
+# For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
+# `make check AREA=node`. Without it: lint and types of everything, and the tests of registry, formats and API.
+# Not quick: tests that draw their examples, and these, which run simulations, fuzzers, browsers or whole clusters.
+NOT_QUICK := */simulation *fuzz.py */test_hostile.py */test_large_*.py */test_slow_links.py */test_browser.py \
+	*/cli/test_agent.py */test_nomads_flags.py */test_import_nomad.py \
+	*/drill/faults */test_drill_command.py */drill/test_run.py */test_existing.py */targets/test_namespaces.py \
+	*/test_agent_crashes.py */test_dev_node.py */test_partitions.py */test_real_drivers.py */test_secured.py \
+	*/ui/test_actions.py */ui/test_failover.py */ui/test_looks.py
+SOURCE = $(if $(filter cluster,$(AREA)),cluster,volstore/$(AREA))
+TESTS = $(if $(AREA),tests/$(AREA),tests/core tests/formats tests/api)
 check: export PYTHONDONTWRITEBYTECODE =
 check: $(READY)
-	$(BIN)/ruff check .
-	$(BIN)/ruff format --check .
-	$(BIN)/python -m pytest -q -n auto tests/core tests/hcl tests/bexpr tests/http/endpoints \
-		--ignore tests/core/test_laws.py --ignore tests/core/claims/test_claim_laws.py \
-		--ignore tests/core/acl/test_access_laws.py --ignore tests/api/acl/test_acl_fuzz.py $(ARGS)
+	@test -z "$(AREA)" || { test -d "$(SOURCE)" && test -d "$(TESTS)"; } || \
+		{ echo "AREA=$(AREA) is neither cluster nor a folder of both volstore/ and tests/" >&2; exit 2; }
+	$(BIN)/ruff check $(if $(AREA),$(SOURCE) $(TESTS),.)
+	$(BIN)/ruff format --check $(if $(AREA),$(SOURCE) $(TESTS),.)
+	$(BIN)/mypy $(if $(AREA),-p $(subst /,.,$(SOURCE)))
+	@$(BIN)/python -m pytest -q -n auto -m "not hypothesis" $(NOT_QUICK:%=--ignore-glob='%') $(TESTS) $(ARGS)
 
 # The main job on the lowest versions that pyproject.toml declares, in an environment of its own.
 lowest: export PYTHONDONTWRITEBYTECODE =
