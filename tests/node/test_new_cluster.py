@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from tests.csi.fleet import Fleet, fleet_of
 from tests.csi.world import PLUGIN, needs_root, until
 from tests.node.reconcile.test_leaving import done, told
-from volstore.cli.attachments import repairs
+from volstore.cli.attachments import node_agent
 from volstore.client import Connection, HttpError, SyncClient
 from volstore.server import offline
 
@@ -82,7 +82,7 @@ def test_a_silent_host_keeps_a_volume_whose_claim_was_lost(tmp_path: Path, way: 
             until(lambda: refused("volstore node hosts-checked"), other.text)
             silent.start_agent()
             until(lambda: fleet.node(silent.id), silent.text)
-            assert CliRunner().invoke(repairs.hosts_checked, ["-address", server.url]).exit_code == 0
+            assert CliRunner().invoke(node_agent.hosts_checked, ["-address", server.url]).exit_code == 0
         until(lambda: refused(f"node {silent.name} ({silent.id}, up) has it"), other.text)
         client.request("PUT", f"/v1/node/{silent.id}/fence", {}, {"Force": True})
         done(other, Do="mount", Volume="db1")

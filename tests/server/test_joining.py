@@ -14,7 +14,7 @@ from aiohttp.web_request import BaseRequest
 from cluster.api import LogError
 from volstore.api.operator.cluster_admin import NewPeer
 from volstore.http.server.members import MembersClient, MemberUnreachable
-from volstore.server.joining import Obstacles, ask_to_be_added, learn_cluster
+from volstore.server.cluster_admin import Obstacles, ask_to_be_added, learn_cluster
 
 PEER = NewPeer("s4", "127.0.0.1:4647", b"\x01")
 OURS = json.dumps(

@@ -17,7 +17,7 @@ from volstore.http.server.registry import ClusterView, Registry
 from volstore.server.cluster_admin import _server_view
 from volstore.server.leader import duties as sweep
 from volstore.server.leader.timekeeping import LogClock, Timekeeper
-from volstore.server.state_machine import WatchedFsm
+from volstore.server.server import WatchedFsm
 
 if TYPE_CHECKING:
     from tests.simulation.server import Server

@@ -29,7 +29,7 @@ from volstore.http.server.pipeline import Pipeline
 from volstore.http.server.registry import Contact, Registry
 from volstore.http.server.settings import Caches, HttpSettings
 from volstore.http.watch.waiters import Topic
-from volstore.server.state_machine import WatchedFsm
+from volstore.server.server import WatchedFsm
 
 if TYPE_CHECKING:
     from tests.simulation.server import Server

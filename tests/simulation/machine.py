@@ -38,7 +38,7 @@ from volstore.core.nodes.commands import DeleteNode, DescribeNode, SetNodeStatus
 from volstore.core.nodes.rows import Drain, reported
 from volstore.core.volumes.commands import DeregisterVolume, PutVolumes
 from volstore.server.leader.timekeeping import LogClock
-from volstore.server.state_machine import WatchedFsm
+from volstore.server.server import WatchedFsm
 
 EPOCH = 1_700_000_000 * 10**9
 _SHARED = {

@@ -19,7 +19,7 @@ from tests.simulation.machine import EPOCH
 from tests.simulation.network import Host
 from tests.simulation.verdicts import verdict_on_end
 from volstore.core.store.errors import ApiError
-from volstore.server.state_machine import WatchedFsm
+from volstore.server.server import WatchedFsm
 
 if TYPE_CHECKING:
     from tests.simulation.world import World

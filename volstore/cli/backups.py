@@ -229,7 +229,7 @@ def inspect(file: str, as_json: bool) -> None:
 @click.option("--keep-tokens", is_flag=True, help="Keep the present tokens, policies, roles and ways to log in.")
 @click.option("--replace-tokens", is_flag=True, help="Take the backup's, though it has no management token.")
 @click.option("--allow-unsealed", is_flag=True, help="Take a backup that isn't encrypted where backups are.")
-@click.option("--hosts-checked", is_flag=True, help="In a new cluster: each host that the backup lacks is off or here.")
+@click.option("--hosts-checked", is_flag=True, help="In a new cluster: each node that the backup lacks is off or here.")
 @click.option("-y", "--yes", is_flag=True, help="Don't ask on a terminal.")
 @connected
 def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:

@@ -27,7 +27,7 @@ from cluster.tools import recover as disaster
 from volstore.common.private_files import replace_private
 from volstore.core.backups.commands import NoteRecoveryV2
 from volstore.core.codec import Stamped, encode
-from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, KeysError, node_keyring, reset_text
+from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, KeysError, data_keyring, reset_text
 
 DEV_MARKER = "volstore-dev"
 _LOCK = "lock"
@@ -125,7 +125,7 @@ def _other_key(keys: Keyring, needed: int) -> str:
 
 def _keyring(key_file: Path | None) -> Keyring:
     try:
-        return node_keyring(key_file, os.environ)
+        return data_keyring(key_file, os.environ)
     except KeysError as error:
         raise OfflineError(str(error)) from None
 

@@ -18,7 +18,7 @@ from cluster.member.sessions import ReplicatedState
 from cluster.storage.disk import RealDisk
 from cluster.storage.kept import FOLDER as KEPT
 from cluster.storage.sealing import Keyring
-from cluster.tools import past
+from cluster.tools import point_in_time
 from volstore.core.backups.commands import Recovering, Restoring
 from volstore.core.codec import decode
 from volstore.core.fsm import Fsm
@@ -108,24 +108,24 @@ class TooEarly(Exception):
 
 def build(disk: RealDisk, keys: Keyring, last: int, index: int | None, time: int | None) -> _Until:
     """The state machine at that moment. Raises TooEarly, and any error of reading the log."""
-    for snapshot in (*past.list_snapshots(disk, keys), None):
+    for snapshot in (*point_in_time.list_snapshots(disk, keys), None):
         machine = _Until(index, time, time_ns())
         state, after = ReplicatedState(machine), 0
         if snapshot is not None:
             try:
                 if not _is_before(disk, keys, snapshot, index, time):
                     continue
-                state.load(past.read_chunks(disk, keys, snapshot))()
+                state.load(point_in_time.read_chunks(disk, keys, snapshot))()
                 machine.time = _written(disk, snapshot)
-            except past.UNREADABLE:  # The server may have removed it just now.
+            except point_in_time.UNREADABLE:  # The server may have removed it just now.
                 continue
             after = snapshot.meta.index
         try:
-            for log_index, batch in past.batches(disk, keys, after, last):
+            for log_index, batch in point_in_time.batches(disk, keys, after, last):
                 state.apply(log_index, batch)
         except _Reached:
             pass
-        except past.Gap:
+        except point_in_time.Gap:
             if not machine.next_date:
                 continue  # An older snapshot may have more of the log behind it.
         if machine.next_date and not machine.time:
@@ -138,29 +138,31 @@ def oldest(disk: RealDisk, keys: Keyring) -> tuple[int, int]:
     """The FSM index and time (nanoseconds since 1970) of the earliest moment for `build`. Time 0: since the cluster
     began."""
     found = (1, 0)
-    for snapshot in (*past.list_snapshots(disk, keys), None):
+    for snapshot in (*point_in_time.list_snapshots(disk, keys), None):
         after = snapshot.meta.index if snapshot is not None else 0
-        if not past.reaches(disk, after):
+        if not point_in_time.reaches(disk, after):
             break
-        with suppress(*past.UNREADABLE):
+        with suppress(*point_in_time.UNREADABLE):
             found = (_index_of(disk, keys, snapshot), _written(disk, snapshot)) if snapshot is not None else (1, 0)
     return found
 
 
-def _is_before(disk: RealDisk, keys: Keyring, snapshot: past.Snapshot, index: int | None, time: int | None) -> bool:
+def _is_before(
+    disk: RealDisk, keys: Keyring, snapshot: point_in_time.Snapshot, index: int | None, time: int | None
+) -> bool:
     if time is not None:
         return _written(disk, snapshot) <= time
     return index is not None and _index_of(disk, keys, snapshot) <= index
 
 
-def _index_of(disk: RealDisk, keys: Keyring, snapshot: past.Snapshot) -> int:
+def _index_of(disk: RealDisk, keys: Keyring, snapshot: point_in_time.Snapshot) -> int:
     """The FSM index of a snapshot."""
-    chunks = past.read_chunks(disk, keys, snapshot)
+    chunks = point_in_time.read_chunks(disk, keys, snapshot)
     next(chunks)  # the log's own
     return Reader(chunks).header.index
 
 
-def _written(disk: RealDisk, snapshot: past.Snapshot) -> int:
+def _written(disk: RealDisk, snapshot: point_in_time.Snapshot) -> int:
     """When the file was written, in nanoseconds since 1970; its content is older."""
     try:
         return (disk.path / snapshot.file).stat().st_mtime_ns
@@ -198,13 +200,13 @@ def main() -> int:
     from cluster.storage.records import JournalError
     from cluster.storage.snapshot_format import SnapshotDamaged
     from volstore.core.codec import UnknownCommand
-    from volstore.server.config.keys import KeysError, node_keyring
+    from volstore.server.config.keys import KeysError, data_keyring
 
     gc.freeze()
     gc.enable()
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))  # standard output is for the state
     try:
-        keys = node_keyring(asked.key_file, os.environ)
+        keys = data_keyring(asked.key_file, os.environ)
         machine = build(RealDisk(asked.data_dir, create=False), keys, asked.last, asked.index, asked.time)
     except (TooEarly, KeysError, JournalError, SnapshotDamaged, UnknownCommand, OSError, ValueError) as error:
         sys.stderr.write(str(error))

@@ -105,10 +105,10 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
             await members.close()
         if cluster_id is None:
             return 0
-        agent = RunningServer(config, cluster_id, tls)
-        loop.set_exception_handler(lambda loop, context: _report(context, agent.log.fail))
-        address = await agent.start()
-        agent.log.failed.add_done_callback(lambda _failed: _end_soon(stopping))
+        server = RunningServer(config, cluster_id, tls)
+        loop.set_exception_handler(lambda loop, context: _report(context, server.log.fail))
+        address = await server.start()
+        server.log.failed.add_done_callback(lambda _failed: _end_soon(stopping))
     except (LogError, TlsError, KeysError, UnfitLibrary, OSError) as error:
         reason = ": ".join(filter(None, (error.filename, error.strerror))) if isinstance(error, OSError) else ""
         if isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
@@ -116,18 +116,18 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
         _log.error("agent_cannot_start", reason=reason or str(error))
         return 2 if isinstance(error, TlsError | KeysError) else 1
     try:
-        loop.add_signal_handler(signal.SIGHUP, _reload, agent, reload)
+        loop.add_signal_handler(signal.SIGHUP, _reload, server, reload)
         gc.freeze()
         _log.info("agent_started", name=config.name, http=address, raft=config.raft_advertise, version=VERSION)
         _notify("READY=1")
         if config.dev:
-            await agent.seed()
+            await server.seed()
             if with_node:
-                await dev_node.start(address, agent)
+                await dev_node.start(address, server)
             _greet(_welcome(address, with_node, with_console=config.ui))
         await stopping.wait()
-        if agent.log.failed.done():
-            _log.error("agent_failed", reason=str(agent.log.failed.exception()))
+        if server.log.failed.done():
+            _log.error("agent_failed", reason=str(server.log.failed.exception()))
             return 1
         _log.info("agent_stopping")
         return 0
@@ -140,7 +140,7 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
     finally:
         _notify("STOPPING=1")
         await dev_node.stop()
-        await agent.stop()
+        await server.stop()
 
 
 async def _unless(stopping: asyncio.Event, work: Coroutine[Any, Any, str]) -> str | None:
@@ -177,11 +177,11 @@ def _greet(text: str) -> None:
         _log.warning("welcome_not_printed", reason=str(error))
 
 
-def _reload(agent: RunningServer, reload: Reload) -> None:
+def _reload(server: RunningServer, reload: Reload) -> None:
     """Apply the configuration, certificates and keys again. If one can't be used, nothing changes."""
     try:
         config = reload()
-        agent.reload(config)
+        server.reload(config)
     except (ConfigError, TlsError, KeysError) as error:
         _log.error("reload_refused", reason=str(error))
         return
@@ -190,14 +190,14 @@ def _reload(agent: RunningServer, reload: Reload) -> None:
         _log.error("reload_failed", reason=str(error), exc_info=error)
         return
     logs.set_level(config.log_level)
-    node = agent.admin.status()
+    status = server.admin.status()
     _log.info(
         "reloaded",
         log_level=config.log_level,
         max_body_bytes=config.max_body_bytes,
-        certificate_days=None if node.certificate_days is None else int(node.certificate_days),
-        data_key=node.data_key or None,
-        backup_key=node.backup_key or None,
+        certificate_days=None if status.certificate_days is None else int(status.certificate_days),
+        data_key=status.data_key or None,
+        backup_key=status.backup_key or None,
     )
 
 

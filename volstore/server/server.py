@@ -14,11 +14,12 @@ from itertools import chain
 import structlog
 from prometheus_client.core import Metric
 
-from cluster.api import Applied, LogError, NotApplied, ReadMode, Role
+from cluster.api import Applied, Captured, LogError, NotApplied, ReadMode, Role
 from cluster.api import NoLeader as LogHasNoLeader
 from cluster.log import ReplicatedLog
 from cluster.net.tcp import TcpNetwork, cannot_listen
 from cluster.ports import Disk
+from cluster.storage import identity, snapshots
 from cluster.storage.disk import RealDisk
 from cluster.storage.disk_decorators import TimedDisk
 from cluster.storage.kept import KeepingDisk
@@ -40,6 +41,7 @@ from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.codec import Stamped
 from volstore.core.commands import DECLARATIONS, Command, level_of, older_form
 from volstore.core.events import Event
+from volstore.core.fsm import Fsm
 from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader, NotKnownToAll, Overloaded
@@ -47,13 +49,13 @@ from volstore.core.store.levels import FLOOR, LEVEL, Known, lacking
 from volstore.http.auth.audit import AuditLog
 from volstore.http.server.registry import ClusterView, Contact, Heard
 from volstore.http.server.request_metrics import Histogram, sample_delays
+from volstore.http.watch.waiters import Watch
 from volstore.server import logs
 from volstore.server.cluster_admin import LogAdmin, cluster_view
 from volstore.server.config.config import AgentConfig
-from volstore.server.config.keys import KeysError, backup_keyring, backup_keys, node_keyring, node_keys
+from volstore.server.config.keys import KeysError, backup_keyring, backup_keys, data_keyring, data_keys
 from volstore.server.config.options import VERSION, http_settings, log_options
 from volstore.server.config.tls import Tls, TlsError, members_client, tls_of, warn_of_expiry
-from volstore.server.data_dir import keep_snapshot, watch_directory
 from volstore.server.leader.cluster_keys import KeySharing
 from volstore.server.leader.duties import Leading, hear
 from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings, since_boot
@@ -62,15 +64,115 @@ from volstore.server.leader.timekeeping import LogClock, Timekeeper
 from volstore.server.logs import CountedLog
 from volstore.server.retention import Retention
 from volstore.server.sample import PLUGIN_ID, sample_nodes
-from volstore.server.state_machine import WatchedFsm
+
+# Notices if the running server's data directory or a file in it was removed.
+
+
+LOOK_EVERY = 2.0
+"""Seconds between two checks."""
+_AGAIN_AFTER = 30.0
+"""Seconds after a snapshot that couldn't be written."""
+
+_log = structlog.get_logger("volstore.agent")
+
+
+async def watch_directory(disk: RealDisk, failed: Callable[[BaseException], None]) -> None:
+    """Call `failed` once this process's lock, identity or log is gone: later writes would be lost, or conflict with
+    another process."""
+    while True:
+        await asyncio.sleep(LOOK_EVERY)
+        try:
+            await disk.run(disk.check_lock)
+            await disk.run(lambda: disk.check_files(identity.FILE))
+        except FileNotFoundError as error:
+            failed(LogError(f"{error.strerror}: {error.filename}"))
+            return
+        except OSError:
+            continue  # The log itself handles a failing disk.
+
+
+async def keep_snapshot(disk: RealDisk, log: ReplicatedLog) -> None:
+    """Write a new snapshot if somebody removed the newest one. Without it the server couldn't start again."""
+    while True:
+        await asyncio.sleep(LOOK_EVERY)
+        try:
+            # The index comes first: a snapshot is on the disk before the log names it.
+            if log.status().snapshot_index > await disk.run(lambda: _newest_snapshot(disk)):
+                await disk.run(disk.check_lock)  # Write nothing into a directory that is no longer ours.
+                _log.warning("snapshot_was_removed")
+                await disk.run(lambda: disk.make_folder(snapshots.FOLDER))
+                await disk.run(disk.sync_folder)
+                await log.compact()
+        except (OSError, LogError) as error:
+            _log.warning("snapshot_not_kept", reason=str(error))
+            await asyncio.sleep(_AGAIN_AFTER)
+
+
+def _newest_snapshot(disk: RealDisk) -> int:
+    """Its log index; 0 if there is none, -1 if even their folder is gone."""
+    if snapshots.FOLDER not in disk.list():
+        return -1
+    indexes = (name.partition("-")[0] for name in disk.list(snapshots.FOLDER) if name.endswith(".snap"))
+    return max((int(index) for index in indexes if index.isdecimal()), default=0)
+
+
+# The log's state machine: applies each command to the FSM, times it, and wakes the waiters that it concerns.
+
+
+class WatchedFsm:
+    """A `cluster.api.StateMachine`. `applied` is called with the events of each command; `clock` follows log time, and
+    `events` buffers the changes."""
+
+    def __init__(self, watch: Watch, clock: LogClock, events: EventBuffer) -> None:
+        self.fsm = Fsm()
+        self.clock = clock
+        self.applies = Histogram()
+        self.applied: Callable[[Iterable[Event]], None] = lambda events: None
+        self._watch = watch
+        self._events = events
+
+    def apply(self, command: bytes) -> bytes:
+        started, restored_at = time.perf_counter(), self.fsm.state.restored_at
+        outcome = self.fsm.apply(command)
+        self.applies.observe(time.perf_counter() - started)
+        state = self.fsm.state
+        if state.log_time != self.clock.base or state.timers.measured is not self.clock.measured:
+            self.clock.follow(state)
+        events = self.fsm.take_events()
+        if events:
+            self._events.add(state, events, len(command))
+            self._watch.notify(events)
+        if state.attachments.restored_at == state.index and state.restored_at == restored_at:
+            self._events.install(state.index)  # A recovery: streams may have told of changes that are lost.
+        self.applied(events)
+        return outcome
+
+    def capture(self) -> Captured:
+        return self.fsm.capture()
+
+    def load(self, chunks: Iterable[bytes]) -> Callable[[], None]:
+        adopt = self.fsm.load(chunks)
+
+        def adopt_and_wake() -> None:
+            adopt()
+            self.clock.follow(self.fsm.state)
+            self._events.install(self.fsm.state.index)
+            self._watch.wake_all()
+
+        return adopt_and_wake
+
+    def digest(self) -> bytes:
+        return self.fsm.digest()
+
+
+# The server itself.
+
 
 SEEDING_DEADLINE = 30.0
 """Seconds that a --dev server may take to write its sample nodes."""
 
 _DAY = 86_400.0
 _ADOPTING_EVERY, _ADOPTING_DEADLINE = 0.05, 10.0
-
-_log = structlog.get_logger("volstore.agent")
 
 
 class RunningServer:
@@ -81,7 +183,7 @@ class RunningServer:
         self.config = config
         self._tls = tls
         self._daily: asyncio.TimerHandle | None = None
-        self._keys = node_keyring(config.encryption_key_file, os.environ)
+        self._keys = data_keyring(config.encryption_key_file, os.environ)
         self._backup_keyring = backup_keyring(config.backup_key_file)
         self._sharing = KeySharing(self, self._keys)
         self._secrets = TokenSecrets(self._backup_keyring, self._sharing)
@@ -342,7 +444,7 @@ class RunningServer:
         Raises TlsError or KeysError; then nothing has changed.
         """
         tls = tls_of(config, self._tls)
-        keys, for_backups = node_keys(config.encryption_key_file, os.environ), backup_keys(config.backup_key_file)
+        keys, for_backups = data_keys(config.encryption_key_file, os.environ), backup_keys(config.backup_key_file)
         if (tls is None, config.tls_http) != (self._tls is None, self.config.tls_http):
             raise TlsError("TLS can't be turned on or off while a server runs: restart it")
         if bool(keys) != bool(self._keys.current):

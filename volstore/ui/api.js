@@ -49,7 +49,7 @@ export function signOut() {
 }
 
 const home = new URL('../v1/', document.baseURI).href
-/** The API's address: the node that served the page, until that fails. */
+/** The API's address: the server that served the page, until that fails. */
 let base = home
 /** Ends the reads that wait for a member that the page has left: a silent one never answers. */
 let leaving = new AbortController()

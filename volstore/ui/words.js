@@ -45,7 +45,7 @@ export function volumeState(health, readers, writers, releasing) {
   const held = readers + writers
   if (why) return { tone: 'bad', word: held ? 'In use, plugin down' : 'Can’t be mounted', why }
   if (releasing && !held) {
-    return { tone: 'wait', word: 'Being released', why: `${counted(releasing, 'host')} must still unmount it` }
+    return { tone: 'wait', word: 'Being released', why: `${counted(releasing, 'node')} must still unmount it` }
   }
   if (held) return { tone: 'busy', word: 'In use', why: used(readers, writers) }
   return { tone: 'idle', word: 'Free' }

@@ -12,7 +12,7 @@ import pytest
 from cluster.storage.sealing import key_id_of, key_name
 from tests.cli.conftest import Result
 from volstore.cli import main
-from volstore.server.config.keys import KeysError, node_keys, read_keys
+from volstore.server.config.keys import KeysError, data_keys, read_keys
 
 Cli = Callable[..., Result]
 
@@ -78,15 +78,15 @@ def test_a_file_that_cannot_be_read_or_written_is_told(cli: Cli) -> None:
 
 
 def test_the_line_that_earlier_versions_needed_stops_no_upgrade() -> None:
-    assert node_keys(None, {"VOLSTORE_ENCRYPTION_KEYS": f"{GOOD},sealed-only"}) == [bytes(32)]
+    assert data_keys(None, {"VOLSTORE_ENCRYPTION_KEYS": f"{GOOD},sealed-only"}) == [bytes(32)]
 
 
 def test_a_variable_gives_keys_where_no_file_does() -> None:
     other = base64.b64encode(bytes(range(32))).decode()
     for text in (f"{GOOD},{other}", f"{GOOD}\n{other}\n"):
-        assert node_keys(None, {"VOLSTORE_ENCRYPTION_KEYS": text}) == [bytes(32), bytes(range(32))]
-    assert node_keys(None, {}) == []
+        assert data_keys(None, {"VOLSTORE_ENCRYPTION_KEYS": text}) == [bytes(32), bytes(range(32))]
+    assert data_keys(None, {}) == []
     with pytest.raises(KeysError, match="variable VOLSTORE_ENCRYPTION_KEYS, line 1: a key is"):
-        node_keys(None, {"VOLSTORE_ENCRYPTION_KEYS": "x"})
+        data_keys(None, {"VOLSTORE_ENCRYPTION_KEYS": "x"})
     with pytest.raises(KeysError, match="both give keys"):
-        node_keys(Path("keys"), {"VOLSTORE_ENCRYPTION_KEYS": GOOD})
+        data_keys(Path("keys"), {"VOLSTORE_ENCRYPTION_KEYS": GOOD})

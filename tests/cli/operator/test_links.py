@@ -8,13 +8,13 @@ import pytest
 
 from volstore.cli.common.output import Failed
 from volstore.cli.operator import init
-from volstore.cli.volumes import export
+from volstore.cli.volumes import apply
 
 
 def test_an_export_replaces_the_link(tmp_path: Path) -> None:
     (tmp_path / "default").mkdir()
     (tmp_path / "default/v.json").symlink_to(tmp_path / "victim")
-    file = export._write(tmp_path, {"Namespace": "default", "ID": "v"}, True, private=False)
+    file = apply._write(tmp_path, {"Namespace": "default", "ID": "v"}, True, private=False)
     assert '"v"' in file.read_text()
     assert not (tmp_path / "victim").exists()
 

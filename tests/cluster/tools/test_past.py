@@ -10,7 +10,7 @@ from cluster.storage.kept import KeepingDisk
 from cluster.storage.records import Kind, encode, seed_of
 from cluster.storage.replay import segment_file
 from cluster.storage.sealing import Keyring, SealBroken
-from cluster.tools.past import batches, reaches
+from cluster.tools.point_in_time import batches, reaches
 from tests.cluster.storage.journals import filled, open_journal, segments, until
 from tests.cluster.storage.memory_disk import MemoryDisk
 

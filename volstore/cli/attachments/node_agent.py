@@ -1,4 +1,4 @@
-"""`volstore node run`, and the operators' commands for nodes with an agent: fence, volumes, report."""
+"""`volstore node run`, and the operators' commands for nodes that have a node agent."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from volstore.cli.attachments.mount import answer, socket_option
+from volstore.cli.attachments.mount import answer, ask, socket_option
 from volstore.cli.common.arguments import Duration, SingleDash, connected, output_options, reading
 from volstore.cli.common.output import Failed, Form, complain, echo, table
 from volstore.cli.common.paging import Paging, choice_options
@@ -70,9 +70,9 @@ def handed_over(config_file: str | None, log_format: str, **flags: Any) -> str:
 @click.option("--off", is_flag=True, help="Let it have volumes again.")
 @connected
 def fence(client: SyncClient, node_id: str, reason: str, force: bool, off: bool) -> None:
-    """Declare that a node's host is OFF: others may have its volumes at once.
+    """Declare that a node's machine is OFF: others may have its volumes at once.
 
-    If it isn't off, two hosts write to one disk. Cut its power, or its way to the storage, first. When it comes back,
+    If it isn't off, two nodes write to one disk. Cut its power, or its way to the storage, first. When it comes back,
     its agent gives up the fenced volumes. After that, --off lets it have volumes again.
 
     NODE is a name, an ID, or the beginning of an ID.
@@ -189,9 +189,6 @@ def _keep_alive(client: SyncClient, nodes: dict[str, Any], ttls: dict[str, float
         beats.beat()
 
 
-COMMANDS = (run, fence, volumes, report)
-
-
 # `volstore node wait`: lets services start after their volumes.
 
 
@@ -228,3 +225,63 @@ def _missing(socket_path: Path) -> list[str]:
     except Failed as error:
         return [error.message.removeprefix("Error: ")]
     return list(status.get("Missing", ["the node agent is too old to say what is missing: restart it"]))
+
+
+# Repairs of differences between nodes and the registry: `volstore node adopt`, `cancel` and `hosts-checked`.
+
+
+@click.command("adopt", cls=SingleDash, examples=["volstore node adopt"])
+@socket_option
+def adopt(socket_path: Path) -> None:
+    """Register all mounts on this host in the registry, which lacks some after an old backup was restored. Each such
+    mount is claimed again, by the same rules as any claim: if another node has the volume by now, the claim is refused
+    and the node named. Unmount that, or fence the other. Nothing is unmounted here. Exit code 1 if something couldn't
+    be adopted.
+    """
+    done = refused = 0
+    for line in ask(socket_path, {"Do": "adopt"}):
+        if line.get("Kind") == "step":
+            done += 1
+            echo(line["Text"])
+        elif line.get("Kind") == "waits":
+            refused += 1
+            complain(line["Text"])
+    if refused:
+        raise Failed(f"Error: {refused} couldn't be adopted")
+    if not done:
+        echo("The registry lists all that is here")
+
+
+@click.command("cancel", cls=SingleDash, examples=["volstore node cancel op-1234-0"])
+@click.argument("operation_id", metavar="OPERATION")
+@connected
+def cancel(client: SyncClient, operation_id: str) -> None:
+    """Treat a detach that doesn't succeed as done.
+
+    You vouch that the node doesn't have the volume any more. `volstore operator health` names operations that fail
+    again and again.
+    """
+    try:
+        client.request("DELETE", f"/v1/operation/{segment(operation_id)}", {})
+    except ClientError as error:
+        raise Failed(f"Error cancelling operation: {error}") from None
+    echo(f"Operation {operation_id} counts as done")
+
+
+@click.command("hosts-checked", cls=SingleDash, examples=["volstore node hosts-checked"])
+@connected
+def hosts_checked(client: SyncClient) -> None:
+    """Let nodes get volumes again after a recovery.
+
+    After `operator recover`, or a restore into a new cluster, a node that the registry doesn't know may have volumes.
+    You vouch that each node with a node agent is off, or listed by `volstore node status`. If that isn't true, two
+    nodes may write to one disk.
+    """
+    try:
+        client.request("PUT", "/v1/operator/hosts-checked", {})
+    except ClientError as error:
+        raise Failed(f"Error confirming the nodes: {error}") from None
+    echo("Nodes get volumes again, once each listed one has reported or is fenced")
+
+
+COMMANDS = (run, fence, volumes, report, adopt, cancel, hosts_checked)

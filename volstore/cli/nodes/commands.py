@@ -10,7 +10,6 @@ import click
 
 from volstore.cli.attachments.mount import own_node, own_node_id
 from volstore.cli.attachments.node_agent import COMMANDS, node_wait
-from volstore.cli.attachments.repairs import COMMANDS as REPAIRS
 from volstore.cli.common.arguments import Group, complete_ids, output_options, reading
 from volstore.cli.common.output import Form, echo, failing, fields, only_match, table
 from volstore.cli.common.paging import Paging, list_options
@@ -30,7 +29,7 @@ def node() -> None:
 node.add_command(node_plugins)
 node.add_command(pool)
 node.add_command(node_wait)
-for _command in (*COMMANDS, *DRAINS, *REPAIRS):
+for _command in (*COMMANDS, *DRAINS):
     node.add_command(_command)
 
 

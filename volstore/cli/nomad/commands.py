@@ -113,7 +113,7 @@ def nomad(
     if of_hosts:
         complain(
             f"Warning: {len(of_hosts)} dynamic host volume(s) aren't copied: {_some(of_hosts)}. "
-            "Register them with `volume register` once their hosts run `node run`"
+            "Register them with `volume register` once their nodes run `node run`"
         )
     for key in sorted(definitions.keys() - copy.unfinished):
         complain(f"Warning: {files} has a volume that isn't in Nomad: {'/'.join(key)}")

@@ -27,8 +27,7 @@ from volstore.cli.common.short_ids import id_if_named
 from volstore.cli.history import history, show_latest
 from volstore.cli.host_volumes import COMMANDS as HOST_VOLUME_COMMANDS
 from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_override, register_host_volume
-from volstore.cli.volumes.apply import apply
-from volstore.cli.volumes.export import export
+from volstore.cli.volumes.apply import apply, export
 from volstore.cli.volumes.samples import HOST_HCL, HOST_JSON, SAMPLE_HCL, SAMPLE_JSON
 from volstore.cli.volumes.views import (
     find_volume,

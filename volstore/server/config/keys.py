@@ -33,7 +33,7 @@ class KeysError(Exception):
     """The keys can't be used or written; the text says why, and contains none of them."""
 
 
-def node_keys(file: Path | None, environ: Mapping[str, str]) -> list[bytes]:
+def data_keys(file: Path | None, environ: Mapping[str, str]) -> list[bytes]:
     """The keys in `file`, otherwise those in the variable, the current one first; empty if neither is set.
 
     Raises KeysError.
@@ -46,9 +46,9 @@ def node_keys(file: Path | None, environ: Mapping[str, str]) -> list[bytes]:
     return _read_and_warn(file)
 
 
-def node_keyring(file: Path | None, environ: Mapping[str, str]) -> Keyring:
-    """The keyring of `node_keys`. Raises KeysError."""
-    return Keyring(node_keys(file, environ))
+def data_keyring(file: Path | None, environ: Mapping[str, str]) -> Keyring:
+    """The keyring of `data_keys`. Raises KeysError."""
+    return Keyring(data_keys(file, environ))
 
 
 def reset_text(keys: Keyring, index: int) -> str:

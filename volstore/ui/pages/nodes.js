@@ -1,4 +1,4 @@
-/** Which hosts are there, and what runs on them? */
+/** Which nodes are there, and what runs on them? */
 
 import { to, volumeAddress } from '../address.js'
 import { ask, attempt, get, segment } from '../api.js'
@@ -51,7 +51,7 @@ export const nodes = listing({
     { name: 'Datacenter', wide: 1, cell: (node) => node.Datacenter },
     { name: 'Pool', wide: 1, cell: (node) => node.NodePool },
   ],
-  empty: ['No nodes yet', 'Start ', h('code', {}, 'volstore node run'), ' on each host that mounts volumes.'],
+  empty: ['No nodes yet', 'Start ', h('code', {}, 'volstore node run'), ' on each machine that mounts volumes.'],
 })
 
 /** @type {import('../shell.js').Page} */
@@ -106,7 +106,7 @@ function draw({ found, host, held, denied }) {
             ['Datacenter', found.Datacenter],
             ['Pool', found.NodePool],
             ['Class', found.NodeClass],
-            ['Volumes by', host ? 'volstore’s agent' : 'whoever reports it'],
+            ['Volumes by', host ? 'volstore’s node agent' : 'whoever reports it'],
           ]),
         ),
         plugins.length > 0 &&
@@ -231,7 +231,7 @@ function nodeActions(found, host, why) {
       action('End the fence', unlessManagement(), () =>
         confirm({
           title: `End the fence of ${name}?`,
-          consequence: ['It may have volumes again. Its agent first gives up what was taken from it.'],
+          consequence: ['It may have volumes again. Its node agent first gives up what was taken from it.'],
           does: 'End it',
           danger: false,
           act: () => ask(`${path}/fence`, { method: 'DELETE' }),
@@ -246,7 +246,7 @@ function fence(path, name) {
     title: `Is ${name} off for good?`,
     consequence: [
       'Fencing says so to the cluster, and others may have its volumes at once.',
-      h('b', {}, 'If it is not off, two hosts write to one disk, and destroy what is on it.'),
+      h('b', {}, 'If it is not off, two nodes write to one disk, and destroy what is on it.'),
     ],
     options: [{ name: 'force', label: 'Force it', skips: 'Skips the check that nothing was heard from it lately.' }],
     does: 'It is off: fence it',

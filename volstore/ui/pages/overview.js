@@ -93,8 +93,8 @@ function members({ Nodes: nodes }) {
 /**
  * @param {ClusterHealth['Nodes'][number]} report @param {number} newest  The newest term.
  */
-function member({ Name: name, Node: node, Why: why }, newest) {
-  if (!node) {
+function member({ Name: name, Node: server, Why: why }, newest) {
+  if (!server) {
     return h(
       'article',
       { class: 'member gone', key: name },
@@ -102,23 +102,23 @@ function member({ Name: name, Node: node, Why: why }, newest) {
       h('p', {}, why),
     )
   }
-  const led = node.role === 'leader'
-  const leads = led && node.term === newest
-  const role = led && !leads ? 'Led until now' : capital(node.role)
+  const led = server.role === 'leader'
+  const leads = led && server.term === newest
+  const role = led && !leads ? 'Led until now' : capital(server.role)
   /** @type {[string, string][]} */
   const figures = [
-    ['Applied', grouped(node.applied_index)],
+    ['Applied', grouped(server.applied_index)],
     [
       'Behind',
-      node.commit_index > node.applied_index
-        ? counted(node.commit_index - node.applied_index, 'entry', 'entries')
+      server.commit_index > server.applied_index
+        ? counted(server.commit_index - server.applied_index, 'entry', 'entries')
         : 'nothing',
     ],
-    ['Leader heard', leads ? 'it leads' : `${duration(node.last_contact)} ago`],
-    ['Disk', `${bytes(node.disk_free_bytes)} free`],
-    ['Last sync took', duration(node.last_sync_seconds)],
-    ...(node.certificate_days == null ? [] : [certificate(node.certificate_days)]),
-    ['Version', node.version],
+    ['Leader heard', leads ? 'it leads' : `${duration(server.last_contact)} ago`],
+    ['Disk', `${bytes(server.disk_free_bytes)} free`],
+    ['Last sync took', duration(server.last_sync_seconds)],
+    ...(server.certificate_days == null ? [] : [certificate(server.certificate_days)]),
+    ['Version', server.version],
   ]
   return h(
     'article',
@@ -127,8 +127,8 @@ function member({ Name: name, Node: node, Why: why }, newest) {
       'h2',
       {},
       name,
-      stateOf(node.fault ? { tone: 'bad', word: 'Stands still' } : { tone: 'ok', word: role }),
-      h('small', {}, `term ${node.term}`),
+      stateOf(server.fault ? { tone: 'bad', word: 'Stands still' } : { tone: 'ok', word: role }),
+      h('small', {}, `term ${server.term}`),
     ),
     h(
       'dl',

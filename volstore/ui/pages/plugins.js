@@ -58,7 +58,7 @@ export const plugins = listing({
     'No plugins yet',
     'They come with the nodes that run them: ',
     h('code', {}, 'volstore node run -plugin=NAME=SOCKET'),
-    ' on each host.',
+    ' on each node.',
   ],
 })
 

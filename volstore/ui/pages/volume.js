@@ -29,12 +29,12 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw }
 /** @typedef {{volume?: Volume, gone?: string, changes: Change[], denied: Record<string, string>,
  *   steps: Map<string, State>, calls: HostStatus['Operations'], problems: import('../answers.js').Problem[]}} Data
  *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
- *   host is with mounting or unmounting. `calls`: the controller's calls for it. */
+ *   node is with mounting or unmounting. `calls`: the controller's calls for it. */
 
 const MOST_CHANGES = 30
 /** The most changes that are shown; the command line shows all. */
 const PAGE = 10
-/** The claims that are shown at a time, and whose hosts are asked: thousands may share a volume. */
+/** The claims that are shown at a time, and whose nodes are asked: thousands may share a volume. */
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load(at, signal) {
@@ -49,7 +49,7 @@ async function load(at, signal) {
   const changes = history.value ?? []
   const gone = volume.error instanceof Refused && volume.error.status === 404
   if (volume.error && !(gone && changes.length)) throw volume.error
-  const hosts = volume.value ? await askHosts(volume.value, at, signal) : { steps: new Map(), calls: [] }
+  const hosts = volume.value ? await askNodes(volume.value, at, signal) : { steps: new Map(), calls: [] }
   return {
     volume: volume.value,
     gone: volume.error?.message,
@@ -61,10 +61,10 @@ async function load(at, signal) {
 }
 
 /**
- * Only volstore's own agents report it.
+ * Only volstore's own node agents report it.
  * @param {Volume} volume @param {Address} at @param {AbortSignal} signal @returns {Promise<Pick<Data, 'steps' | 'calls'>>}
  */
-async function askHosts({ ID: id, Namespace: namespace, ExternalID: disk, ...volume }, at, signal) {
+async function askNodes({ ID: id, Namespace: namespace, ExternalID: disk, ...volume }, at, signal) {
   const hosts = [...new Set(claimsOf(volume, at).rows.map((claim) => claim.NodeID))]
   const answers = await Promise.all(hosts.map((host) => attempt(get(`node/${segment(host)}/volumes`, {}, signal))))
   /** @type {import('../answers.js').HostStatus['Attachments']} */
@@ -120,7 +120,7 @@ function users(volume, denied, changes, steps, at) {
         'Nobody',
         'An allocation that claims it, or ',
         h('code', {}, 'volstore mount'),
-        ' on a host, shows here.',
+        ' on a node, shows here.',
       ),
     )
   return section(
@@ -170,7 +170,7 @@ function user(volume, claim, denied, step, since) {
           allocation && h('small', {}, allocation.ClientStatus),
         ),
       ),
-      step && h('div', {}, h('dt', {}, 'On its host'), h('dd', {}, stateOf(step))),
+      step && h('div', {}, h('dt', {}, 'On its node'), h('dd', {}, stateOf(step))),
       since !== undefined &&
         h('div', {}, h('dt', {}, past ? 'Released' : 'Since'), h('dd', {}, ago(Date.parse(since) * 1e6))),
     ),

@@ -72,7 +72,7 @@ export function claimActions(volume, claim, denied) {
             b(node),
             ' ends, and another may mount the volume at once.',
           ],
-          'Where volstore’s own agent runs, it unmounts the volume first. Elsewhere make sure that nothing writes to it any more: two writers destroy a file system.',
+          'Where volstore’s own node agent runs, it unmounts the volume first. Elsewhere make sure that nothing writes to it any more: two writers destroy a file system.',
         ],
         options: [
           {

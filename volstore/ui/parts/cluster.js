@@ -30,8 +30,8 @@ const FAR_BEHIND = 1000
 /** Log entries. */
 
 /** @type {Member | undefined} */
-let node
-/** The members' HTTP addresses by name, with those that are down: the page supplies them until a node does. */
+let own
+/** The members' HTTP addresses by name, with those that are down: the page supplies them until a server does. */
 const members = new Map(
   (document.documentElement.dataset.members ?? '')
     .split(' ')
@@ -65,22 +65,22 @@ export async function watchCluster(tell) {
     if (document.visibilityState === 'visible') {
       const [before, were] = [index, memberWords()]
       try {
-        node = told ?? (await askForAll(AbortSignal.timeout(3000)))
+        own = told ?? (await askForAll(AbortSignal.timeout(3000)))
         Object.assign(contact, { last: Date.now(), lostSince: 0 })
         clearTimeout(overdue)
         overdue = setTimeout(fallSilent, Math.max(contact.last - heard, EVERY) + LATE)
         ;[heard, silent] = [contact.last, false]
-        index = node.fsm_index
-        contact.led = node.leader !== ''
+        index = own.fsm_index
+        contact.led = own.leader !== ''
         if (contact.led) led = heard
         else if (heard - led > LEADERLESS) {
           led = heard
           members.forEach(moveIfLed)
         }
-        for (const { server } of node.peers) if (server.http_address) members.set(server.name, server.http_address)
+        for (const { server } of own.peers) if (server.http_address) members.set(server.name, server.http_address)
       } catch (error) {
         if (error instanceof Refused) {
-          ;[node, index, pause] = [undefined, index + 1, EVERY_WITHOUT_INDEX]
+          ;[own, index, pause] = [undefined, index + 1, EVERY_WITHOUT_INDEX]
           contact.led = true // Unknown, so the next read tries.
         } else {
           contact.lostSince ||= Date.now()
@@ -120,15 +120,15 @@ export function memberState(peer) {
 
 /** The frame's text about the members, to be compared. */
 const memberWords = () =>
-  JSON.stringify(node && [node.name, node.leader, node.peers.map((peer) => [peer.server.name, memberState(peer)])])
+  JSON.stringify(own && [own.name, own.leader, own.peers.map((peer) => [peer.server.name, memberState(peer)])])
 
 /** Whether no server answers. Usually another member answers at once. */
 const cutOff = () => contact.lostSince > 0 && Date.now() - contact.lostSince >= CUT_OFF
 
 /** The members in the frame. */
 export function clusterStrip() {
-  if (!node) return false
-  const alive = node.peers.filter((peer) => peer.server.status === 'alive').length
+  if (!own) return false
+  const alive = own.peers.filter((peer) => peer.server.status === 'alive').length
   return h(
     'section',
     { class: 'strip', 'aria-label': 'Cluster' },
@@ -137,15 +137,15 @@ export function clusterStrip() {
       {},
       cutOff()
         ? 'No server answers'
-        : node.leader
-          ? `${alive} of ${counted(node.peers.length, 'server')}`
+        : own.leader
+          ? `${alive} of ${counted(own.peers.length, 'server')}`
           : 'No leader',
     ),
     h(
       'ul',
       {},
-      node.peers.map((peer) => {
-        const known = silent && peer.server.name === node?.name ? { tone: 'warn', word: 'silent' } : memberState(peer)
+      own.peers.map((peer) => {
+        const known = silent && peer.server.name === own?.name ? { tone: 'warn', word: 'silent' } : memberState(peer)
         const { tone, word } = cutOff() ? { tone: 'idle', word: 'unknown' } : known
         return h(
           'li',
@@ -160,7 +160,7 @@ export function clusterStrip() {
 }
 
 /** The member in use, if it isn't the one that served the page. */
-const elsewhere = () => asked !== location.host && node?.name
+const elsewhere = () => asked !== location.host && own?.name
 
 /** The problem in words: how old the page is, or which member it uses now. */
 function amiss() {
@@ -169,8 +169,8 @@ function amiss() {
   if (lost) {
     return `No server has answered for ${duration((Date.now() - lost) / 1000)}. This is how it was at ${clock(new Date(last))}.`
   }
-  if (node && !node.leader)
-    return `${node.name} knows of no leader. Writes wait until there is one, and what is shown may be old.`
+  if (own && !own.leader)
+    return `${own.name} knows of no leader. Writes wait until there is one, and what is shown may be old.`
   const moved = elsewhere()
   return moved ? `The server that this page came from is cut off. It goes on with ${moved}.` : ''
 }
@@ -180,9 +180,9 @@ function amiss() {
  * @returns {[string, string][]}
  */
 function waysOn() {
-  if (contact.lostSince || !node) return []
-  if (!node.leader) return [...members].filter(([name]) => name !== node?.name)
-  return elsewhere() ? [[node.name, asked]] : []
+  if (contact.lostSince || !own) return []
+  if (!own.leader) return [...members].filter(([name]) => name !== own?.name)
+  return elsewhere() ? [[own.name, asked]] : []
 }
 
 /** The notice of a problem, with links to other members. */
