@@ -141,6 +141,8 @@ async def in_order(
     rows: list[Row], key: Callable[[Row], Any], most: int = sys.maxsize, *, reverse: bool = False
 ) -> list[Row]:
     """The first `most` rows by `key`, sorted in slices."""
+    if len(rows) <= SORTED:
+        return sorted(rows, key=key, reverse=reverse)[:most]
     runs = []
     for start in range(0, len(rows), SORTED):
         if start:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Generic, Protocol, TypeVar
 
 from msgspec import Struct
@@ -169,12 +169,12 @@ class Resource(Generic[Row]):
     def list(self, call: Call) -> Query:
         """The rows whose ID begins with the request's `prefix`."""
         prefix = call.query.text("prefix")
-        return self.list_where(call, lambda row: self.id(row).startswith(prefix))
+        return self.list_where(call, (lambda row: self.id(row).startswith(prefix)) if prefix else None)
 
     def list_where(
         self,
         call: Call,
-        only: Callable[[Row], bool] = lambda row: True,
+        only: Callable[[Row], bool] | None = None,
         among: Callable[[State], Iterable[Row]] | None = None,
     ) -> Query:
         """The rows (`among` these, if given) that pass `only`, are in the request's namespace, and that the caller may
@@ -185,17 +185,27 @@ class Resource(Generic[Row]):
         want = wanted(call.query, self.schema)
 
         def reply(state: State) -> Awaitable[Reply]:
-            # Lists of access control have rules of their own: that of the ways to log in needs no valid token.
-            acl = call.caller.rights(state).acl if self.right != MANAGEMENT else None
-
-            def is_listed(row: Row) -> bool:
-                home = self.namespace(row)
-                return namespace in (EVERY, home) and only(row) and (acl is None or self.right.inside(acl, home))
-
             rows, shown = (among or self.rows)(state), self.item or partial(self.view, state)
-            return answer(rows, want, self.list_order, shown, self.schema, self.filtered, only=is_listed)
+            listed = self._listed(call, state, namespace, only)
+            return answer(rows, want, self.list_order, shown, self.schema, self.filtered, only=listed)
 
         return self.watch_list(reply)
+
+    def _listed(
+        self, call: Call, state: State, namespace: str, only: Callable[[Row], bool] | None
+    ) -> Callable[[Row], bool] | None:
+        """`only`, narrowed to the namespace and to the caller's rights. None: all rows."""
+        if self.right is MANAGEMENT:
+            return only  # The endpoint decides: the ways to log in, for example, are listed without a valid token.
+        acl = call.caller.rights(state).acl
+        if acl.management and namespace == EVERY:
+            return only
+
+        def is_listed(row: Row) -> bool:
+            home = self.namespace(row)
+            return namespace in (EVERY, home) and (only is None or only(row)) and self.right.inside(acl, home)
+
+        return is_listed
 
     def watch_row(self, id: str, reply: Answer) -> Query:
         """A query whose answer changes with one row."""
@@ -205,7 +215,7 @@ class Resource(Generic[Row]):
         """A query whose answer may change with any row."""
         return Watched(ListTopic(self.kind), lambda state, index: self.rows(state).any_moved_since(index), reply)
 
-    @property
+    @cached_property
     def list_order(self) -> Order:
         return self.order or Order(self.id, sort=True)
 

@@ -178,6 +178,7 @@ PLUGINS = Resource[Plugin](
     id=attrgetter("id"),
     right=Right(area=("plugin", "list")),
     view=lambda state, plugin: plugin_item(plugin),
+    item=plugin_item,
     schema=schema_of(PluginItem, "structs.CSIPlugin"),
     missing_id="missing plugin ID",
     not_found="plugin not found",
