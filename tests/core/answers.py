@@ -1,4 +1,4 @@
-"""The answers to queries, computed from the rows alone: without indexes, departures or caches."""
+"""The answers to queries, computed from the rows alone: without indexes, tombstones or caches."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from itertools import product
 from msgspec.structs import replace
 
 from tests.core.steps import ALLOCATION_IDS, NODE_IDS, PLUGIN_IDS, VOLUME_IDS
-from volstore.core.model import Volume
+from volstore.core.model import Fingerprint, Volume
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
 
@@ -65,7 +65,7 @@ def shown_plugin(state: State, id: str) -> object:
     plugin = state.plugin(id)
     if plugin is None:
         return None
-    instances = state.controller_instances(id), state.node_instances(id)
+    instances = state.controller_instances(id), node_instances(state, id)
     run = {fingerprint.alloc_id for of_kind in instances for _, fingerprint in of_kind}
     allocations = [state.allocation(allocation_id) for allocation_id in sorted(run)]
     return replace(plugin, touch_index=0), instances, allocations
@@ -140,3 +140,8 @@ QUERIES: dict[str, tuple[Answer, Moved]] = {
     "namespaces": (lambda state: state.namespaces(), lambda state, index: state.namespace_rows.any_moved_since(index)),
 }
 """Every kind of query by name: its answer, and the state's method for whether it moved."""
+
+
+def node_instances(state: State, plugin_id: str) -> list[tuple[str, Fingerprint]]:
+    """The plugin's node instances by node ID, from the state's index."""
+    return state.instances.nodes(plugin_id, state.node_rows.rows)

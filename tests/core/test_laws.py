@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from tests.core.answers import QUERIES, VOLUME_QUERIES, expected_list, rows
+from tests.core.answers import QUERIES, VOLUME_QUERIES, expected_list, node_instances, rows
 from tests.core.steps import PLUGIN_IDS, Step, new_fsm, perform, sequences
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped
@@ -87,7 +87,7 @@ def check_plugins(state: State) -> None:
         controllers = instances(state, id, controllers=True)
         nodes = instances(state, id, controllers=False)
         assert state.controller_instances(id) == controllers
-        assert state.node_instances(id) == nodes
+        assert node_instances(state, id) == nodes
         assert (id in kept) == bool(controllers or nodes or id in used)
         row = state.plugin_row(id)
         if row is not None:

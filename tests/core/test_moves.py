@@ -148,7 +148,7 @@ def test_an_index_of_the_future_has_not_come() -> None:
     )
 
 
-def test_below_the_departures_that_are_remembered_everything_may_have_moved(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_below_the_tombstones_that_are_remembered_everything_may_have_moved(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tombstones, "KEPT", 2)
     machine = prepared()
     for _ in range(3):
@@ -166,7 +166,7 @@ def test_below_the_departures_that_are_remembered_everything_may_have_moved(monk
         assert not state.volume_moved_since("default", "v", floor - 1)  # it is there: its own row knows
 
 
-def test_as_many_departures_are_remembered_as_promised() -> None:
+def test_as_many_tombstones_are_remembered_as_promised() -> None:
     machine = machine_with_plugin()
     machine.register(*(volume(f"v{number:05d}") for number in range(tombstones.KEPT + 1)))
     start = machine.state.index

@@ -29,7 +29,7 @@ def _advance_time(state: State, command: AdvanceTime) -> Refusal | None:
         state.log_time += min(max(command.elapsed, 0), MAX_STEP)
     state.outcomes.forget_expired(state.log_time, FORGOTTEN_BY_A_MOVE)
     state.access.remove_expired(state.log_time, state.index, FORGOTTEN_BY_A_MOVE)
-    state.staging.forget_expired(state.log_time)
+    state.upload.forget_expired(state.log_time)
     operations.follow_time(state)
     return None
 

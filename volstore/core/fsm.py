@@ -78,7 +78,7 @@ def apply(state: State, stamped: Stamped) -> Outcome:
         state.level = level
     state.recorder.begin(stamped.caller, declared.cause)
     state.outcomes.forget_expired(state.log_time)
-    state.staging.forget_expired(state.log_time)
+    state.upload.forget_expired(state.log_time)
     if stamped.caller is not None:
         rights = rights_of(state, stamped.caller, state.log_time)
         if rights is None or not may(state, rights, command):

@@ -68,7 +68,7 @@ class State:
         self.timers = Timers()
         self.tombstones = Tombstones()
         self.outcomes = Outcomes()
-        self.staging = Upload()
+        self.upload = Upload()
         self.restored_at = 0
         """The index of the last restore. It wakes every blocking query from before."""
         self.successor: State | None = None
@@ -108,7 +108,7 @@ class State:
         yield Stored(self.allocation_rows, self._load_allocation)
         yield Stored(self.tombstones.table, self.tombstones.load)
         yield Stored(self.outcomes.table, self.outcomes.load)
-        yield Stored(self.staging.table, self.staging.load)
+        yield Stored(self.upload.table, self.upload.load)
         yield self.timers.stored()
         yield from self.access.stored()
         yield from self.attachments.stored()
@@ -206,10 +206,6 @@ class State:
     def controller_instances(self, plugin_id: str) -> list[tuple[str, Fingerprint]]:
         """The plugin's controllers by node ID. On a node that is down they count as unhealthy."""
         return self.node_rows.instances.controllers(plugin_id, self.node_rows.rows)
-
-    def node_instances(self, plugin_id: str) -> list[tuple[str, Fingerprint]]:
-        """The plugin's node instances by node ID. On a node that is down they count as unhealthy."""
-        return self.node_rows.instances.nodes(plugin_id, self.node_rows.rows)
 
     def plugins_run_by(self, allocation_id: str) -> list[Plugin]:
         """The plugins that show this allocation, by ID."""
@@ -465,7 +461,7 @@ class State:
         header = reader.header
         state = cls()
         state.index, state.log_time = header.index, header.log_time
-        state.tombstones.floor = header.departures_floor
+        state.tombstones.floor = header.tombstones_floor
         state.restored_at = state.attachments.restored_at = header.restored_at
         state.attachments.moved_floor = header.index
         state.level = reader.level
@@ -503,7 +499,7 @@ class State:
         backup.level = max(self.level, backup.level)
         backup.stamp = self.stamp
         backup.recorder.restored(backup)
-        backup.staging.clear()
+        backup.upload.clear()
         backup._events.append(Restored())
         self.successor = backup
 

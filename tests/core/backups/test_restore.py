@@ -43,7 +43,7 @@ def stage(machine: Machine, data: bytes, id: str = "r", size: int = 400) -> None
 
 
 def staged(machine: Machine) -> bool:
-    return machine.state.staging.announced is not None
+    return machine.state.upload.announced is not None
 
 
 def restore(machine: Machine, data: bytes) -> Outcome:
@@ -82,7 +82,7 @@ def test_everybody_is_woken_and_the_state_is_another_object() -> None:
     machine.done(CommitRestore("r"))
     assert machine.fsm.take_events() == [Restored()]
     assert machine.state is not before
-    assert machine.state.staging.announced is None
+    assert machine.state.upload.announced is None
 
 
 def test_log_time_does_not_go_back() -> None:
@@ -163,7 +163,7 @@ def test_a_backup_with_a_restore_under_way_restores_without_it() -> None:
     stage(machine, backup_of(machine), id="unfinished")
     target = Machine()
     restore(target, backup_of(machine))
-    assert target.state.staging.announced is None
+    assert target.state.upload.announced is None
 
 
 def test_pieces_show_nothing_of_what_they_hold() -> None:

@@ -120,7 +120,7 @@ def test_an_allocation_that_changes_its_namespace_leaves_the_list_of_the_old_one
         assert not state.allocation_rows.list_moved_since("", "third", index)
 
 
-def test_below_the_departures_that_are_remembered_any_allocation_may_have_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_below_the_tombstones_that_are_remembered_any_allocation_may_have_gone(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tombstones, "KEPT", 1)
     machine = Machine()
     put(machine, allocation("a1"), allocation("a2"))

@@ -6,6 +6,7 @@ import hashlib
 
 import pytest
 
+from tests.core.answers import node_instances
 from tests.core.machine import Machine, controller, fingerprint, machine_with_plugin, node, volume
 from volstore.core.legacy.commands import PutNode
 from volstore.core.model import ControllerInfo, Fingerprint, Plugin
@@ -148,21 +149,21 @@ def test_instances_on_a_node_that_is_down_are_unhealthy_and_recover_with_it() ->
     machine.report("n1", node_plugins={"p": fingerprint()}, controller_plugins={"p": controller()})
     machine.done(SetNodeStatus("n1", "down"))
     assert counts(machine.plugin("p")) == (0, 1, 0, 1)
-    assert [found.healthy for _, found in machine.state.node_instances("p")] == [False]
+    assert [found.healthy for _, found in node_instances(machine.state, "p")] == [False]
     assert [found.healthy for _, found in machine.state.controller_instances("p")] == [False]
     machine.done(SetNodeStatus("n1", "ready"))
     assert counts(machine.plugin("p")) == (1, 1, 1, 1)
-    assert [found.healthy for _, found in machine.state.node_instances("p")] == [True]
+    assert [found.healthy for _, found in node_instances(machine.state, "p")] == [True]
 
 
 def test_instances_are_listed_by_node_and_name_their_plugin() -> None:
     machine = Machine()
     for id in ("n2", "n10", "n1"):
         machine.report(id)
-    found = machine.state.node_instances("p")
+    found = node_instances(machine.state, "p")
     assert [id for id, _ in found] == ["n1", "n10", "n2"]
     assert {instance.plugin_id for _, instance in found} == {"p"}
-    assert machine.state.controller_instances("p") == machine.state.node_instances("none") == []
+    assert machine.state.controller_instances("p") == node_instances(machine.state, "none") == []
 
 
 def test_a_node_that_is_deleted_takes_its_instances_along() -> None:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
+from tests.core.answers import node_instances
 from tests.core.machine import SECOND, Machine, claim, machine_with_plugin, volume
 from volstore.core.fsm import Fsm
 from volstore.core.legacy.commands import RegisterVolumes
@@ -46,7 +47,7 @@ def test_a_restored_state_is_the_same_in_content_digest_and_bytes() -> None:
     assert other.state.log_time == machine.state.log_time
     assert other.volume("a") == machine.volume("a")
     assert other.state.allocation("alloc1") == machine.state.allocation("alloc1")
-    assert other.state.node_instances("p") == machine.state.node_instances("p")
+    assert node_instances(other.state, "p") == node_instances(machine.state, "p")
 
 
 @pytest.mark.parametrize("size", [1, 3, 1000])
@@ -97,7 +98,7 @@ def test_a_damaged_byte_is_found_wherever_it_is() -> None:
     fsm = Fsm()
     for at in range(len(data)):
         damaged = data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
-        with pytest.raises(ValueError, match=r"snapshot|row|departures|outcomes"):
+        with pytest.raises(ValueError, match=r"snapshot|row|tombstones|outcomes"):
             fsm.restore([damaged])
 
 
@@ -145,7 +146,7 @@ def crafted(counts: dict[str, int], rows: list[object], trailer: Trailer) -> byt
         (crafted({"namespaces": 1}, [["a", "", 0, 0, "new"]], Trailer(1, b"")), "a row of namespaces is malformed"),
         (
             crafted({"departures": 2}, [[1, 1, "volume", "", "a"], [3, 1, "volume", "", "a"]], Trailer(2, b"")),
-            "departures are not in order",
+            "tombstones are not in order",
         ),
         (
             crafted({"outcomes": 2}, [["", "a", b"", 2, 1, 200, ""], ["", "b", b"", 1, 1, 200, ""]], Trailer(2, b"")),

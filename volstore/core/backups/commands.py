@@ -30,7 +30,7 @@ class BeginRestore(Command, frozen=True, tag="begin-restore"):
 
 
 def _begin_restore(state: State, command: BeginRestore) -> Refusal | None:
-    state.staging.begin(command.id, command.size, command.digest, state.counted_from)
+    state.upload.begin(command.id, command.size, command.digest, state.counted_from)
     return None
 
 
@@ -66,17 +66,17 @@ class RestorePiece(Command, frozen=True, tag="restore-piece"):
 
 
 def _restore_piece(state: State, command: RestorePiece) -> Refusal | None:
-    staging = state.staging
-    before = len(staging.table)
-    flaw = staging.add(command.id, command.number, command.data)
+    upload = state.upload
+    before = len(upload.table)
+    flaw = upload.add(command.id, command.number, command.data)
     if flaw is not None:
         return Refusal(409, flaw)
-    if len(staging.table) > before:
+    if len(upload.table) > before:
         if command.number == 1:
             with contextlib.suppress(ValueError):  # the commit tells
-                staging.rebuilding = Rebuilding(command.data)
-        elif staging.rebuilding is not None:
-            staging.rebuilding.feed(command.data)
+                upload.rebuilding = Rebuilding(command.data)
+        elif upload.rebuilding is not None:
+            upload.rebuilding.feed(command.data)
     return None
 
 
@@ -106,9 +106,9 @@ class AbandonRestore(Command, frozen=True, tag="abandon-restore"):
 
 
 def _abandon_restore(state: State, command: AbandonRestore) -> Refusal | None:
-    announced = state.staging.announced
+    announced = state.upload.announced
     if announced is not None and announced.id == command.id:
-        state.staging.clear()
+        state.upload.clear()
     return None
 
 
@@ -160,11 +160,11 @@ def replace_state(
     state: State, id: str, *, keep_access: bool = False, keep_fences: bool = True, foreign: bool = False
 ) -> Refusal | None:
     """Make the uploaded backup the state's successor."""
-    pieces = state.staging.whole(id)
+    pieces = state.upload.whole(id)
     if isinstance(pieces, str):
         return Refusal(409, pieces)
     try:
-        rebuilding = state.staging.rebuilding
+        rebuilding = state.upload.rebuilding
         backup = rebuilding.finish() if rebuilding is not None else State.restored(pieces)
     except ValueError as error:
         return Refusal(400, f"validation: the backup can't be restored: {error}")

@@ -26,7 +26,7 @@ class Header(Frozen, frozen=True):
 
     index: int
     log_time: int
-    departures_floor: int
+    tombstones_floor: int
     tables: tuple[tuple[str, int], ...]
     restored_at: int = 0
 

@@ -75,7 +75,7 @@ class Tombstones:
         """Add a row of a snapshot. Raises ValueError if it isn't the next one."""
         row = self.table.load(encoded)
         if len(self.table) > 1 and row.number != self._newest + 1:
-            raise ValueError("the departures are not in order")
+            raise ValueError("the tombstones are not in order")
         self._note(row)
 
     def last(self, kind: str, id: str, namespace: str = "") -> int:

@@ -79,7 +79,7 @@ def is_due(state: State, elapsed: int, down_for: int) -> bool:
     expiries = (
         state.outcomes.next_expiry(),
         state.access.next_expiry(),
-        state.staging.next_expiry(),
+        state.upload.next_expiry(),
         state.attachments.next_due(),
     )
     waited_for = [expiry for expiry in expiries if expiry is not None]
