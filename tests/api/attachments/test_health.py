@@ -90,7 +90,7 @@ def test_many_problems_are_told_shortly() -> None:
     flapping.follow(machine.fsm.take_events())
     told = problems(machine.state, flapping)
     assert len(told) == MOST_SHOWN + 1
-    assert told[-1].startswith("more hosts have problems")
+    assert told[-1].startswith("more nodes have problems")
 
 
 def kinds(machine):

@@ -1,4 +1,4 @@
-"""The endpoints of nodes with an agent: their work and reports, fences, and pending operations."""
+"""The endpoints of nodes with a node agent: their work and reports, fences, and pending operations."""
 
 from __future__ import annotations
 
@@ -71,11 +71,11 @@ from volstore.http.server.declaration import NotFound, Query, Read, Write
 from volstore.http.server.registry import Contact
 from volstore.http.watch.waiters import Topic
 
-# Reads of a node's agent (its work), and reads about it for people.
+# A node agent reads its work here, and people read the node's volumes.
 
 
 class ReadWork(Struct, frozen=True):
-    """`now` is the loop's clock, in seconds; `log_now` is log time as measured by this node. `audited` gets the names
+    """`now` is the loop's clock, in seconds; `log_now` is log time as measured by this server. `audited` gets the names
     of the volumes whose secrets are in the answer."""
 
     node_id: str
@@ -97,17 +97,19 @@ class ReadWork(Struct, frozen=True):
         if host is None:
             raise NotFound(f"node {printable(self.node_id)} is none that manages its volumes: report it so first")
         attached = state.attachments.on_node(host.id)
-        calls = [call for call in state.attachments.assigned_to(host.id) if not call_waits(state, call)]
+        operations = [
+            operation for operation in state.attachments.assigned_to(host.id) if not call_waits(state, operation)
+        ]
         view = WorkView(
             index=max(state.index, 1),
             held_ns=round((self.now() - self.asked_at) * 1e9),
             attachments=[_attachment(state, row) for row in attached],
             host_volumes=[_host_volume(row) for row in state.host_volumes.on_node(host.id)],
-            operations=[_assigned(state, call, self.log_now()) for call in calls],
+            operations=[_assigned(state, operation, self.log_now()) for operation in operations],
             restored_index=state.attachments.restored_at,
             revoked=[RevokedView(plugin_id=note.plugin_id, external_id=note.external_id) for note in host.revoked],
         )
-        rows = [*attached, *(state.attachments.get(call.attachment_key) for call in calls)]
+        rows = [*attached, *(state.attachments.get(operation.attachment_key) for operation in operations)]
         secrets = [one.secrets for one in view.attachments] + [one.secrets for one in view.operations]
         shown = {
             f"{row.namespace}/{row.volume_id}"
@@ -138,12 +140,12 @@ def _host_volume(row: HostVolume) -> HostVolumeWorkView:
 
 
 def _attachment(state: State, row: Attachment) -> HostAttachmentView:
-    why, call = waits(state, row), state.attachments.call(row.operation_id)
+    why, operation = waits(state, row), state.attachments.call(row.operation_id)
     return HostAttachmentView(
         namespace=row.namespace,
         volume_id=row.volume_id,
-        awaits=_awaited(state, call) if call is not None else "",
-        code=call.code if call is not None and call.state != ASSIGNED else "",
+        awaits=_awaited(state, operation) if operation is not None else "",
+        code=operation.code if operation is not None and operation.state != ASSIGNED else "",
         plugin_id=row.plugin_id,
         external_id=row.external_id,
         state=ATTACHING if why and row.state == ATTACHED else row.state,
@@ -174,19 +176,19 @@ def _attachment(state: State, row: Attachment) -> HostAttachmentView:
     )
 
 
-def _awaited(state: State, call: Operation) -> str:
+def _awaited(state: State, operation: Operation) -> str:
     """The running call that holds a volume up: its own, or another of the plugin. "" while it rests after a failure."""
-    if call.not_before > state.log_time:
+    if operation.not_before > state.log_time:
         return ""
-    running = next((one for one in state.attachments.calls_of(call.plugin_id) if one.state == ASSIGNED), None)
+    running = next((one for one in state.attachments.calls_of(operation.plugin_id) if one.state == ASSIGNED), None)
     if running is None:
-        return f"a node with a healthy controller of plugin {call.plugin_id}, for operation {call.id}"
+        return f"a node with a healthy controller of plugin {operation.plugin_id}, for operation {operation.id}"
     name = "ControllerPublishVolume" if running.kind == ATTACH else "ControllerUnpublishVolume"
     node = state.node(running.executor)
     by = f"operation {running.id} on node {(node and node.name) or running.executor}"
-    if running.id == call.id:
-        return f"{name} of plugin {call.plugin_id} ({by})"
-    return f"{name} of another volume ({by}), as plugin {call.plugin_id} gets one such call at a time"
+    if running.id == operation.id:
+        return f"{name} of plugin {operation.plugin_id} ({by})"
+    return f"{name} of another volume ({by}), as plugin {operation.plugin_id} gets one such call at a time"
 
 
 def _secrets(state: State, row: Attachment) -> dict[str, str]:
@@ -196,26 +198,26 @@ def _secrets(state: State, row: Attachment) -> dict[str, str]:
     return volume.secrets if volume is not None else {}
 
 
-def _assigned(state: State, call: Operation, log_now: int) -> AssignedView:
-    row = state.attachments.get(call.attachment_key)
-    args: dict[str, object] = {"volume_id": call.external_id}
+def _assigned(state: State, operation: Operation, log_now: int) -> AssignedView:
+    row = state.attachments.get(operation.attachment_key)
+    args: dict[str, object] = {"volume_id": operation.external_id}
     secrets: dict[str, str] = {}
     if row is not None:
         args["node_id"] = row.external_node_id
         secrets = _secrets(state, row)
-        if call.kind == ATTACH:
+        if operation.kind == ATTACH:
             args |= {
                 "volume_capability": _capability(row),
                 "readonly": False,
                 "volume_context": row.volume_context,
             }
     return AssignedView(
-        id=call.id,
-        attempt=call.attempt,
-        kind=call.kind,
-        plugin_id=call.plugin_id,
-        # This node's log time may lag by a move that it hasn't applied yet.
-        lease_ns=max(0, call.lease_until - MAX_STEP - log_now),
+        id=operation.id,
+        attempt=operation.attempt,
+        kind=operation.kind,
+        plugin_id=operation.plugin_id,
+        # This server's log time may lag by a move that it hasn't applied yet.
+        lease_ns=max(0, operation.lease_until - MAX_STEP - log_now),
         args=args,
         secrets=secrets,
     )
@@ -265,9 +267,9 @@ class ReadHost(Struct, frozen=True):
             draining=host.draining,
             attachments=[_status(state, row, sees) for row in state.attachments.on_node(host.id)],
             operations=[
-                call_status(state, call, sees)
-                for call in state.attachments.calls
-                if host.id in (call.node_id, call.executor)
+                _operation_status(state, operation, sees)
+                for operation in state.attachments.calls
+                if host.id in (operation.node_id, operation.executor)
             ],
             revoked=[
                 RevokedView(plugin_id=note.plugin_id, external_id=note.external_id if sees_all else "")
@@ -286,20 +288,20 @@ class ReadHost(Struct, frozen=True):
         return Reply(json=Json(encode(view)))
 
 
-def call_status(state: State, call: Operation, sees: Callable[[str], bool]) -> CallStatusView:
-    row = state.attachments.get(call.attachment_key)
+def _operation_status(state: State, operation: Operation, sees: Callable[[str], bool]) -> CallStatusView:
+    row = state.attachments.get(operation.attachment_key)
     seen = row is not None and _is_seen(row, sees)
     return CallStatusView(
-        id=call.id,
-        kind=call.kind,
-        plugin_id=call.plugin_id,
-        external_id=call.external_id if seen else "",
-        node_id=call.node_id,
-        state=call.state,
-        attempt=call.attempt,
-        executor=call.executor,
-        code=call.code,
-        error=call.error if seen else "",
+        id=operation.id,
+        kind=operation.kind,
+        plugin_id=operation.plugin_id,
+        external_id=operation.external_id if seen else "",
+        node_id=operation.node_id,
+        state=operation.state,
+        attempt=operation.attempt,
+        executor=operation.executor,
+        code=operation.code,
+        error=operation.error if seen else "",
     )
 
 
@@ -334,7 +336,7 @@ def _status(state: State, row: Attachment, sees: Callable[[str], bool]) -> Attac
     )
 
 
-# The endpoints of nodes with an agent: its work, its reports, fences.
+# Reports, fences, and the declarations.
 
 
 MOST_VOLUMES = 10_000
@@ -463,7 +465,7 @@ WORK = Read(
     name="readNodeWork",
     need=_own,
     denial="the secret of the node",
-    summary="The work of a node's agent; a blocking query, for that node alone",
+    summary="The work of a node agent; a blocking query, for that node alone",
     answer=WorkView,
     parameters=BLOCKING,
     statuses=(404,),
@@ -474,7 +476,7 @@ STATUS = Read(
     route="GET /v1/node/{id}/volumes",
     name="readNodeVolumes",
     need=Need(area=("node", "read")),
-    summary="The volumes of a node whose agent manages them",
+    summary="The volumes of a node whose node agent manages them",
     answer=HostStatusView,
     parameters=BLOCKING,
     statuses=(404,),
@@ -527,12 +529,12 @@ CANCEL = Write(
 CONFIRM = Write(
     route="PUT /v1/operator/hosts-checked",
     name="confirmHosts",
-    summary="Declare after a recovery or restore that each host with an agent is off or known",
+    summary="Declare after a recovery or restore that each node with a node agent is off or known",
     reply=_confirm,
 )
 
 
-# The pending calls to plugins' controllers, of all nodes.
+# The pending operations of all nodes.
 
 
 MOST = 100
@@ -548,10 +550,10 @@ class OperationsView(View):
 
 def _operations(caller: HttpCaller, state: State) -> OperationsView:
     sees = partial(caller.rights(state).acl.allows_one, READ_VOLUME)
-    calls: list[Operation] = heapq.nlargest(MOST, state.attachments.calls, key=attrgetter("failures"))
+    operations: list[Operation] = heapq.nlargest(MOST, state.attachments.calls, key=attrgetter("failures"))
     return OperationsView(
-        node_names={node.id: node.name for call in calls if (node := state.node(call.node_id))},
-        operations=[call_status(state, call, sees) for call in calls],
+        node_names={node.id: node.name for operation in operations if (node := state.node(operation.node_id))},
+        operations=[_operation_status(state, operation, sees) for operation in operations],
         total=len(state.attachments.calls),
     )
 

@@ -9,8 +9,17 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from prometheus_client.core import Metric
 
 from volstore.api.operator.metrics import counter, gauge, gauges
-from volstore.core.attachments import problems as troubles
-from volstore.core.attachments.problems import Problem
+from volstore.core.attachments.problems import (
+    FAILURES,
+    MOUNT_BROKEN,
+    MOUNT_MISSING,
+    NODE_DOWN,
+    PLUGIN_FLAPS,
+    PLUGIN_UNHEALTHY,
+    UNMOUNT_STUCK,
+    Problem,
+    of_registry,
+)
 from volstore.core.attachments.rows import STATES
 from volstore.core.events import Event, NodeChanged
 from volstore.core.model import Fingerprint, Node
@@ -25,15 +34,15 @@ MOST_SHOWN = 20
 _MOST = 10_000
 """The most instances remembered. Beyond it, the one lost longest ago is forgotten."""
 _GAUGES = (
-    (troubles.MOUNT_BROKEN, "host_mounts_broken", "Mounted volumes that don't work, as with a dead file system"),
-    (troubles.MOUNT_MISSING, "host_mounts_missing", "Volumes that a node that is up has claimed but not mounted"),
-    (troubles.NODE_DOWN, "host_down_with_volumes", "Nodes that are down, keep volumes and aren't fenced"),
-    (troubles.PLUGIN_UNHEALTHY, "plugins_unhealthy", "Plugins without a healthy node instance or needed controller"),
+    (MOUNT_BROKEN, "host_mounts_broken", "Mounted volumes that don't work, as with a dead file system"),
+    (MOUNT_MISSING, "host_mounts_missing", "Volumes that a node that is up has claimed but not mounted"),
+    (NODE_DOWN, "host_down_with_volumes", "Nodes that are down, keep volumes and aren't fenced"),
+    (PLUGIN_UNHEALTHY, "plugins_unhealthy", "Plugins without a healthy node instance or needed controller"),
 )
 
 
 class Flapping:
-    """Detects flapping plugins since this member started. `clock` is monotonic, in seconds. `losses` counts all."""
+    """Detects flapping plugins since this server started. `clock` is monotonic, in seconds. `losses` counts all."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.losses = 0
@@ -68,7 +77,7 @@ class Flapping:
                     f"plugin {plugin_id} on node {node_id} comes and goes: it was lost {LOSSES} times within "
                     f"{WINDOW_SECONDS / 60:g} minutes"
                 )
-                yield Problem(troubles.PLUGIN_FLAPS, text, node_id, plugin_id)
+                yield Problem(PLUGIN_FLAPS, text, node_id, plugin_id)
 
     def descriptions(self) -> Iterator[str]:
         """The flapping plugins, in words."""
@@ -83,13 +92,13 @@ def details(state: State, flapping: Flapping) -> list[Problem]:
     """The problems for the operator. Many of one kind don't hide those of another."""
     flaps = (one._replace(text=for_people(state, one.text)) for one in flapping.problems())
     counts, shown = Counter[str](), []
-    for one in (*troubles.of_registry(state, time.time_ns()), *flaps):
+    for one in (*of_registry(state, time.time_ns()), *flaps):
         counts[one.kind] += 1
         if counts[one.kind] <= MOST_SHOWN:
             shown.append(one)
     for kind, count in counts.items():
         if count > MOST_SHOWN:
-            text = f"more hosts have problems: {count - MOST_SHOWN} of the kind {kind} aren't listed"
+            text = f"more nodes have problems: {count - MOST_SHOWN} of the kind {kind} aren't listed"
             shown.append(Problem(kind, f"{text}; see volstore volume status ID, and volstore node volumes NODE"))
     return shown
 
@@ -101,7 +110,7 @@ def problems(state: State, flapping: Flapping) -> list[str]:
 
 def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     """The metrics. Those that only node agents move appear with the first of them."""
-    counts = Counter(one.kind for one in troubles.of_registry(state, time.time_ns()))
+    counts = Counter(one.kind for one in of_registry(state, time.time_ns()))
     for kind, name, help in _GAUGES:
         yield gauge(name, help, counts[kind])
     attachments = state.attachments
@@ -113,11 +122,11 @@ def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     series = (((name,), count) for name, count in by_state.items())
     yield gauges("host_attachments", "Volumes that nodes with an agent have, get or lose", ("state",), series)
     for name, help, value in (
-        ("host_teardowns_stuck", "Volumes that must leave a node and can't", counts[troubles.UNMOUNT_STUCK]),
+        ("host_teardowns_stuck", "Volumes that must leave a node and can't", counts[UNMOUNT_STUCK]),
         (
             "host_operations_failing",
-            f"Controllers' calls that failed {troubles.FAILURES} times in a row, or more",
-            sum(call.failures >= troubles.FAILURES for call in attachments.calls),
+            f"Controllers' calls that failed {FAILURES} times in a row, or more",
+            sum(call.failures >= FAILURES for call in attachments.calls),
         ),
         (
             "host_mounts_unexpected",

@@ -1,7 +1,7 @@
-"""The answers to a node's agent, and its reports, as structs with Go's spelling of every key.
+"""The answers to a node agent, and its reports, as structs with Go's spelling of every key.
 
-`volstore/node/work.py` has the same types on the agent's side. Bodies are decoded directly into structs: so a report of
-a thousand volumes takes only a few milliseconds.
+`volstore/node/work.py` has the same types on the node agent's side. Bodies are decoded directly into structs: so a
+report of a thousand volumes takes only a few milliseconds.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from volstore.http.json.schema import SchemaError
 T = TypeVar("T")
 
 
-class _Shape(Struct, frozen=True, kw_only=True, rename=go_name):
+class _View(Struct, frozen=True, kw_only=True, rename=go_name):
     """Structs with Go's spelling of every key. Views have sorted keys, like all answers."""
 
 
-class HostClaimView(_Shape, frozen=True, kw_only=True):
+class HostClaimView(_View, frozen=True, kw_only=True):
     """`Released`: the node must give it up. It stays listed until the node reports that."""
 
     allocation_id: str
@@ -37,7 +37,7 @@ class HostClaimView(_Shape, frozen=True, kw_only=True):
     volume_id: str
 
 
-class HostAttachmentView(_Shape, frozen=True, kw_only=True):
+class HostAttachmentView(_View, frozen=True, kw_only=True):
     """A physical volume that the node has, gets or loses. It includes secrets while it is claimed. `Awaits`: the
     controller call that it waits for, in words. `Code`: gRPC's name of the error, until a failed call is
     repeated. `Namespace` and `VolumeID`: the volume as which it came to the node."""
@@ -62,7 +62,7 @@ class HostAttachmentView(_Shape, frozen=True, kw_only=True):
     volume_context: dict[str, str]
 
 
-class AssignedView(_Shape, frozen=True, kw_only=True):
+class AssignedView(_View, frozen=True, kw_only=True):
     """A controller call assigned to this node. `Args` are the fields of the CSI request."""
 
     args: dict[str, Any]
@@ -74,13 +74,13 @@ class AssignedView(_Shape, frozen=True, kw_only=True):
     secrets: dict[str, str]
 
 
-class RevokedView(_Shape, frozen=True, kw_only=True):
+class RevokedView(_View, frozen=True, kw_only=True):
     external_id: str
     plugin_id: str
 
 
-class HostVolumeWorkView(_Shape, frozen=True, kw_only=True):
-    """A host volume of the node. `Todo`: the agent must make or change it; `Leaving`: it must remove it."""
+class HostVolumeWorkView(_View, frozen=True, kw_only=True):
+    """A host volume of the node. `Todo`: the node agent must make or change it; `Leaving`: it must remove it."""
 
     capacity_max_bytes: int
     capacity_min_bytes: int
@@ -96,8 +96,8 @@ class HostVolumeWorkView(_Shape, frozen=True, kw_only=True):
     todo: bool
 
 
-class WorkView(_Shape, frozen=True, kw_only=True):
-    """The whole work of a node's agent. `HeldNs`: how long the query waited for this answer. `RestoredIndex`: the index
+class WorkView(_View, frozen=True, kw_only=True):
+    """The whole work of a node agent. `HeldNs`: how long the query waited for this answer. `RestoredIndex`: the index
     of the last restore (0: never). The registry may not know earlier volumes.
     """
 
@@ -110,11 +110,11 @@ class WorkView(_Shape, frozen=True, kw_only=True):
     revoked: list[RevokedView]
 
 
-class _Said(_Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The base of bodies from agents and operators. Unknown fields are refused by name."""
+class _Body(_View, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The base of bodies from node agents and operators. Unknown fields are refused by name."""
 
 
-class TargetBody(_Said, frozen=True, kw_only=True):
+class TargetBody(_Body, frozen=True, kw_only=True):
     allocation_id: str
     state: str
     read_only: bool = False
@@ -122,7 +122,7 @@ class TargetBody(_Said, frozen=True, kw_only=True):
     error: str = ""
 
 
-class AttachmentBody(_Said, frozen=True, kw_only=True):
+class AttachmentBody(_Body, frozen=True, kw_only=True):
     plugin_id: str
     external_id: str
     staged: bool
@@ -134,27 +134,27 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 """A number of 64 bits at most, as commands can't hold more."""
 
 
-class UnexpectedBody(_Said, frozen=True, kw_only=True):
+class UnexpectedBody(_Body, frozen=True, kw_only=True):
     path: str
     plugin_id: str = ""
     external_id: str = ""
     allocation_id: str = ""
 
 
-class HostReportBody(_Said, frozen=True, kw_only=True):
+class HostReportBody(_Body, frozen=True, kw_only=True):
     boot_id: str
     work_index: Count
     attachments: list[AttachmentBody] = []
     unexpected: list[UnexpectedBody] = []
 
 
-class ReportedView(_Shape, frozen=True, kw_only=True):
+class ReportedView(_View, frozen=True, kw_only=True):
     """`Index`: of the state with which the report was compared."""
 
     index: int
 
 
-class OutcomeBody(_Said, frozen=True, kw_only=True):
+class OutcomeBody(_Body, frozen=True, kw_only=True):
     attempt: Count
     code: str
     message: str = ""
@@ -162,8 +162,8 @@ class OutcomeBody(_Said, frozen=True, kw_only=True):
     unanswered: bool = False
 
 
-class HostVolumeBody(_Said, frozen=True, kw_only=True):
-    """An agent's result for a host volume: made at `Path`, removed, or failed."""
+class HostVolumeBody(_Body, frozen=True, kw_only=True):
+    """A node agent's result for a host volume: made at `Path`, removed, or failed."""
 
     id: str = msgspec.field(name="ID")
     path: str = ""
@@ -172,12 +172,12 @@ class HostVolumeBody(_Said, frozen=True, kw_only=True):
     error: str = ""
 
 
-class FenceBody(_Said, frozen=True, kw_only=True):
+class FenceBody(_Body, frozen=True, kw_only=True):
     reason: str = ""
     force: bool = False
 
 
-class TargetStatusView(_Shape, frozen=True, kw_only=True):
+class TargetStatusView(_View, frozen=True, kw_only=True):
     """One allocation's use of a volume on a node, as operators see it."""
 
     allocation_id: str
@@ -190,7 +190,7 @@ class TargetStatusView(_Shape, frozen=True, kw_only=True):
     volume_id: str
 
 
-class AttachmentStatusView(_Shape, frozen=True, kw_only=True):
+class AttachmentStatusView(_View, frozen=True, kw_only=True):
     claims: list[TargetStatusView]
     error: str
     external_id: str
@@ -201,7 +201,7 @@ class AttachmentStatusView(_Shape, frozen=True, kw_only=True):
     volume_id: str
 
 
-class CallStatusView(_Shape, frozen=True, kw_only=True):
+class CallStatusView(_View, frozen=True, kw_only=True):
     """A pending controller call. `Executor`: the node of the present or last attempt."""
 
     attempt: int
@@ -216,8 +216,8 @@ class CallStatusView(_Shape, frozen=True, kw_only=True):
     state: str
 
 
-class HostStatusView(_Shape, frozen=True, kw_only=True):
-    """The volumes of a node with an agent, without secrets."""
+class HostStatusView(_View, frozen=True, kw_only=True):
+    """The volumes of a node with a node agent, without secrets."""
 
     attachments: list[AttachmentStatusView]
     draining: bool
@@ -230,16 +230,16 @@ class HostStatusView(_Shape, frozen=True, kw_only=True):
 
 
 class Body(Generic[T]):
-    """A body that is decoded directly into a struct (a `shape.Kind`)."""
+    """A body that is decoded directly into a struct (a `Schema`)."""
 
-    def __init__(self, shape: type[T]) -> None:
-        self._shape = shape
-        self._decoder = msgspec.json.Decoder(shape)
+    def __init__(self, struct: type[T]) -> None:
+        self._struct = struct
+        self._decoder = msgspec.json.Decoder(struct)
 
     def read(self, value: object) -> T:
         """Convert a decoded body. Raises SchemaError."""
         try:
-            return msgspec.convert(value, self._shape)
+            return msgspec.convert(value, self._struct)
         except msgspec.ValidationError as error:
             raise SchemaError(str(error)) from None
 
@@ -256,7 +256,7 @@ class Body(Generic[T]):
             raise InvalidBody(str(error)) from None
 
     def schema(self) -> dict[str, Any]:
-        schemas, components = msgspec.json.schema_components([self._shape], ref_template="{name}")
+        schemas, components = msgspec.json.schema_components([self._struct], ref_template="{name}")
         return dict(_inlined(schemas[0], components))
 
 

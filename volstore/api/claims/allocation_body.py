@@ -36,7 +36,7 @@ _DIGITS = re.compile("[0-9]{1,18}")
 _INDEXES = ("CreateIndex", "ModifyIndex")
 
 
-class AnythingKind:
+class AnythingSchema:
     """Any JSON, stored as given, if all members and Go's clients can read it."""
 
     def read(self, value: object) -> object:
@@ -79,7 +79,7 @@ class AnythingKind:
         return {}
 
 
-class GoTimeKind:
+class GoTimeSchema:
     """A time in RFC 3339, or null. Go doesn't accept an empty text."""
 
     _time = TimeSchema()
@@ -93,7 +93,7 @@ class GoTimeKind:
         return self._time.schema()
 
 
-class NanosecondsKind:
+class NanosecondsSchema:
     """A duration as a number, or as its digits in a text: the Volumes API page has that. Stored as given."""
 
     def read(self, value: object) -> object:
@@ -137,13 +137,13 @@ class Checked:
         }
 
 
-ANYTHING = AnythingKind()
+ANYTHING = AnythingSchema()
 _TEXT = Text()
 _INT = Integer()
 _UINT = Integer(minimum=0, maximum=_UINT64_MAX)
 _BOOLEAN = Boolean()
-_TIME = GoTimeKind()
-_DELAY = NanosecondsKind()
+_TIME = GoTimeSchema()
+_DELAY = NanosecondsSchema()
 
 _TASK_EVENT = Checked(
     {
@@ -222,7 +222,7 @@ _STUB = Checked(
 )
 
 
-class AllocationKind:
+class AllocationSchema:
     """One stub. Its indexes are dropped: the registry has its own."""
 
     def read(self, value: object) -> Allocation:
@@ -247,7 +247,7 @@ class AllocationKind:
         }
 
 
-ALLOCATION = AllocationKind()
+ALLOCATION = AllocationSchema()
 
 
 class Malformed(NamedTuple):
@@ -261,7 +261,7 @@ class Malformed(NamedTuple):
 Listed = Allocation | Malformed
 
 
-class _ListedKind:
+class _ListedSchema:
     """One stub among many. A flaw inside it doesn't refuse the others."""
 
     def read(self, value: object) -> Listed:
@@ -275,10 +275,10 @@ class _ListedKind:
         return ALLOCATION.schema()
 
 
-class ManyKind:
+class ManySchema:
     """`{"Allocations": [{…}, …]}`, at least one."""
 
-    member: Schema[Listed] = _ListedKind()
+    member: Schema[Listed] = _ListedSchema()
     _list = ListOf(member)
     list_name, most = "Allocations", _list.most
     names = Names(("Allocations",), REQUESTS)
@@ -311,7 +311,7 @@ class ManyKind:
 
 
 ONE = FlatOrWrapped("Allocation", ALLOCATION)
-MANY = ManyKind()
+MANY = ManySchema()
 
 
 def read_allocation(body: bytes) -> Allocation:

@@ -96,7 +96,7 @@ async def _until_attached(call: Call, command: UseVolume) -> None:
 MODES = ("read", "write", "release")
 
 
-class ModeKind:
+class ModeSchema:
     """`read`, `write` or `release`, or the corresponding number, as Go's clients send it."""
 
     def read(self, value: object) -> int:
@@ -128,19 +128,19 @@ class ClaimRequest(Struct, frozen=True):
     resume: bool = False
 
 
-class _RequestKind(Object[ClaimRequest]):
+class _RequestSchema(Object[ClaimRequest]):
     __slots__ = ()
 
     def schema(self) -> dict[str, Any]:
         return {**Object.schema(self), "type": "object", "required": ["AllocationID", "Mode"]}
 
 
-REQUEST = _RequestKind(
+REQUEST = _RequestSchema(
     ClaimRequest,
     {
         "AllocationID": ("allocation_id", IDENTIFIER),
         "NodeID": ("node_id", IDENTIFIER),
-        "Mode": ("mode", ModeKind()),
+        "Mode": ("mode", ModeSchema()),
         "State": ("state", Nullable(Integer(minimum=TAKEN, maximum=READY_TO_FREE))),
         "Path": ("path", Text(longest=1024)),
         "Force": ("force", Nullable(Boolean())),

@@ -33,7 +33,7 @@ class Known:
     list: dict[str, tuple[str, ...]] = field(default_factory=dict)
 
 
-SHAPE = Record(
+SCHEMA = Record(
     {"value": (Table(STRING), lambda known: known.value), "list": (Table(Sequence(STRING)), lambda known: known.list)},
     "structs.ACLClaims",
 )
@@ -117,7 +117,7 @@ def selector(text: str) -> Predicate | None:
     if not text:
         return None
     try:
-        return compile_filter(text, SHAPE)
+        return compile_filter(text, SCHEMA)
     except SyntaxFault as fault:
         raise ValueError(f"Selector: {fault}") from None
 

@@ -9,7 +9,7 @@ import hashlib
 from dataclasses import dataclass
 from typing import Any
 
-from volstore.api.claims.allocation_body import Checked, GoTimeKind
+from volstore.api.claims.allocation_body import Checked, GoTimeSchema
 from volstore.api.common.schemas import IDENTIFIER, LONGEST_NAME, NAME, TOPOLOGY, TimeSchema
 from volstore.core.model import NODE_STATUSES
 from volstore.core.nodes.rows import DEFAULT_POOL, ControllerFlags, FullFingerprint, NodeFlags, ReportedNode, SeenVolume
@@ -134,7 +134,7 @@ _DRIVER = Checked(
         "Detected": _BOOLEAN,
         "Healthy": _BOOLEAN,
         "HealthDescription": _TEXT,
-        "UpdateTime": GoTimeKind(),
+        "UpdateTime": GoTimeSchema(),
     }
 )
 _PORTS = ListOf(Checked({"Label": _TEXT, "Value": _INT, "To": _INT, "HostNetwork": _TEXT}))

@@ -68,7 +68,7 @@ def _empty_in(value: dict[str, Any], around: str = "") -> Iterator[str]:
             yield from _empty_in(member, f"{name.lower()}.")
 
 
-class _VolumeKind(Object[Volume]):
+class _VolumeSchema(Object[Volume]):
     """A volume in the list; null is refused."""
 
     __slots__ = ()
@@ -86,7 +86,7 @@ class _VolumeKind(Object[Volume]):
 
 _BESIDE = ("PolicyOverride", *REQUESTS)
 
-VOLUME = _VolumeKind(
+VOLUME = _VolumeSchema(
     partial(structs.replace, Volume(id="", namespace="")),  # the request's, if it names none
     {
         # The rules check the ID's length, as clients know their text.
@@ -129,13 +129,13 @@ _SENT = (
 )
 """The fields that Nomad's Go client sends for each volume, in its order. The registry computes some of them itself."""
 _AROUND = ("PolicyOverride", "Region", "Namespace", "SecretID")
-_ALIKE = ("RequestedTopologies", "Topologies", "RequestedCapabilities")
-_typed = Typed("Volumes", VOLUME, _VOLUMES.most, _SENT, _AROUND, ("Namespace",), _ALIKE)
+_INTERNED = ("RequestedTopologies", "Topologies", "RequestedCapabilities")
+_typed = Typed("Volumes", VOLUME, _VOLUMES.most, _SENT, _AROUND, ("Namespace",), _INTERNED)
 
 _MISSING = "missing volume definition"
 
 
-class RegisterKind:
+class RegisterSchema:
     """The whole body, read as a list of at least one volume."""
 
     list_name, most = "Volumes", _VOLUMES.most
@@ -184,7 +184,7 @@ class RegisterKind:
         }
 
 
-REGISTER = RegisterKind()
+REGISTER = RegisterSchema()
 
 
 def read_volumes(body: bytes) -> tuple[Volume, ...]:

@@ -234,7 +234,7 @@ class FoundVolumesView(View):
 
 
 class FindVolumes:
-    """The question (`declaration.Question`)."""
+    """The query of a search (`declaration.Query`)."""
 
     def __init__(self, wanted: Wanted, caller: HttpCaller, catalog: VolumeCatalog) -> None:
         self._catalog = catalog

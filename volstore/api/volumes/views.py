@@ -155,7 +155,7 @@ class ClaimedVolumeView(VolumeView):
 
 
 class VolumeAttachmentView(View):
-    """A volume on a node with an agent. `OperationID`: the pending controller call, or empty."""
+    """A volume on a node with a node agent. `OperationID`: the pending controller call, or empty."""
 
     node_id: str
     operation_id: str

@@ -16,7 +16,7 @@ TOKEN_HEADER = "X-Nomad-Token"
 _BEARER = "bearer "
 
 Clock = Callable[[], int]
-"""Returns nanoseconds of log time, as measured by this node (`Registry.log_now`)."""
+"""Returns nanoseconds of log time, as measured by this server (`Registry.log_now`)."""
 
 
 class Denied(ApiError):

@@ -137,7 +137,7 @@ class Write(Endpoint):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Local(Endpoint):
-    """An answer from this node alone, without a barrier and an index. It may be of any age."""
+    """An answer from this server alone, without a barrier and an index. It may be of any age."""
 
     always: ClassVar[tuple[Parameter, ...]] = (*EVERYWHERE, *READS)
     reply: Callable[[Call], Reply]
@@ -147,15 +147,15 @@ class Local(Endpoint):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Streaming(Endpoint):
-    """An answer without an end, from this node alone."""
+    """An answer without an end, from this server alone."""
 
     open: Callable[[Call], Reply]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Admin(Endpoint):
-    """An operator's request to a node that doesn't concern the state: no barrier, no index. `on_leader`: the leader
-    executes it, and other nodes forward it. `quiet`: it needs no audit entry: it changes nothing, or makes its own
+    """An operator's request to a server that doesn't concern the state: no barrier, no index. `on_leader`: the leader
+    executes it, and other servers forward it. `quiet`: it needs no audit entry: it changes nothing, or makes its own
     entry.
     """
 

@@ -1,4 +1,4 @@
-"""The pipeline of all requests: reads, writes, and requests answered by this node alone."""
+"""The pipeline of all requests: reads, writes, and requests answered by this server alone."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from volstore.http.server.registry import Contact, freshness
 from volstore.http.wire.answers import indent
 
 _IN_STEP = 150
-"""Milliseconds: a node with an older state lags. By default three heartbeats come in this time."""
+"""Milliseconds: a server with an older state lags. By default three heartbeats come in this time."""
 UNKNOWN_INDEX = "X-Volstore-Unknown-Index"
 """Header with the index of a blocking query, if the cluster has never had it."""
 UNKNOWN_INDEX_WAIT = 10.0
@@ -74,9 +74,9 @@ class Pipeline:
     async def _read(self, endpoint: Read, call: Call) -> Reply:
         # Parse these even if nothing will wait: an invalid value is an error, as in Nomad.
         index, wait = call.query.index, call.query.wait
-        question = endpoint.ask(call)
-        if isinstance(question, Reply):
-            return question
+        query = endpoint.ask(call)
+        if isinstance(query, Reply):
+            return query
         registry, contact = call.service.registry, None
         blocks = index and endpoint.blocking
         if not (blocks and await self._may_wait_at_once(endpoint, call)):
@@ -90,7 +90,7 @@ class Pipeline:
         if blocks and call.caller.may_wait(registry.state):
             until = began + wait * (1 + self._random() * WAIT_JITTER)
             with self._waiters.one(call.caller.name(registry.state)):
-                contact = await self._wait(endpoint, question, index, until, call) or contact
+                contact = await self._wait(endpoint, query, index, until, call) or contact
             if contact is not None:
                 await _prepare_rights(call)
                 authorize(call, endpoint, registry.state)
@@ -105,11 +105,11 @@ class Pipeline:
         try:
             if endpoint.is_costly:
                 with call.in_slices():
-                    reply = await question.answer(state, contact)
+                    reply = await query.answer(state, contact)
                     if call.query.pretty:  # Here, as a rendered list must not wait for a place again with its memory.
                         await indent(reply)
             else:
-                reply = await question.answer(state, contact)
+                reply = await query.answer(state, contact)
         except NotFound as error:
             reply = refusal(error)
         reply.headers = {**reply.headers, **headers} if reply.headers else headers
@@ -126,12 +126,12 @@ class Pipeline:
         except Denied:
             if contact.known_leader:
                 raise
-            # A node that has just started may not know the caller's token yet, and clients give up after a 403.
+            # A server that has just started may not know the caller's token yet, and clients give up after a 403.
             raise NoLeader from None
         return contact
 
     async def _may_wait_at_once(self, endpoint: Read, call: Call) -> bool:
-        """Whether a blocking query may wait without a barrier: only its answer needs one. A node that lags passes a
+        """Whether a blocking query may wait without a barrier: only its answer needs one. A server that lags passes a
         barrier first, so that it refuses soon if it has no leader. It also lags if the caller has a later index."""
         if call.query.index > call.service.registry.state.index or not await _is_in_step(call):
             return False
@@ -144,8 +144,8 @@ class Pipeline:
             return False
         return True
 
-    async def _wait(self, endpoint: Read, question: Query, index: int, until: float, call: Call) -> Contact | None:
-        """Wait until the answer to `question`, or the caller's view of it, changes after `index`, or until `until`.
+    async def _wait(self, endpoint: Read, query: Query, index: int, until: float, call: Call) -> Contact | None:
+        """Wait until the answer to `query`, or the caller's view of it, changes after `index`, or until `until`.
         Returns the barrier for the answer; None if it didn't wait. Nothing is awaited between the check of the state
         and joining the waiters, so no change is missed.
         """
@@ -156,17 +156,17 @@ class Pipeline:
         while registry.state.unbroken_since <= index and not caller.rights_moved_since(registry.state, index):
             if loop.time() >= until or registry.watch.closed:
                 break
-            moved = question.moved_since(registry.state, index)
+            moved = query.moved_since(registry.state, index)
             if moved and contact is not None:
                 break
-            topic, parent = question.topic(registry.state)
+            topic, parent = query.topic(registry.state)
             if moved and not registry.watch.defers(registry.state, topic, parent, index):
                 break
             await registry.watch.wait(topic, until, parent, caller.sources(registry.state))
             if registry.watch.cut_off and not _takes_any_age(call):
                 raise NoLeader
             # Any barrier since the query began makes its answer linearizable. "Nothing changed" gets a new one, and so
-            # does a node that lags: such answers could be minutes old.
+            # does a server that lags: such answers could be minutes old.
             is_news = loop.time() < until and await _is_in_step(call)
             contact = await self._barrier(call, began if is_news else math.inf)
             if endpoint.is_costly or call.is_in_a_crowd():
@@ -177,9 +177,9 @@ class Pipeline:
         await self._here(call, lambda state: authorize(call, endpoint, state), patient=False)
 
     async def _here(self, call: Call, allow: Callable[[State], None], *, patient: bool) -> None:
-        """Check the rights in this node's state. If that refuses, check again after a barrier: the token may just have
-        been made through another node. `patient`: without a leader, raise NoLeader instead of Denied, after which
-        clients give up.
+        """Check the rights in this server's state. If that refuses, check again after a barrier: the token may just
+        have been made through another server. `patient`: without a leader, raise NoLeader instead of Denied, after
+        which clients give up.
         """
         if not call.caller.restricted:
             return
@@ -204,7 +204,7 @@ class Pipeline:
         registry, max_stale = call.service.registry, call.query.max_stale
         if max_stale is not None:
             contact = await registry.barrier(stale=True, deadline=deadline)
-            # 0 means that this node leads. After a pause it may no longer lead, so it must ask.
+            # 0 means that this server leads. After a pause it may no longer lead, so it must ask.
             if contact.known_leader and 0 < contact.last_contact <= max_stale * 1000:
                 return contact
         return await registry.barrier(stale=_takes_any_age(call), deadline=deadline, began=began)
