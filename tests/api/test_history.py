@@ -14,10 +14,9 @@ from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from tests.process.agents import until
 from volstore.api import history
-from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.backups.commands import BeginRestore, RestorePiece, RestoreState
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
-from volstore.core.legacy.commands import ReplaceState
 from volstore.http.limits.scheduler import next_slice
 
 HISTORY = "/v1/volume/csi/db/history"
@@ -107,7 +106,7 @@ def restore(api: Api, backup: bytes) -> int:
     for command in (
         BeginRestore("r", len(backup), sha256(backup).digest()),
         RestorePiece("r", 1, backup),
-        ReplaceState("r"),
+        RestoreState("r"),
     ):
         assert api.registry.apply(command).status == 200
     return api.registry.state.index

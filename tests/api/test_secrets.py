@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.core.machine import claim_volume, put_node, put_volumes
 from tests.http.cluster_admin import OneNode
 from tests.http.conftest import SETTINGS, Api, stub, volume
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, make_token, served, with_token
@@ -16,7 +17,7 @@ from volstore.api.operator.endpoints import operator_routes
 from volstore.api.routes import api_server
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
-from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
+from volstore.core.claims.allocation_commands import StoreAllocationsV2
 from volstore.core.model import READ, Allocation, MountOptions, Node
 from volstore.core.model import Volume as Row
 from volstore.core.store.idempotency import TOO_MANY_OF_ONE
@@ -43,8 +44,8 @@ async def api() -> AsyncIterator[Api]:
                 secrets={"key": SECRET},
                 mount_options=MountOptions("ext4", (FLAG,)),
             )
-            assert one.registry.apply(RegisterVolumes(namespace, (row,))).status == 200
-        one.registry.apply(PutNode(Node(id="n2", name="n2")))
+            assert one.registry.apply(put_volumes(namespace, (row,))).status == 200
+        one.registry.apply(put_node(Node(id="n2", name="n2")))
         yield one
 
 
@@ -106,7 +107,7 @@ async def test_a_node_releases_nothing_that_another_claims(api: Api) -> None:
     other = Allocation(
         id="on-n2", namespace="prod", node_id="n2", job_id="x", client_status="running", desired_status="run"
     )
-    api.registry.apply(PutAllocations((other,)))
+    api.registry.apply(StoreAllocationsV2((other,)))
     assert (await put(api, IN_PROD, body("write", "on-n2"), **with_token(MANAGEMENT)))[0] == 200
     for fields in ({}, {"NodeID": "n1"}, {"NodeID": "n2"}):
         assert await put(api, IN_PROD, body("release", "on-n2", **fields), **NODE) == DENIED
@@ -154,8 +155,8 @@ FOREIGN = {**stub("alloc-test", NodeID="n2", JobID="another"), "Namespace": "tes
 
 
 async def test_an_old_claim_across_namespaces_shows_nobody_what_they_may_not_see(api: Api) -> None:
-    assert api.registry.apply(ClaimVolume("prod", "of-prod", "alloc-test", READ)).status == 200
-    assert api.registry.apply(ClaimVolume("prod", "of-prod", "alloc-prod", READ)).status == 200
+    assert api.registry.apply(claim_volume("prod", "of-prod", "alloc-test", READ)).status == 200
+    assert api.registry.apply(claim_volume("prod", "of-prod", "alloc-prod", READ)).status == 200
     seen = {}
     tokens = {"prod": client(api, 1, MOUNTS_PROD), "reads": client(api, 2, READS_PROD), "management": MANAGEMENT}
     for _ in range(2):  # cached answers for one caller aren't shown to another
@@ -182,7 +183,7 @@ async def test_a_claims_answer_shows_of_claims_and_allocations_its_own(api: Api)
             desired_status="run",
             stub={"ID": id},
         )
-        api.registry.apply(PutAllocations((more,)))
+        api.registry.apply(StoreAllocationsV2((more,)))
         await put(api, IN_PROD, body("read", id), **with_token(MANAGEMENT))
     _, answer = await put(api, IN_PROD, body("read"), **NODE)
     assert (list(answer["ReadClaims"]), [one["ID"] for one in answer["Allocations"]]) == (

@@ -13,15 +13,14 @@ import sys
 import time
 from collections.abc import Callable, Iterable
 
-from tests.core.machine import Machine, allocation, fingerprint, node, volume
+from tests.core.machine import Machine, allocation, fingerprint, node, put_node, put_volumes, volume
 from volstore.api.volumes.watch import VolumeWatch
-from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocationsV2
 from volstore.core.claims.commands import DetachVolume, ReleaseClaim, TakeClaim
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import PutAllocations, PutNode, RegisterVolumes, ReportAllocations, ReportNode
 from volstore.core.model import READ, WRITE, Allocation
-from volstore.core.nodes.commands import DeleteNode
+from volstore.core.nodes.commands import DeleteNode, DescribeNode
 from volstore.core.nodes.rows import reported
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.server.leader import duties
@@ -35,15 +34,15 @@ Build = Callable[[int], tuple[Machine, Iterable[Command]]]
 
 def _machine(volumes: Iterable[str] = ("v",), nodes: int = 1, *, managed: bool = False) -> Machine:
     machine = Machine()
-    machine.done(PutNode(node("keeper", node_plugins={"p": fingerprint()})))
+    machine.done(put_node(node("keeper", node_plugins={"p": fingerprint()})))
     for number in range(nodes):
         if managed:
-            machine.done(ReportNode(reported(node(f"n{number}", node_plugins={"p": fingerprint()})), manages=True))
+            machine.done(DescribeNode(reported(node(f"n{number}", node_plugins={"p": fingerprint()})), manages=True))
         else:
-            machine.done(PutNode(node(f"n{number}", node_plugins={})))
+            machine.done(put_node(node(f"n{number}", node_plugins={})))
     rows = [volume(id, access_mode=MODE) for id in volumes]
     for start in range(0, len(rows), 500):
-        machine.done(RegisterVolumes("default", tuple(rows[start : start + 500])))
+        machine.done(put_volumes("default", tuple(rows[start : start + 500])))
     return machine
 
 
@@ -64,7 +63,7 @@ def _claimed(
 
 def _report(machine: Machine, count: int, nodes: int, status: str) -> None:
     if count:
-        machine.done(ReportAllocations(_allocations(count, nodes, status)))
+        machine.done(StoreAllocationsV2(_allocations(count, nodes, status)))
 
 
 def _allocations(count: int, nodes: int, status: str) -> tuple[Allocation, ...]:
@@ -72,7 +71,7 @@ def _allocations(count: int, nodes: int, status: str) -> tuple[Allocation, ...]:
 
 
 def report(
-    status: str, *, spread: bool = False, nodes: int = 1, kind: type = ReportAllocations, managed: bool = False
+    status: str, *, spread: bool = False, nodes: int = 1, kind: type = StoreAllocationsV2, managed: bool = False
 ) -> Build:
     def build(count: int) -> tuple[Machine, list[Command]]:
         machine = _claimed(count, volumes=count if spread else 1, nodes=nodes, managed=managed)
@@ -86,7 +85,7 @@ def one_claim(mode: int = READ, *, nodes: int = 1) -> Build:
 
     def build(count: int) -> tuple[Machine, list[Command]]:
         machine = _claimed(count, mode=mode, nodes=nodes)
-        machine.done(ReportAllocations(tuple(allocation(f"x{n}", node_id="n0") for n in range(100))))
+        machine.done(StoreAllocationsV2(tuple(allocation(f"x{n}", node_id="n0") for n in range(100))))
         return machine, [TakeClaim("default", "v0", f"x{n}", mode) for n in range(100)]
 
     return build
@@ -127,7 +126,7 @@ def swept(count: int) -> tuple[Machine, list[Command]]:
 
 ROWS: dict[str, tuple[Build, tuple[int, ...]]] = {
     "a report that all of one volume's ended": (report("complete"), (500, 1000, 2000, 4000)),
-    "the same, as level 1 says it": (report("complete", kind=PutAllocations), (2000,)),
+    "the same, as level 1 says it": (report("complete", kind=StoreAllocationsV2), (2000,)),
     "the same, each on a node of its own": (report("complete", nodes=200), (2000,)),
     "the same, where the node's agent has them": (report("complete", managed=True), (500, 1000, 2000)),
     "a report that all of one volume's run on": (report("running"), (500, 1000, 2000, 4000)),

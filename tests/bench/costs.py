@@ -34,6 +34,7 @@ from urllib.parse import urlsplit
 import structlog
 from hypothesis import HealthCheck, Phase, given, settings, target
 
+from tests.core.machine import grant_token, put_managed_node
 from tests.http.cluster_admin import OneNode
 from tests.http.conftest import SETTINGS
 from tests.http.guarded import MANAGEMENT
@@ -43,7 +44,6 @@ from tests.http.registry import InProcessRegistry
 from tests.http.routes import API
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.routes import api_server
-from volstore.core.legacy.commands import PutAclToken, PutManagedNode
 from volstore.core.log_format import Outcome
 from volstore.core.model import Fingerprint, Node
 from volstore.http.auth.caller import hash_secret
@@ -148,9 +148,9 @@ class _Logged(InProcessRegistry):
 def with_plugin(*, knows_token: bool) -> InProcessRegistry:
     """With the plugin "p" on the node "x", so that valid bodies are applied."""
     registry = _Logged()
-    registry.apply(PutManagedNode(Node(id="x", node_plugins={"p": Fingerprint(healthy=True)})))
+    registry.apply(put_managed_node(Node(id="x", node_plugins={"p": Fingerprint(healthy=True)})))
     if knows_token:
-        registry.apply(PutAclToken("accessor", hash_secret(MANAGEMENT), "", "management", ()))
+        registry.apply(grant_token("accessor", hash_secret(MANAGEMENT), "", "management", ()))
     return registry
 
 

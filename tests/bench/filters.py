@@ -16,9 +16,8 @@ import time
 from urllib.parse import quote, urlsplit
 
 from tests.bench.costs import TimedLoop, as_agents_do, serving, settled
-from tests.core.machine import node
+from tests.core.machine import node, put_node, put_volumes
 from tests.http.registry import InProcessRegistry
-from volstore.core.legacy.commands import PutNode, RegisterVolumes
 from volstore.core.model import Capability, Volume
 
 FILTERS = (
@@ -33,10 +32,10 @@ _AT_A_TIME = 1_000
 
 
 def fill(registry: InProcessRegistry, volumes: int) -> None:
-    registry.apply(PutNode(node()))
+    registry.apply(put_node(node()))
     for start in range(0, volumes, _AT_A_TIME):
         rows = (volume(number) for number in range(start, min(start + _AT_A_TIME, volumes)))
-        registry.apply(RegisterVolumes("default", tuple(rows)))
+        registry.apply(put_volumes("default", tuple(rows)))
 
 
 def volume(number: int) -> Volume:

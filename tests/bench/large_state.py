@@ -22,10 +22,10 @@ from urllib.request import Request, urlopen
 from msgspec.structs import replace
 
 from tests.bench.costs import MOST_MS, TimedLoop, as_agents_do, serving, settled, with_plugin
+from tests.core.machine import put_managed_node
 from tests.http.conftest import stub, volume
 from tests.http.registry import InProcessRegistry
 from volstore.core.host_volumes.rows import GroupClaim, HostVolume
-from volstore.core.legacy.commands import PutManagedNode
 from volstore.core.model import READ, Allocation, Claim, Fingerprint, Node, Topology, Volume
 
 NODES = 10_000
@@ -50,7 +50,7 @@ READS = (
 def _fill(registry: InProcessRegistry, rows: int) -> None:
     state, crowd = registry.state, dict[str, Claim]()
     for number in range(NODES):
-        registry.apply(PutManagedNode(Node(id=f"n{number}", node_plugins={"wide": Fingerprint(healthy=True)})))
+        registry.apply(put_managed_node(Node(id=f"n{number}", node_plugins={"wide": Fingerprint(healthy=True)})))
     for number in range(rows):
         state.index += 1
         id, node = random.randbytes(16).hex(), f"n{number % NODES}"

@@ -12,12 +12,11 @@ import structlog
 
 from tests.cli.conftest import Cli
 from tests.cli.recorded import RecordedServer
-from tests.core.machine import allocation, controller, fingerprint, node, volume
+from tests.core.machine import allocation, claim_volume, controller, fingerprint, node, put_node, put_volumes, volume
 from tests.http.registry import InProcessRegistry
 from volstore.api.routes import api_server
-from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocationsV2
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.http.server.settings import HttpSettings
 
@@ -32,10 +31,10 @@ async def registry(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[InProcessRe
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
     registry = InProcessRegistry()
     commands: tuple[Command, ...] = (
-        PutNode(node(NODE, name="first", datacenter="dc1", controller_plugins={"p": controller()})),
-        PutNode(node("2", name="second", node_plugins={"p": fingerprint(healthy=False, health_description="ill")})),
-        RegisterVolumes("default", (volume("disk", access_mode="single-node-writer", secrets={"key": "s3cr3t"}),)),
-        PutAllocations(
+        put_node(node(NODE, name="first", datacenter="dc1", controller_plugins={"p": controller()})),
+        put_node(node("2", name="second", node_plugins={"p": fingerprint(healthy=False, health_description="ill")})),
+        put_volumes("default", (volume("disk", access_mode="single-node-writer", secrets={"key": "s3cr3t"}),)),
+        StoreAllocationsV2(
             (
                 allocation(
                     ALLOCATION,
@@ -135,10 +134,10 @@ async def test_a_volume_is_detached_from_a_node_by_the_beginning_of_its_id(
 
 async def test_a_volume_is_detached_from_a_node_that_is_gone(registry: InProcessRegistry, cli: Cli) -> None:
     registry.apply(DeleteNode(NODE))
-    registry.apply(ClaimVolume("default", "disk", ALLOCATION, 0))
+    registry.apply(claim_volume("default", "disk", ALLOCATION, 0))
     assert held(registry) == []  # the plugin is ill now
-    registry.apply(PutNode(node("3", controller_plugins={"p": controller()})))
-    registry.apply(ClaimVolume("default", "disk", ALLOCATION, 0))
+    registry.apply(put_node(node("3", controller_plugins={"p": controller()})))
+    registry.apply(claim_volume("default", "disk", ALLOCATION, 0))
     assert held(registry) == [ALLOCATION]
     detached = await cli("volume", "detach", "disk", NODE[:8])
     assert (detached.code, detached.stderr) == (0, "")
@@ -155,8 +154,8 @@ async def test_a_detach_of_nothing_says_so(registry: InProcessRegistry, cli: Cli
 async def test_short_ids_are_as_good_as_whole_ones_where_only_one_begins_so(
     registry: InProcessRegistry, cli: Cli
 ) -> None:
-    registry.apply(RegisterVolumes("default", (volume("disk", access_mode="multi-node-multi-writer"),)))
-    registry.apply(PutAllocations((allocation("7650-two", node_id=NODE),)))
+    registry.apply(put_volumes("default", (volume("disk", access_mode="multi-node-multi-writer"),)))
+    registry.apply(StoreAllocationsV2((allocation("7650-two", node_id=NODE),)))
     many = await cli("volume", "claim", "disk", "765")
     assert (many.code, many.stderr) == (1, 'Prefix "765" matched multiple allocations (2); give the whole ID\n')
     none = await cli("volume", "claim", "disk", "9")
@@ -212,8 +211,8 @@ async def test_nodes_are_listed_and_one_is_shown_with_its_plugins_and_volumes(
 async def test_a_node_that_is_none_or_more_than_one_is_told(registry: InProcessRegistry, cli: Cli) -> None:
     unknown = await cli("node", "status", "x")
     assert (unknown.code, unknown.stderr) == (1, 'No node(s) with prefix or ID "x" found\n')
-    registry.apply(PutNode(node("22")))
-    registry.apply(PutNode(node("23")))
+    registry.apply(put_node(node("22")))
+    registry.apply(put_node(node("23")))
     assert (await cli("node", "status", "2")).code == 0  # a whole ID, and the beginning of others
     registry.apply(DeleteNode("2"))
     ambiguous = await cli("node", "status", "2")

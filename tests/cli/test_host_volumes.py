@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from tests.cli.conftest import Cli, write
 from tests.cli.test_own_server import registry
-from tests.core.machine import allocation, node, volume
+from tests.core.machine import allocation, node, put_node, put_volumes, volume
 from tests.http.registry import InProcessRegistry
 from volstore.core.claims.allocation_commands import StoreAllocations
-from volstore.core.legacy.commands import PutNode, RegisterVolumes, ReportNode
+from volstore.core.nodes.commands import DescribeNode
 from volstore.core.nodes.rows import SeenVolume, reported
 from volstore.formats.hcl import host_volume_file
 from volstore.formats.hcl.volume_file import VolumeFileError
@@ -38,7 +38,7 @@ parameters { mode = "0700" }
 def report(registry: InProcessRegistry, **seen: SeenVolume) -> None:
     attributes = {"plugins.host_volume.mkdir.version": "1", "os.name": "debian"}
     row = replace(reported(node("host-node", node_plugins={})), attributes=attributes, host_volumes=seen)
-    assert registry.apply(ReportNode(row)).status == 200
+    assert registry.apply(DescribeNode(row)).status == 200
 
 
 async def test_a_host_volume_goes_through_its_life(registry: InProcessRegistry, cli: Cli) -> None:
@@ -72,8 +72,8 @@ async def test_a_host_volume_goes_through_its_life(registry: InProcessRegistry, 
 
 
 async def test_delete_says_that_a_csi_volume_is_deregistered_instead(registry: InProcessRegistry, cli: Cli) -> None:
-    registry.apply(PutNode(node()))
-    registry.apply(RegisterVolumes("default", (volume("db"),)))
+    registry.apply(put_node(node()))
+    registry.apply(put_volumes("default", (volume("db"),)))
     refused = await cli("volume", "delete", "db")
     assert (refused.code, "to forget it: volstore volume deregister -- db" in refused.stderr) == (1, True)
     assert "no such volume: d" in (await cli("volume", "delete", "d")).stderr
@@ -83,7 +83,7 @@ async def test_delete_says_that_a_csi_volume_is_deregistered_instead(registry: I
 async def test_the_example_can_be_created(flags: list[str], registry: InProcessRegistry, cli: Cli) -> None:
     row = reported(node("host-node", node_plugins={}))
     attributes = {"plugins.host_volume.mkdir.version": "1", "kernel.name": "linux"}
-    registry.apply(ReportNode(replace(row, attributes=attributes)))
+    registry.apply(DescribeNode(replace(row, attributes=attributes)))
     assert (await cli("volume", "init", "-type=host", *flags)).code == 0
     made = await cli("volume", "create", "-detach", "-verbose", f"volume.host.{'json' if flags else 'hcl'}")
     assert (made.code, made.stderr, "= pending" in made.stdout) == (0, "", True)

@@ -8,10 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.attachments.test_attachments import managed
-from tests.core.machine import allocation, fingerprint, node, volume
+from tests.core.machine import allocation, fingerprint, node, put_node, volume
+from volstore.core.attachments.commands import ReportHost
 from volstore.core.attachments.rows import TargetState, VolumeState
+from volstore.core.claims.allocation_commands import StoreAllocationsV2
 from volstore.core.claims.commands import UseVolume
-from volstore.core.legacy.commands import PutAllocations, PutNode, ReportAttachments
 from volstore.core.model import WRITE
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.volumes.commands import MergeVolumes
@@ -31,7 +32,7 @@ async def registry(registries, monkeypatch):
         named("-n1", "web-1"),
         named("n2", "web-2"),
         MergeVolumes((volume("-help", external_id="disk"),)),
-        PutAllocations((allocation("a1", node_id="-n1"), allocation("a2", node_id="n2"))),
+        StoreAllocationsV2((allocation("a1", node_id="-n1"), allocation("a2", node_id="n2"))),
         UseVolume("default", "-help", "a1", WRITE),
     ):
         assert registry.apply(command).status == 200
@@ -41,7 +42,7 @@ async def registry(registries, monkeypatch):
 
 def reports(registry, error=""):
     mounted = VolumeState("p", "disk", True, (TargetState("a1", "published"),), error)
-    assert registry.apply(ReportAttachments("-n1", "boot", registry.state.index, (mounted,))).status == 200
+    assert registry.apply(ReportHost("-n1", "boot", registry.state.index, (mounted,))).status == 200
 
 
 async def test_volume_status_says_what_is_wrong(registry, cli):
@@ -54,7 +55,7 @@ async def test_volume_status_says_what_is_wrong(registry, cli):
 
 
 async def test_the_offered_release_frees_a_volume_whose_id_looks_like_an_option(registry, cli):
-    registry.apply(PutAllocations((allocation("b1", node_id="-n1", job_id="db"),)))
+    registry.apply(StoreAllocationsV2((allocation("b1", node_id="-n1", job_id="db"),)))
     refused = (await cli("volume", "claim", "-mode=write", "--", "-help", "b1")).stderr
     assert "node web-1 (-n1, up)" in refused
     offered = refused.partition("free it with: volstore ")[2].partition(")")[0]
@@ -104,9 +105,9 @@ async def test_an_id_counts_before_a_name(registry, cli):
 
 @pytest.mark.parametrize("name", ["web 5", 'a"b\\c', "/srv", "ü"])
 async def test_detach_takes_a_nodes_name(registry, cli, name):
-    registry.apply(PutNode(node("n5", name=name, node_plugins={"p": fingerprint()})))
+    registry.apply(put_node(node("n5", name=name, node_plugins={"p": fingerprint()})))
     registry.apply(MergeVolumes((volume("w"),)))
-    registry.apply(PutAllocations((allocation("a5", node_id="n5"),)))
+    registry.apply(StoreAllocationsV2((allocation("a5", node_id="n5"),)))
     assert registry.apply(UseVolume("default", "w", "a5", WRITE)).status == 200
     registry.apply(SetNodeStatus("n5", "down"))
     done = await cli("volume", "detach", "w", name)

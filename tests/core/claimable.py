@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.core.machine import Machine, allocation, machine_with_plugin, volume
-from volstore.core.legacy.commands import ClaimVolume, PutAllocations
+from tests.core.machine import Machine, allocation, claim_volume, machine_with_plugin, volume
+from volstore.core.claims.allocation_commands import StoreAllocationsV2
 from volstore.core.model import READ, RELEASE, Allocation
 
 RELEASED = 3
@@ -15,7 +15,7 @@ def claimable(mode: str = "multi-node-multi-writer", *more: Allocation) -> Machi
     machine.report("n2")
     machine.register(volume("v", access_mode=mode))
     machine.done(
-        PutAllocations(
+        StoreAllocationsV2(
             (
                 allocation("web1"),
                 allocation("web2"),
@@ -30,7 +30,7 @@ def claimable(mode: str = "multi-node-multi-writer", *more: Allocation) -> Machi
 
 def take(machine: Machine, allocation_id: str, mode: int = READ, **changes: object) -> tuple[int, str]:
     fields: dict[str, object] = {"namespace": "default", "id": "v", "allocation_id": allocation_id, "mode": mode}
-    outcome = machine.do(ClaimVolume(**{**fields, **changes}))  # type: ignore[arg-type]  # fields by name
+    outcome = machine.do(claim_volume(**{**fields, **changes}))  # type: ignore[arg-type]  # fields by name
     return outcome.status, outcome.text
 
 
@@ -49,7 +49,7 @@ def set_status(machine: Machine, status: str, *ids: str) -> None:
     changed = tuple(
         allocation(row.id, node_id=row.node_id, job_id=row.job_id, client_status=status) for row in rows if row
     )
-    machine.done(PutAllocations(changed))
+    machine.done(StoreAllocationsV2(changed))
 
 
 # Accepted claims.

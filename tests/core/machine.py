@@ -4,15 +4,19 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from volstore.core.acl.commands import GrantAclToken
+from volstore.core.claims.commands import ReleaseClaim, UseVolumeV2
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
-from volstore.core.legacy.commands import PutNode, RegisterVolumes
 from volstore.core.log_format import Idempotency, Outcome, decode_outcome
-from volstore.core.model import Allocation, Claim, ControllerInfo, Fingerprint, Node, Plugin, Volume
+from volstore.core.model import RELEASE, Allocation, Claim, ControllerInfo, Fingerprint, Node, Plugin, Volume
+from volstore.core.nodes.commands import DescribeNode, UpdateDrainV2
+from volstore.core.nodes.rows import Drain, reported
 from volstore.core.state import State
 from volstore.core.store.logtime import MAX_STEP
+from volstore.core.volumes.commands import PutVolumes
 
 SECOND = 10**9
 
@@ -51,10 +55,10 @@ class Machine:
             left -= MAX_STEP
 
     def register(self, *volumes: Volume, namespace: str = "default") -> Outcome:
-        return self.do(RegisterVolumes(namespace, volumes))
+        return self.do(put_volumes(namespace, volumes))
 
     def report(self, id: str, **changes: object) -> Outcome:
-        return self.do(PutNode(node(id, **changes)))
+        return self.do(put_node(node(id, **changes)))
 
     def claim(self, id: str, *claims: Claim, namespace: str = "default") -> None:
         """Make these the volume's only claims, past the rules: also such as no command leads to."""
@@ -132,7 +136,38 @@ def claim(allocation_id: str, node_id: str = "n1", mode: int = 0) -> Claim:
     return Claim(allocation_id=allocation_id, node_id=node_id, mode=mode, job_id="web")
 
 
+def put_node(row: Node) -> DescribeNode:
+    return DescribeNode(reported(row))
+
+
+def put_managed_node(row: Node) -> DescribeNode:
+    """The report of a node whose agent manages its volumes."""
+    return DescribeNode(reported(row), manages=True)
+
+
+def drain_node(id: str, on: bool) -> UpdateDrainV2:
+    return UpdateDrainV2(id, Drain() if on else None, eligible=not on)
+
+
+def put_volumes(namespace: str, volumes: tuple[Volume, ...]) -> PutVolumes:
+    return PutVolumes(tuple(replace(one, namespace=namespace) for one in volumes))
+
+
+def claim_volume(
+    namespace: str, id: str, allocation_id: str, mode: int, state: int = 0, node_id: str = ""
+) -> UseVolumeV2 | ReleaseClaim:
+    """A claim or a release, by its mode."""
+    if mode == RELEASE:
+        return ReleaseClaim(namespace, id, allocation_id, state, node_id)
+    return UseVolumeV2(namespace, id, allocation_id, mode, node_id)
+
+
+def grant_token(accessor_id: str, *fields: object, ttl: int = 0, **named: object) -> GrantAclToken:
+    """A token that lasts as long as was asked for."""
+    return GrantAclToken(accessor_id, *fields, ttl=ttl, lasts=ttl, **named)
+
+
 def machine_with_plugin() -> Machine:
     machine = Machine()
-    machine.done(PutNode(node()))
+    machine.done(put_node(node()))
     return machine

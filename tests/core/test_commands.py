@@ -5,10 +5,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tests.core.machine import Machine, machine_with_plugin, node, volume
+from tests.core.machine import Machine, machine_with_plugin, node, put_node, put_volumes, volume
 from volstore.core.codec import Stamped, UnknownCommand, encode
 from volstore.core.events import VolumeChanged
-from volstore.core.legacy.commands import PutNode, RegisterVolumes
 from volstore.core.model import MountOptions
 from volstore.core.store.levels import LEVEL
 
@@ -19,14 +18,14 @@ SECRETIVE = volume(secrets={"password": "xyzzy"}, mount_options=MountOptions("ex
     "data",
     [
         b"",
-        bytes([LEVEL + 1]) + encode(Stamped(1, PutNode(node())))[1:],
+        bytes([LEVEL + 1]) + encode(Stamped(1, put_node(node())))[1:],
         bytes([LEVEL]),
         bytes([LEVEL]) + b"\xff",
         bytes([LEVEL]) + msgspec.msgpack.encode([1, ["a-kind-of-tomorrow"], None]),
         bytes([LEVEL]) + msgspec.msgpack.encode([1, ["delete-node", "n1", "a field of tomorrow"], None]),
         bytes([LEVEL]) + msgspec.msgpack.encode([1, ["delete-node", "n1"], None, "a field of tomorrow"]),
-        encode(Stamped(1, PutNode(node()))) + b"\x00",
-        encode(Stamped(1, PutNode(node("n\xe9")))).replace(b"\xc3\xa9", b"\xff\xa9"),
+        encode(Stamped(1, put_node(node()))) + b"\x00",
+        encode(Stamped(1, put_node(node("n\xe9")))).replace(b"\xc3\xa9", b"\xff\xa9"),
     ],
 )
 def test_a_command_that_is_not_known_stops_the_node_and_changes_nothing(data: bytes) -> None:
@@ -43,10 +42,10 @@ def test_a_command_that_is_not_known_stops_the_node_and_changes_nothing(data: by
     [
         SECRETIVE,
         SECRETIVE.mount_options,
-        RegisterVolumes("default", (SECRETIVE,)),
-        Stamped(1, RegisterVolumes("default", (SECRETIVE,))),
+        put_volumes("default", (SECRETIVE,)),
+        Stamped(1, put_volumes("default", (SECRETIVE,))),
         VolumeChanged(SECRETIVE, SECRETIVE),
-        PutNode(node(secret_hash=b"xyzzy")),
+        put_node(node(secret_hash=b"xyzzy")),
     ],
     ids=lambda value: type(value).__name__,
 )

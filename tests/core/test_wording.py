@@ -8,9 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.attachments.test_attachments import call, end, fleet, given_up, managed, release, report, take, the
-from tests.core.machine import allocation, volume
+from tests.core.machine import allocation, drain_node, volume
+from volstore.core.attachments.commands import FenceHostV2
+from volstore.core.claims.allocation_commands import StoreAllocationsV2
 from volstore.core.claims.commands import UseVolume
-from volstore.core.legacy.commands import DrainNode, FenceNode, PutAllocations
 from volstore.core.model import WRITE, Topology
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
@@ -35,7 +36,7 @@ def holding(id="n9", *, attaches=False):
     """The node `id`, called web-9, has mounted v."""
     machine, put = fleet(attaches=attaches), managed(id, attaches=attaches)
     machine.done(replace(put, node=replace(put.node, name="web-9")))
-    machine.done(PutAllocations((allocation("a9", node_id=id),)))
+    machine.done(StoreAllocationsV2((allocation("a9", node_id=id),)))
     assert take(machine, "a9")[0] == 200
     if attaches:
         end(machine)
@@ -68,7 +69,7 @@ def test_the_fence_of_a_node_that_is_down_is_safe_to_paste(id) -> None:
 def test_a_fenced_node_is_not_fenced_again() -> None:
     machine = holding(attaches=True)
     machine.done(SetNodeStatus("n9", "down"))
-    machine.done(FenceNode("n9", True))
+    machine.done(FenceHostV2("n9", True))
     assert shown(machine, claim("a2")).endswith("and it is still being detached from node web-9 (n9, down)")
 
 
@@ -76,9 +77,9 @@ def test_a_fenced_node_is_not_fenced_again() -> None:
 def test_the_ends_of_drains_and_fences_are_safe_to_paste(id) -> None:
     machine = holding(id)
     machine.register(volume("w"))
-    machine.done(DrainNode(id, True))
+    machine.done(drain_node(id, True))
     assert f"volstore node drain -off -- {shlex.quote(id)} ends that" in shown(machine, claim("a9", "w"))
-    machine.done(FenceNode(id, True, force=True))
+    machine.done(FenceHostV2(id, True, force=True))
     assert f"volstore node fence -off -- {shlex.quote(id)} ends that" in shown(machine, claim("a9", "w"))
 
 

@@ -8,10 +8,12 @@ from dataclasses import replace
 from hashlib import sha256
 from typing import Any
 
+from tests.core.machine import grant_token, put_volumes
 from tests.http.conftest import SETTINGS, Api, serve
 from volstore.core.acl.commands import PutAclPolicy
+from volstore.core.acl.namespaces import StoreNamespace
 from volstore.core.acl.policy import parse_policy
-from volstore.core.legacy.commands import PutAclToken, PutAllocations, PutNamespace, RegisterVolumes
+from volstore.core.claims.allocation_commands import StoreAllocationsV2
 from volstore.core.model import Allocation, Volume
 
 MANAGEMENT = "11111111-1111-1111-1111-111111111111"
@@ -46,7 +48,7 @@ async def served(**settings: Any) -> AsyncIterator[Api]:
         status, _, answer = await api.do("PUT", "/v1/node/n1", json=body, **with_token(MANAGEMENT))
         assert status == 200, answer
         for namespace in ("default", "prod", "test"):
-            api.registry.apply(PutNamespace(namespace))
+            api.registry.apply(StoreNamespace(namespace))
             row = Volume(
                 id=f"of-{namespace}",
                 plugin_id="plugin-id1",
@@ -54,7 +56,7 @@ async def served(**settings: Any) -> AsyncIterator[Api]:
                 attachment_mode="file-system",
                 secrets={"key": "hush"},
             )
-            api.registry.apply(RegisterVolumes(namespace, (row,)))
+            api.registry.apply(put_volumes(namespace, (row,)))
             allocation = Allocation(
                 id=f"alloc-{namespace}",
                 namespace=namespace,
@@ -64,7 +66,7 @@ async def served(**settings: Any) -> AsyncIterator[Api]:
                 desired_status="run",
                 stub={"ID": f"alloc-{namespace}", "Namespace": namespace, "NodeID": "n1"},
             )
-            api.registry.apply(PutAllocations((allocation,)))
+            api.registry.apply(StoreAllocationsV2((allocation,)))
         yield api
 
 
@@ -75,7 +77,7 @@ def make_token(api: Api, secret: str, *rules: str, ttl: int = 0) -> str:
         outcome = api.registry.apply(PutAclPolicy(f"p-{secret[:8]}", "", text, parse_policy(text)))
         assert outcome.status == 200, outcome
     policies = (f"p-{secret[:8]}",) if rules else ()
-    command = PutAclToken(
+    command = grant_token(
         accessor, sha256(secret.encode()).digest(), secret[:8], "client" if rules else "management", policies, ttl=ttl
     )
     assert api.registry.apply(command).status == 200

@@ -93,7 +93,7 @@ def room_refusal(most_bytes: int, state: State, command: Command) -> Refusal | N
 
 
 def named_in(command: Command) -> Iterator[str]:
-    return iter(DECLARATIONS[type(command)].names(command))
+    return filter(None, DECLARATIONS[type(command)].names(command))
 
 
 def older_form(command: Command) -> Command | None:

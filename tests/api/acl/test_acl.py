@@ -13,16 +13,9 @@ from typing import Any
 
 import pytest
 
+from tests.core.machine import grant_token
 from tests.http.conftest import SETTINGS, Api, serve, volume
-from tests.http.guarded import (
-    MANAGEMENT,
-    NOT_FOUND,
-    VOLUMES,
-    client,
-    make_token,
-    served,
-    with_token,
-)
+from tests.http.guarded import MANAGEMENT, NOT_FOUND, VOLUMES, client, make_token, served, with_token
 from tests.http.routes import API
 from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.endpoints import operator_routes
@@ -31,7 +24,6 @@ from volstore.core.acl.commands import OfferSession, PutAclPolicy, PutAclRole
 from volstore.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import MethodConfig
-from volstore.core.legacy.commands import PutAclToken
 from volstore.http.auth.rights import management, nothing
 from volstore.http.server.declaration import Admin, Local, Read, Write
 from volstore.http.server.openapi import document_route, statuses
@@ -280,7 +272,7 @@ async def test_every_operation_of_access_control_answers_as_documented(api: Api)
         "changeBindingRule": {"ID": "x", "AuthMethod": "y", "BindType": "management"},
     }
     order = {"PUT": 0, "POST": 1, "GET": 2, "DELETE": 3}
-    api.registry.apply(PutAclToken("x", b"hash", "x", "management"))
+    api.registry.apply(grant_token("x", b"hash", "x", "management"))
     api.registry.apply(PutAclPolicy("stays", "", "", parse_policy("")))
     api.registry.apply(PutAclRole("x", "x", "", ("stays",), new=True))
     api.registry.apply(PutAuthMethod("y", "JWT", "local", 3600 * 10**9, MethodConfig(), b""))

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.core.machine import grant_token, put_volumes
 from tests.http.conftest import Api
 from tests.http.guarded import (
     DENIED,
@@ -23,8 +24,8 @@ from tests.http.guarded import (
     with_token,
 )
 from volstore.core.acl.commands import DeleteAclPolicy, DeleteAclToken, PutAclPolicy
+from volstore.core.acl.namespaces import StoreNamespace
 from volstore.core.acl.policy import parse_policy
-from volstore.core.legacy.commands import PutAclToken, PutNamespace, RegisterVolumes
 
 
 @pytest.fixture
@@ -53,7 +54,7 @@ async def test_a_blocking_query_is_authorized_again_before_it_answers(
     assert api.registry.apply(take_away("accessor-of-00000001")).status == 200
     row = api.registry.state.volume("default", "of-default")
     assert row is not None
-    api.registry.apply(RegisterVolumes("default", (row,)))
+    api.registry.apply(put_volumes("default", (row,)))
     status, _, text = await asked
     assert (status, text) == refusal
 
@@ -68,7 +69,7 @@ READER, READERS_POLICY = "accessor-of-00000001", "p-00000001"
 
 def give_another_policy(api: Api) -> None:
     put_policy(api, "other", SEES_TEST)
-    assert api.registry.apply(PutAclToken(READER, b"", "x", "client", ("other",))).status == 200
+    assert api.registry.apply(grant_token(READER, b"", "x", "client", ("other",))).status == 200
 
 
 CHANGES_OF_SIGHT: dict[str, tuple[Callable[[Api], Any], list[str] | tuple[int, str]]] = {
@@ -139,8 +140,8 @@ async def test_a_waiting_list_does_not_answer_for_the_rights_of_others(api: Api)
         ("/v1/acl/policies", lambda api: client(api, 7, SEES_PROD)),
         ("/v1/acl/tokens", lambda api: client(api, 7, SEES_PROD)),
         ("/v1/acl/policy/p-00000007", lambda api: client(api, 7, SEES_PROD)),
-        ("/v1/namespaces", lambda api: api.registry.apply(PutNamespace("new"))),
-        ("/v1/namespace/new", lambda api: api.registry.apply(PutNamespace("new"))),
+        ("/v1/namespaces", lambda api: api.registry.apply(StoreNamespace("new"))),
+        ("/v1/namespace/new", lambda api: api.registry.apply(StoreNamespace("new"))),
     ],
 )
 async def test_a_client_that_waits_for_policies_tokens_and_namespaces_is_woken(
@@ -281,6 +282,6 @@ async def test_waiters_of_one_token_are_limited_and_others_wait_on() -> None:
         await waiting(api, 3)
         row = api.registry.state.volume("default", "of-default")
         assert row is not None
-        api.registry.apply(RegisterVolumes("default", (row,)))
+        api.registry.apply(put_volumes("default", (row,)))
         assert [(await task)[0] for task in (*tasks, other)] == [200, 200, 200]
         assert (await api.get(f"{VOLUMES}&index=1", **with_token(secret)))[0] == 200

@@ -7,11 +7,12 @@ import time
 import pytest
 
 from tests.core.attachments.test_attachments import call, end, fleet, release, report, take
-from tests.core.machine import Machine, allocation, controller, fingerprint, node, volume
+from tests.core.machine import Machine, allocation, controller, fingerprint, node, put_managed_node, put_node, volume
 from volstore.api.attachments.health import LOSSES, MOST_SHOWN, WINDOW_SECONDS, Flapping, details, families, problems
 from volstore.core.attachments import problems as troubles
+from volstore.core.attachments.commands import FenceHostV2, ReportHost
 from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
-from volstore.core.legacy.commands import FenceNode, PutAllocations, PutManagedNode, PutNode, ReportAttachments
+from volstore.core.claims.allocation_commands import StoreAllocationsV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 
 
@@ -39,7 +40,7 @@ def test_a_volume_that_does_not_come_off_is_named_with_its_reason() -> None:
     take(machine, "a1")
     release(machine, "a1")
     busy = (VolumeState("p", "ext-v", True, (TargetState("a1", "unpublishing", "busy: bash[7]"),)),)
-    machine.done(ReportAttachments("n1", "boot", machine.state.index, busy))
+    machine.done(ReportHost("n1", "boot", machine.state.index, busy))
     assert problems(machine.state, Flapping()) == ["volume v (ext-v) doesn't leave node n1 (up): busy: bash[7]"]
     assert figures(machine, Flapping())["host_teardowns_stuck"] == 1
 
@@ -62,7 +63,7 @@ def test_a_call_that_fails_again_and_again_is_named_with_what_ends_it() -> None:
 def test_mounts_that_are_not_listed_are_told() -> None:
     machine = fleet()
     strange = (UnexpectedMount("/x", "p", "ext-q", "a9"),)
-    machine.done(ReportAttachments("n1", "boot", machine.state.index, (), strange))
+    machine.done(ReportHost("n1", "boot", machine.state.index, (), strange))
     (told,) = problems(machine.state, Flapping())
     assert "1 mounts that the registry doesn't list, as ext-q: run volstore node adopt there" in told
     assert figures(machine, Flapping())["host_mounts_unexpected"] == 1
@@ -74,7 +75,7 @@ def test_a_plugin_that_is_lost_often_within_the_window_flaps(apart: float, flaps
     flapping = Flapping(lambda: now[0])
     machine.fsm.take_events()
     for healthy in (False, True) * LOSSES:
-        machine.done(PutManagedNode(node("n1", node_plugins={"p": fingerprint(healthy=healthy)})))
+        machine.done(put_managed_node(node("n1", node_plugins={"p": fingerprint(healthy=healthy)})))
         flapping.follow(machine.fsm.take_events())
         now[0] += apart / 2
     assert flapping.losses == LOSSES
@@ -86,7 +87,7 @@ def test_many_problems_are_told_shortly() -> None:
     machine.fsm.take_events()
     for number in range(MOST_SHOWN + 5):
         for healthy in (True, False) * LOSSES:
-            machine.done(PutManagedNode(node(f"x{number}", node_plugins={"p": fingerprint(healthy=healthy)})))
+            machine.done(put_managed_node(node(f"x{number}", node_plugins={"p": fingerprint(healthy=healthy)})))
     flapping.follow(machine.fsm.take_events())
     told = problems(machine.state, flapping)
     assert len(told) == MOST_SHOWN + 1
@@ -110,7 +111,7 @@ def mounted():
 
 def says(machine, state="published", error="", of_target=""):
     volumes = (VolumeState("p", "ext-v", True, (TargetState("a1", state, of_target),), error),)
-    machine.done(ReportAttachments("n1", "boot", machine.state.index, volumes))
+    machine.done(ReportHost("n1", "boot", machine.state.index, volumes))
 
 
 @pytest.mark.parametrize("where", ["error", "of_target"])
@@ -160,7 +161,7 @@ def test_a_node_that_is_down_with_volumes_is_a_problem_until_it_is_fenced() -> N
         "volstore node fence -- n1"
     ]
     assert figures(machine, Flapping())["host_down_with_volumes"] == 1
-    machine.done(FenceNode("n1", True))
+    machine.done(FenceHostV2("n1", True))
     assert figures(machine, Flapping())["host_down_with_volumes"] == 0
 
 
@@ -172,8 +173,8 @@ def test_a_node_that_is_down_without_volumes_is_no_problem() -> None:
 
 def test_a_node_without_an_agent_is_not_to_be_fenced() -> None:
     machine = fleet(attaches=False)
-    machine.done(PutNode(node("n3", name="web-3", node_plugins={"p": fingerprint()})))
-    machine.done(PutAllocations((allocation("a3", node_id="n3"),)))
+    machine.done(put_node(node("n3", name="web-3", node_plugins={"p": fingerprint()})))
+    machine.done(StoreAllocationsV2((allocation("a3", node_id="n3"),)))
     assert take(machine, "a3")[0] == 200
     machine.done(SetNodeStatus("n3", "down"))
     assert kinds(machine) == ["node-down"]
@@ -192,10 +193,10 @@ def test_a_node_without_an_agent_is_not_to_be_fenced() -> None:
 )
 def test_a_plugin_without_a_healthy_instance_is_a_problem(plugins, why) -> None:
     machine = Machine()
-    machine.done(PutNode(node("n1", node_plugins={"p": fingerprint()})))
+    machine.done(put_node(node("n1", node_plugins={"p": fingerprint()})))
     machine.register(volume("v"))
     assert kinds(machine) == []
-    machine.done(PutNode(node("n1", **plugins)) if plugins else DeleteNode("n1"))
+    machine.done(put_node(node("n1", **plugins)) if plugins else DeleteNode("n1"))
     assert kinds(machine) == ["plugin-unhealthy"]
     assert why in problems(machine.state, Flapping())[0]
     assert figures(machine, Flapping())["plugins_unhealthy"] == 1
@@ -205,6 +206,6 @@ def test_many_problems_of_one_kind_hide_no_other() -> None:
     machine = mounted()
     says(machine, error="dead")
     broken = {f"q{number}": fingerprint(healthy=False) for number in range(MOST_SHOWN + 5)}
-    machine.done(PutNode(node("n3", node_plugins=broken)))
+    machine.done(put_node(node("n3", node_plugins=broken)))
     assert [one.kind for one in details(machine.state, Flapping())].count("mount-broken") == 1
     assert figures(machine, Flapping())["plugins_unhealthy"] == MOST_SHOWN + 5

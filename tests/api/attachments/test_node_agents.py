@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from tests.api.acl.test_acl_moments import Behind
+from tests.core.machine import put_managed_node
 from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, served, waiting, with_token
 from tests.process.agents import until
-from volstore.core.legacy.commands import PutManagedNode
 from volstore.core.model import Node
 
 OTHER_SECRET = "33333333-2222-2222-2222-222222222222"
@@ -245,7 +245,7 @@ async def test_an_agents_node_is_drained_by_whoever_may_write_nodes(fleet: Api) 
 
 
 async def test_a_node_without_an_agent_has_no_work(fleet: Api) -> None:
-    fleet.registry.apply(PutManagedNode(Node(id="n3")))
+    fleet.registry.apply(put_managed_node(Node(id="n3")))
     status, _, _ = await fleet.get("/v1/node/n3/work", **with_token(MANAGEMENT))
     assert status == 200
     status, _, text = await fleet.get("/v1/node/n4/work", **with_token(MANAGEMENT))

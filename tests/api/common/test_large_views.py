@@ -9,11 +9,11 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from tests.core.machine import put_managed_node
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import MANAGEMENT, client, served, with_token
 from volstore.api.common import large_views
 from volstore.api.volumes import views as volume_views
-from volstore.core.legacy.commands import PutManagedNode
 from volstore.core.model import Fingerprint, Node
 from volstore.http.limits.scheduler import next_slice
 
@@ -68,7 +68,7 @@ async def test_a_short_register_gets_no_huge_answer_and_is_told_so(api: Api) -> 
 
 async def test_a_plugins_instances_are_rendered_in_slices(api: Api, slices: AsyncMock) -> None:
     for id in "cab":
-        api.registry.apply(PutManagedNode(Node(id=id, node_plugins={"p": Fingerprint(healthy=True, alloc_id=id)})))
+        api.registry.apply(put_managed_node(Node(id=id, node_plugins={"p": Fingerprint(healthy=True, alloc_id=id)})))
     answer = await do(api, "plugin/csi/p")
     assert list(answer["Nodes"]) == [one["ID"] for one in answer["Allocations"]] == list("abc")
     assert slices.call_count == 3

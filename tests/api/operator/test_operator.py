@@ -12,6 +12,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from cluster.storage.sealing import Keyring, key_id_of, key_name
+from tests.core.machine import grant_token, put_node
 from tests.http.cluster_admin import NODE, OneNode, cut_off
 from tests.http.registry import SERVER, InProcessRegistry
 from volstore.api.operator.cluster import metrics_route
@@ -21,7 +22,6 @@ from volstore.api.operator.metrics import Figures, families
 from volstore.api.routes import api_server
 from volstore.backup.archive import digest_header, pack, unpack
 from volstore.backup.sealed import BackupKeys
-from volstore.core.legacy.commands import PutAclToken, PutNode
 from volstore.core.model import Node as NodeRow
 from volstore.core.nodes.commands import DeleteNode
 from volstore.http.server.registry import ClusterView
@@ -289,7 +289,7 @@ async def test_a_backup_is_sealed_where_there_is_a_key_and_restored_where_there_
     keyring = Keyring([first])
     keys = BackupKeys(keyring)
     async for node in serving(keys):
-        node.registry.apply(PutNode(NodeRow(id="n1", name="hush")))
+        node.registry.apply(put_node(NodeRow(id="n1", name="hush")))
         sealed = await saved_by(node)
         meta, state = unpack(sealed)
         assert (meta.key, b"hush" in state) == (name, False)
@@ -318,7 +318,7 @@ async def test_a_backup_is_sealed_where_there_is_a_key_and_restored_where_there_
 
 
 async def test_a_restore_leaves_no_cluster_open_to_whoever_bootstraps_first(node: Node) -> None:
-    node.registry.apply(PutNode(NodeRow(id="n1", name="n1")))
+    node.registry.apply(put_node(NodeRow(id="n1", name="n1")))
     without_tokens, path = await saved_by(node), "/v1/operator/snapshot"
     async for guarded in serving(acl_enabled=True):
 
@@ -326,7 +326,7 @@ async def test_a_restore_leaves_no_cluster_open_to_whoever_bootstraps_first(node
             headers = {"X-Nomad-Token": secret}
             return await guarded.do("PUT", f"{path}{query}", data=without_tokens, headers=headers)
 
-        guarded.registry.apply(PutAclToken("a", sha256(b"mine").digest(), "a", "management"))
+        guarded.registry.apply(grant_token("a", sha256(b"mine").digest(), "a", "management"))
         status, text = await restored("")
         assert (status, "keep_tokens=true (--keep-tokens)" in text) == (409, True)
         assert (await restored("?keep_tokens=true&replace_tokens=true"))[0] == 400

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.core.machine import claim_volume, put_node, put_volumes
 from tests.http.registry import InProcessRegistry
 from tests.http.watch.test_wakeups import BEGINNING, STEPS, VOLUMES, Restore
 from volstore.api.common import filters, paging
@@ -21,8 +22,8 @@ from volstore.api.volumes import views as volume_views
 from volstore.api.volumes.lists import Page, VolumeLists
 from volstore.api.volumes.views import VolumeRenderer, volume_item, volume_view
 from volstore.core.acl.callers import UNRESTRICTED
+from volstore.core.acl.namespaces import StoreNamespace
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import ClaimVolume, PutNamespace, PutNode, RegisterVolumes
 from volstore.core.model import Fingerprint, Node, Volume
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.state import State
@@ -45,7 +46,7 @@ PAGES = [
 @pytest.fixture
 def registry() -> InProcessRegistry:
     made = InProcessRegistry()
-    made.apply(PutNode(Node(id="n1", node_plugins={"p": Fingerprint(healthy=True)})))
+    made.apply(put_node(Node(id="n1", node_plugins={"p": Fingerprint(healthy=True)})))
     rename(made, "0")
     return made
 
@@ -55,7 +56,7 @@ def rename(registry: InProcessRegistry, name: str, ids: list[str] = IDS) -> None
         Volume(id=id, name=name, plugin_id="p", access_mode="single-node-writer", attachment_mode="file-system")
         for id in ids
     )
-    assert registry.apply(RegisterVolumes("default", tuple(volumes))).status == 200
+    assert registry.apply(put_volumes("default", tuple(volumes))).status == 200
 
 
 @pytest.mark.parametrize("page", PAGES)
@@ -108,7 +109,7 @@ async def test_a_write_elsewhere_does_not_begin_a_long_list_again(
     monkeypatch.setattr(lists, "_taken", counted)
     listing = asyncio.create_task(VolumeLists().page(registry.state, PAGES[0]))
     await asyncio.sleep(0)
-    registry.apply(PutNode(Node(id="n2", node_plugins={"other": Fingerprint()})))
+    registry.apply(put_node(Node(id="n2", node_plugins={"other": Fingerprint()})))
     await listing
     assert taken == [6, 6, 6, 2]
 
@@ -166,7 +167,7 @@ async def test_a_kept_list_is_given_back_until_something_in_it_moves(registry: I
         first = await kept.page(registry.state, page)
         assert (await kept.page(registry.state, page)) is first
     whole = await kept.page(registry.state, PAGES[0])
-    registry.apply(PutNode(Node(id="n2", node_plugins={"other": Fingerprint()})))
+    registry.apply(put_node(Node(id="n2", node_plugins={"other": Fingerprint()})))
     assert (await kept.page(registry.state, PAGES[0])) is whole
     for command in (SetNodeStatus("n1", "down"), DeregisterVolume("default", "v00"), DeleteNode("n1")):
         before = {page: (await kept.page(registry.state, page)).json.raw for page in PAGES}
@@ -244,9 +245,9 @@ LAW_PAGES = [
     Page(VolumeQuery(None), filter='ID matches "^b"', reverse=True),
 ]
 ELSEWHERE = st.one_of(
-    VOLUMES.map(lambda found: RegisterVolumes("other", (found,))),
+    VOLUMES.map(lambda found: put_volumes("other", (found,))),
     st.builds(DeregisterVolume, st.just("other"), st.sampled_from(["a1", "a2", "b1"])),
-    st.builds(ClaimVolume, st.just("default"), st.just("a1"), st.just("w1"), st.integers(0, 2), st.just(0)),
+    st.builds(claim_volume, st.just("default"), st.just("a1"), st.just("w1"), st.integers(0, 2), st.just(0)),
 )
 
 
@@ -264,7 +265,7 @@ def test_nothing_that_is_kept_is_ever_given_back_when_it_is_no_longer_true(
 
 async def _play(steps: list[Command | Restore]) -> None:
     registry, kept, renderer = InProcessRegistry(), VolumeLists(), VolumeRenderer()
-    for command in (PutNamespace("other"), *BEGINNING):
+    for command in (StoreNamespace("other"), *BEGINNING):
         registry.apply(command)
     for step in steps:
         if isinstance(step, Restore):

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.core.machine import node
+from tests.core.machine import node, put_managed_node
 from tests.http.conftest import Api
 from tests.http.guarded import EVERYWHERE, MANAGEMENT, SEES_PROD, make_token, served, with_token
 from tests.http.registry import InProcessRegistry
@@ -19,8 +19,8 @@ from volstore.api.volumes import changes as volume_changes
 from volstore.api.volumes.endpoints import LIST
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
+from volstore.core.backups.commands import NoteRecoveryV2
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import NoteRecovery, PutManagedNode
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store import tombstones
 from volstore.core.volumes.queries import VolumeQuery
@@ -156,9 +156,9 @@ async def test_changes_show_what_the_list_shows_and_rights_that_changed_are_a_41
 async def test_a_client_with_an_index_that_a_recovery_lost_learns_of_it_at_once(
     api: Api, query: str, status: int
 ) -> None:
-    api.registry.apply(PutManagedNode(node()))
+    api.registry.apply(put_managed_node(node()))
     lost = api.registry.state.index + 100
-    api.registry.apply(NoteRecovery())
+    api.registry.apply(NoteRecoveryV2())
     async with asyncio.timeout(10):
         assert (await api.get(f"/v1/volumes?type=csi&{query}&index={lost}"))[0] == status
     assert (await api.get(f"/v1/volumes?type=csi&{query}&index={api.registry.state.index}&wait=1ms"))[0] == 200

@@ -12,13 +12,12 @@ from msgspec.structs import replace
 
 from tests.cli.conftest import Cli
 from tests.cli.test_own_server import registry
-from tests.core.machine import allocation, node, volume
+from tests.core.machine import allocation, claim_volume, node, put_node, put_volumes, volume
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
 from volstore.core.claims.allocation_commands import StoreAllocations
-from volstore.core.legacy.commands import ClaimVolume, PutNode, RegisterVolumes, ReportNode
 from volstore.core.model import WRITE
-from volstore.core.nodes.commands import UpdateDrain
+from volstore.core.nodes.commands import DescribeNode, UpdateDrain
 from volstore.core.nodes.rows import reported
 
 __all__ = ["registry"]
@@ -28,12 +27,12 @@ __all__ = ["registry"]
 def claimed(registry: InProcessRegistry) -> InProcessRegistry:
     """The node `host-node` has a volume, so that a drain doesn't end at once."""
     row = replace(reported(node("host-node")), attributes={"os.name": "debian"}, meta={"rack": "r1"})
-    registry.apply(ReportNode(row))
-    registry.apply(PutNode(node()))
-    registry.apply(RegisterVolumes("default", (volume("db"),)))
+    registry.apply(DescribeNode(row))
+    registry.apply(put_node(node()))
+    registry.apply(put_volumes("default", (volume("db"),)))
     stub = {"NodeID": "host-node", "ClientStatus": "running"}
     registry.apply(StoreAllocations((allocation("a1", node_id="host-node", stub=stub),)))
-    assert registry.apply(ClaimVolume("default", "db", "a1", WRITE)).status == 200
+    assert registry.apply(claim_volume("default", "db", "a1", WRITE)).status == 200
     return registry
 
 

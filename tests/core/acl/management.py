@@ -27,12 +27,7 @@ from volstore.core.legacy.commands import (
     ReplaceRegistry,
     ReplaceState,
 )
-from volstore.core.nodes.commands import (
-    DeleteNodePool,
-    EndDrain,
-    PutNodePool,
-    SweepNode,
-)
+from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, SweepNode
 
 MANAGEMENT_ALONE: frozenset[type] = frozenset(
     (

@@ -7,7 +7,7 @@ from hashlib import sha256
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.core.machine import SECOND, Machine, node, volume
+from tests.core.machine import SECOND, Machine, grant_token, node, put_node, put_volumes, volume
 from volstore.core.acl.commands import (
     BootstrapAcl,
     DeleteAclPolicy,
@@ -31,14 +31,7 @@ from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
-from volstore.core.legacy.commands import (
-    PutAclToken,
-    PutNamespace,
-    PutNode,
-    RegisterVolumes,
-    ReplaceRegistry,
-    ReplaceState,
-)
+from volstore.core.legacy.commands import ReplaceRegistry
 from volstore.core.log_format import decode_outcome
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
@@ -66,7 +59,7 @@ commands = st.one_of(
     ),
     st.builds(DeleteAclPolicy, policy_names),
     st.builds(
-        lambda accessor, new, kind, policies, ttl: PutAclToken(
+        lambda accessor, new, kind, policies, ttl: grant_token(
             accessor, hashed(accessor) if new else b"", "", kind, tuple(policies), False, ttl * SECOND
         ),
         accessors,
@@ -124,11 +117,11 @@ commands = st.one_of(
     ),
     st.builds(lambda text: PutJobPolicy("p", "", text, parse_policy(text), JobAcl("default")), st.sampled_from(TEXTS)),
     st.builds(lambda name: StoreNamespace(name, meta={"a": "b"}), namespaces),
-    st.builds(PutNamespace, namespaces),
+    st.builds(StoreNamespace, namespaces),
     st.builds(DeleteNamespace, namespaces),
-    st.builds(lambda secret: PutNode(node("n1", secret_hash=hashed(secret))), st.sampled_from(("s", "t"))),
+    st.builds(lambda secret: put_node(node("n1", secret_hash=hashed(secret))), st.sampled_from(("s", "t"))),
     st.builds(DeleteNode, st.just("n1")),
-    st.builds(lambda namespace: RegisterVolumes(namespace, (volume("v"),)), namespaces),
+    st.builds(lambda namespace: put_volumes(namespace, (volume("v"),)), namespaces),
     st.builds(lambda namespace: MergeVolumes((volume("v", namespace=namespace),)), namespaces),
     st.builds(DeregisterVolume, namespaces, st.just("v")),
 )
@@ -147,13 +140,13 @@ def _backup(*, measured: bool) -> bytes:
     machine.done(PutAclPolicy("p", "", TEXTS[1], parse_policy(TEXTS[1])))
     machine.done(PutAclRole("1", "q", "", ("p",), new=True))
     machine.done(GrantAclToken("a", hashed("a"), "", "client", (), (RoleName(name="q"),), lasts=30 * SECOND))
-    machine.done(PutAclToken("b", hashed("b"), "", "management"))
+    machine.done(grant_token("b", hashed("b"), "", "management"))
     machine.done(OfferSession("b", hashed("once b")))
     machine.done(OpenSession(hashed("once b"), "s", hashed("s of b"), 60 * SECOND))
     return b"".join(machine.state.capture().chunks())
 
 
-def _restore(backup: bytes, last: type[ReplaceState | ReplaceRegistry | RestoreBackup]) -> list[Stamped]:
+def _restore(backup: bytes, last: type[RestoreState | ReplaceRegistry | RestoreBackup]) -> list[Stamped]:
     begin = BeginRestore("r", len(backup), sha256(backup).digest())
     said: tuple[Command, ...] = (begin, RestorePiece("r", 1, backup), last("r"))
     return [Stamped(SECOND, command) for command in said]
@@ -162,7 +155,7 @@ def _restore(backup: bytes, last: type[ReplaceState | ReplaceRegistry | RestoreB
 restores_of_backups = st.builds(
     _restore,
     st.sampled_from([_backup(measured=True), _backup(measured=False)]),
-    st.sampled_from((ReplaceRegistry, ReplaceRegistry, ReplaceState, RestoreBackup, RestoreElsewhere, RestoreState)),
+    st.sampled_from((ReplaceRegistry, ReplaceRegistry, RestoreState, RestoreBackup, RestoreElsewhere, RestoreState)),
 )
 one_step = st.builds(Stamped, st.integers(1, 20).map(lambda t: t * SECOND), commands, st.none(), callers)
 begins_measuring = st.just(Stamped(SECOND, AdvanceTime(0, 0, SECOND)))

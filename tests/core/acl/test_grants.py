@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.core.acl.test_access import hashed, prepared
-from tests.core.machine import Machine
+from tests.core.machine import Machine, grant_token
 from volstore.core.acl.commands import (
     ONE_TIME_LIFE,
     DeleteAclToken,
@@ -28,7 +28,6 @@ from volstore.core.acl.namespaces import StoreNamespace
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import AclPolicy, AclToken, JobAcl, JobPolicy, MethodConfig
 from volstore.core.acl.tables import ONE_FAMILY
-from volstore.core.legacy.commands import PutAclToken, PutNamespace
 from volstore.core.log_format import Outcome
 from volstore.core.model import FullNamespace
 
@@ -89,13 +88,13 @@ def test_one_token_has_a_bounded_number_of_sessions_and_the_oldest_makes_room_on
 
 def test_a_token_of_before_keeps_its_ttl_when_it_is_changed() -> None:
     machine = prepared()
-    machine.done(PutAclToken("old", hashed("old"), "x", "management", ttl=HOUR))
+    machine.done(grant_token("old", hashed("old"), "x", "management", ttl=HOUR))
     machine.done(GrantAclToken("old", name="y", kind="management", ttl=HOUR))
     token = machine.state.access.token("old")
     assert token is not None
     assert (token.name, ttl_of(token)) == ("y", HOUR)
     machine.clock += 2 * HOUR
-    machine.done(PutNamespace("x"))
+    machine.done(StoreNamespace("x"))
     assert not live(machine, "old")
 
 

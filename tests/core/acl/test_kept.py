@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from tests.core.machine import Machine, volume
+from tests.core.machine import Machine, grant_token, volume
 from volstore.core.acl.commands import GrantAclToken, OfferSession, PutAclPolicy, PutAclRole, RoleName
 from volstore.core.acl.policy import parse_policy
 from volstore.core.backups.commands import BeginRestore, RestorePiece
-from volstore.core.legacy.commands import PutAclToken, ReplaceRegistry
+from volstore.core.legacy.commands import ReplaceRegistry
 from volstore.core.model import Node
 from volstore.core.store.logtime import MAX_STEP
 
@@ -25,7 +25,7 @@ def grant(machine: Machine, name: str, rules: str = RULES) -> None:
     machine.done(PutAclPolicy(name, "", rules, parse_policy(rules)))
     machine.done(PutAclRole(f"role-{name}", name, "", (name,), new=True))
     machine.done(GrantAclToken(f"token-{name}", hashed(name), kind="client", roles=(RoleName(name=name),)))
-    machine.done(PutAclToken(f"short-{name}", hashed(f"short-{name}"), "", "management", ttl=HOUR))
+    machine.done(grant_token(f"short-{name}", hashed(f"short-{name}"), "", "management", ttl=HOUR))
 
 
 def test_tokens_and_what_they_may_do_stay_and_those_of_the_backup_do_not_come() -> None:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from tests.core.attachments.test_attachments import fleet, release, report, take, the
-from tests.core.machine import Machine, volume
+from tests.core.machine import Machine, drain_node, volume
 from volstore.core.attachments.rows import ATTACHED
 from volstore.core.claims.commands import UseVolumeV2
-from volstore.core.legacy.commands import DrainNode
 from volstore.core.model import READ, WRITE, Capability
 from volstore.core.volumes.commands import MergeVolumes
 
@@ -37,7 +36,7 @@ def test_a_release_is_taken_back_and_a_late_report_ends_nothing() -> None:
 def test_a_release_stays_in_another_mode_and_on_a_drained_node() -> None:
     machine = released()
     assert machine.do(UseVolumeV2("default", "v", "a1", READ, resume=True)).status == 409
-    machine.done(DrainNode("n1", True))
+    machine.done(drain_node("n1", True))
     assert machine.do(RESUME).status == 409
     assert not the(machine).live
 

@@ -7,20 +7,14 @@ from hashlib import sha256
 import pytest
 from msgspec.structs import replace
 
-from tests.core.machine import Machine, allocation, fingerprint, node, volume
+from tests.core.machine import Machine, allocation, fingerprint, node, put_managed_node, put_node, volume
 from volstore.core.attachments.claiming import listed_refusal
+from volstore.core.attachments.commands import FenceHostV2, ReportHost
 from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
-from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.backups.commands import BeginRestore, RestorePiece, RestoreState
 from volstore.core.backups.restored import set_up_waits
+from volstore.core.claims.allocation_commands import StoreAllocationsV2
 from volstore.core.claims.commands import ReleaseClaim, UseVolume
-from volstore.core.legacy.commands import (
-    FenceNode,
-    PutAllocations,
-    PutManagedNode,
-    PutNode,
-    ReplaceState,
-    ReportAttachments,
-)
 from volstore.core.log_format import Idempotency
 from volstore.core.model import READ, WRITE, Capability, MountOptions, Namespace, NodeInfo, Volume
 from volstore.core.nodes.commands import SetNodeStatus
@@ -43,14 +37,14 @@ def fleet(*volumes: Volume) -> Machine:
     """Nodes m1 and m2 with agents, n1 and n2 without. Allocation web-NODE and db-NODE on each."""
     machine = Machine().measured()
     for id in MANAGED:
-        machine.done(PutManagedNode(node(id, node_plugins={"p": fingerprint(node_info=NodeInfo(id=id))})))
+        machine.done(put_managed_node(node(id, node_plugins={"p": fingerprint(node_info=NodeInfo(id=id))})))
     for id in PLAIN:
-        machine.done(PutNode(node(id)))
+        machine.done(put_node(node(id)))
     machine.state.put_namespace(Namespace(name="other", create_index=1, modify_index=1))
     machine.done(MergeVolumes(volumes))
     for job in ("web", "db"):
         for id in (*MANAGED, *PLAIN):
-            machine.done(PutAllocations((allocation(f"{job}-{id}", node_id=id, job_id=job),)))
+            machine.done(StoreAllocationsV2((allocation(f"{job}-{id}", node_id=id, job_id=job),)))
     return machine
 
 
@@ -68,7 +62,7 @@ def release(machine: Machine, id: str, by: str) -> None:
 def report(machine: Machine, node_id: str, *targets: str, staged: bool = False) -> None:
     told = tuple(TargetState(target, "published") for target in targets)
     volumes = (VolumeState("p", "ext", staged, told),) if told or staged else ()
-    machine.done(ReportAttachments(node_id, "boot", machine.state.index, volumes))
+    machine.done(ReportHost(node_id, "boot", machine.state.index, volumes))
 
 
 @pytest.mark.parametrize("second", ["web-m2", "web-n1"])
@@ -158,7 +152,7 @@ def test_a_disk_is_shared_on_a_node_only_by_volumes_with_its_secrets() -> None:
 
 def test_a_claimant_that_holds_a_disk_in_another_namespace_is_not_named() -> None:
     machine = fleet(disk("v", WRITER), disk("hidden", WRITER, namespace="other"))
-    machine.done(PutAllocations((allocation("secret-job", node_id="n1", job_id="hush", namespace="other"),)))
+    machine.done(StoreAllocationsV2((allocation("secret-job", node_id="n1", job_id="hush", namespace="other"),)))
     machine.done(UseVolume("other", "hidden", "secret-job", WRITE))
     refusal = use(machine, "v", "web-m1")
     assert (
@@ -204,7 +198,7 @@ def restored(machine: Machine, backup: bytes) -> None:
     """Put a backup on."""
     machine.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     machine.done(RestorePiece("r", 1, backup))
-    machine.done(ReplaceState("r"))
+    machine.done(RestoreState("r"))
 
 
 def test_after_a_backup_was_restored_hosts_say_first_what_they_have() -> None:
@@ -212,14 +206,14 @@ def test_after_a_backup_was_restored_hosts_say_first_what_they_have() -> None:
     backup = b"".join(machine.fsm.capture().chunks())
     assert use(machine, "v", "web-m1") == ""
     restored(machine, backup)
-    assert "node m1 hasn't said yet what it has" in use(machine, "v", "web-m2")
+    assert "node m1 has it, though" in use(machine, "v", "web-m2")
     assert use(machine, "files", "web-m2") == ""  # anybody may write it
     same = machine.restored()
-    assert "node m1 hasn't said yet what it has" in use(same, "v", "web-n1")
+    assert "node m1 has it, though" in use(same, "v", "web-n1")
     told = (UnexpectedMount("/x", "p", "ext", "web-m1"),)
     for one in (machine, same):
-        one.done(ReportAttachments("m2", "boot", one.state.index))
-        one.done(ReportAttachments("m1", "boot", one.state.index, (), told))
+        one.done(ReportHost("m2", "boot", one.state.index))
+        one.done(ReportHost("m1", "boot", one.state.index, (), told))
         assert "node m1 has it, though" in use(one, "v", "web-m2")
         assert use(one, "v", "web-m1") == ""
         release(one, "v", "web-m1")
@@ -232,7 +226,7 @@ def test_a_host_that_never_came_back_after_a_restore_is_fenced() -> None:
     restored(machine, b"".join(machine.fsm.capture().chunks()))
     machine.done(SetNodeStatus("m1", "down"))
     assert "volstore node fence m1" in use(machine, "v", "web-m2")
-    machine.done(FenceNode("m1", True, "burnt"))
+    machine.done(FenceHostV2("m1", True, "burnt"))
     assert use(machine, "v", "web-m2") == ""
 
 
@@ -243,7 +237,7 @@ def test_hosts_stay_fenced_as_they_are_whatever_a_backup_says() -> None:
     assert use(machine, "v", "web-m1") == ""
     before = b"".join(machine.fsm.capture().chunks())
     machine.done(SetNodeStatus("m1", "down"))
-    machine.done(FenceNode("m1", True, "burnt"))
+    machine.done(FenceHostV2("m1", True, "burnt"))
     during = b"".join(machine.fsm.capture().chunks())
     for backup in (before, nothing):
         restored(machine, backup)
@@ -251,9 +245,9 @@ def test_hosts_stay_fenced_as_they_are_whatever_a_backup_says() -> None:
         assert row is not None
         assert (row.fenced, row.reason, len(row.revoked)) == (True, "burnt", 1)
         assert not machine.volume("v").in_use
-    assert "hasn't reported yet that ext is gone" in machine.do(FenceNode("m1", False)).text
+    assert "hasn't said yet what it has" in machine.do(FenceHostV2("m1", False)).text
     report(machine, "m1")
-    machine.done(FenceNode("m1", False))
+    machine.done(FenceHostV2("m1", False))
     machine.done(SetNodeStatus("m1", "ready"))
     restored(machine, during)
     row = machine.state.attachments.host("m1")
@@ -274,9 +268,9 @@ def test_a_volume_that_a_backup_lists_is_set_up_once_no_other_host_has_it() -> N
     restored(machine, backup)
     row = machine.state.attachments.get(("p", "ext", "m1"))
     assert row is not None
-    assert "node m2 hasn't said yet" in set_up_waits(machine.state, row)
+    assert "node m2 has it: release this claim" in set_up_waits(machine.state, row)
     there = (VolumeState("p", "ext", True, (TargetState("web-m2", "published"),)),)
-    machine.done(ReportAttachments("m2", "boot", machine.state.index, there))
+    machine.done(ReportHost("m2", "boot", machine.state.index, there))
     assert "node m2 has it: release this claim" in set_up_waits(machine.state, row)
     report(machine, "m2")
     assert set_up_waits(machine.state, row) == ""
@@ -286,7 +280,7 @@ def test_which_host_a_refusal_names_is_the_same_on_a_member_that_began_from_a_sn
     machine = fleet(disk("v", WRITER))
     told = (UnexpectedMount("/x", "p", "ext", "lost"),)
     for id in reversed(MANAGED):
-        machine.done(ReportAttachments(id, "boot", machine.state.index, (), told))
+        machine.done(ReportHost(id, "boot", machine.state.index, (), told))
     ask = UseVolume("default", "v", "web-n1", WRITE)
     key, same = Idempotency("me", "key", b"request"), machine.restored()
     assert "has it, though" in machine.do(ask, key=key).text

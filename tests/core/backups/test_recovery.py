@@ -10,7 +10,7 @@ import pytest
 
 from tests.core.attachments.test_attachments import fleet, row, take
 from tests.core.backups.test_unlisted import FENCE, MOUNT, tell
-from tests.core.machine import SECOND, Machine, fingerprint, node, volume
+from tests.core.machine import SECOND, Machine, fingerprint, node, put_managed_node, volume
 from tests.core.store.test_levels import begin_restore
 from tests.simulation.machine import RegistryFlavour
 from volstore.core.attachments import problems
@@ -28,7 +28,8 @@ from volstore.core.backups.commands import (
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import decode
 from volstore.core.commands import Command, older_form
-from volstore.core.legacy.commands import NoteRecovery, PutManagedNode
+from volstore.core.legacy.commands import NoteRecovery
+from volstore.core.nodes.commands import DescribeNode
 from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
 
 Lose = Callable[[Machine], Machine]
@@ -97,8 +98,8 @@ def test_a_report_about_lost_work_does_not_count(lose: Lose) -> None:
     assert "node n1 hasn't said yet" in take(machine, "a2")[1]
 
 
-@pytest.mark.parametrize("outdated", [FENCE, PutManagedNode(node("n1"))])
-def test_a_host_may_have_lost_its_fence_or_got_the_plugin(lose: Lose, outdated: PutManagedNode) -> None:
+@pytest.mark.parametrize("outdated", [FENCE, put_managed_node(node("n1"))])
+def test_a_host_may_have_lost_its_fence_or_got_the_plugin(lose: Lose, outdated: DescribeNode) -> None:
     (machine := fleet(attaches=False)).done(outdated)
     (machine := lose(machine)).done(ConfirmHosts())
     assert "node n1 hasn't said yet" in take(machine, "a2")[1]

@@ -6,13 +6,12 @@ import pytest
 
 from tests.core.attachments.test_attachments import fleet, managed, release, row, take, the
 from tests.core.attachments.test_sharing import restored
-from tests.core.machine import Machine, fingerprint, node
+from tests.core.machine import Machine, fingerprint, node, put_managed_node
 from tests.core.store.test_levels import begin_restore
 from volstore.core.attachments.commands import CloseAttempt, FenceHost, ReportHost
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import RestoreBackup
 from volstore.core.backups.restored import waits
-from volstore.core.legacy.commands import PutManagedNode
 from volstore.core.model import NodeInfo
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus, SweepNode
 from volstore.node.reconcile.paths import Paths, VolumeKey
@@ -72,7 +71,7 @@ def test_a_fenced_host_cannot_have_a_disk_detached_from_another_one(name: str) -
     machine.done(FENCE)
     assert take(machine, "a2") == (200, "")
     answer(machine, "OK")
-    machine.done(PutManagedNode(node("n1", node_plugins={"p": fingerprint(node_info=NodeInfo(id=name))})))
+    machine.done(put_managed_node(node("n1", node_plugins={"p": fingerprint(node_info=NodeInfo(id=name))})))
     tell(machine, "n1", MOUNT)
     assert not list(machine.state.attachments.calls)
 

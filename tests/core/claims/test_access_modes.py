@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.machine import Machine, allocation, machine_with_plugin, node, volume
-from volstore.core.claims.allocation_commands import DeleteAllocation
+from tests.core.machine import Machine, allocation, machine_with_plugin, node, put_node, volume
+from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocationsV2
 from volstore.core.claims.commands import ClaimKey, FreeClaims, ReleaseClaim, SweepClaims, UseVolume
-from volstore.core.legacy.commands import PutAllocations, PutNode
 from volstore.core.model import READ, WRITE, Capability
 from volstore.core.volumes.commands import MergeVolumes
 
@@ -20,10 +19,10 @@ BLOCK = Capability("multi-node-multi-writer", "block-device")
 def open_to(*capabilities: Capability) -> Machine:
     """A volume with these, two allocations of job web on n1 and n2, one of job db on each."""
     machine = machine_with_plugin()
-    machine.done(PutNode(node("n2")))
+    machine.done(put_node(node("n2")))
     machine.done(MergeVolumes((volume(access_mode="", attachment_mode="", requested_capabilities=capabilities),)))
     machine.done(
-        PutAllocations(
+        StoreAllocationsV2(
             (
                 allocation("w1"),
                 allocation("w2", node_id="n2"),

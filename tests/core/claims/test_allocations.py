@@ -6,17 +6,21 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.claimable import claimable, take
-from tests.core.machine import Machine, allocation, machine_with_plugin, volume
-from volstore.core.claims.allocation_commands import MOST_REFUSED, DeleteAllocation, StoreAllocations
+from tests.core.machine import Machine, allocation, claim_volume, machine_with_plugin, volume
+from volstore.core.claims.allocation_commands import (
+    MOST_REFUSED,
+    DeleteAllocation,
+    StoreAllocations,
+    StoreAllocationsV2,
+)
 from volstore.core.claims.commands import TakeClaim
-from volstore.core.legacy.commands import ClaimVolume, PutAllocations
 from volstore.core.model import WRITE, Allocation
 from volstore.core.rules import refused_parts
 from volstore.core.store import tombstones
 
 
 def put(machine: Machine, *allocations: Allocation) -> tuple[int, str]:
-    outcome = machine.do(PutAllocations(allocations))
+    outcome = machine.do(StoreAllocationsV2(allocations))
     return outcome.status, outcome.text
 
 
@@ -34,31 +38,6 @@ def test_a_report_replaces_the_one_before_and_keeps_where_it_began() -> None:
     row = stored(machine)
     assert (row.stub, row.client_status) == ({"Name": "new"}, "complete")
     assert (row.create_index, row.modify_index) == (first, first + 1)
-
-
-@pytest.mark.parametrize(
-    ("changes", "text"),
-    [
-        (
-            {"id": "", "node_id": "", "job_id": "", "client_status": "", "desired_status": ""},
-            "validation: missing allocation id, missing node id, missing job id, missing client status, "
-            "missing desired status",
-        ),
-        ({"job_id": ""}, "validation: missing job id"),
-        ({"id": "a b"}, 'validation: allocation id "a b" has the character " "'),
-        ({"node_id": "n/1"}, 'validation: node id "n/1" has the character "/"'),
-        (
-            {"client_status": "done"},
-            'validation: unknown client status "done", one of: pending, running, complete, failed, lost, unknown',
-        ),
-        ({"desired_status": "go"}, 'validation: unknown desired status "go", one of: run, stop, evict'),
-    ],
-)
-def test_a_malformed_report_is_refused_with_all_that_came_with_it(changes: dict[str, object], text: str) -> None:
-    machine = Machine()
-    status, found = put(machine, allocation("good"), replace(allocation(), **changes))
-    assert (status, found[: len(text)]) == (400, text)
-    assert list(machine.state.allocations()) == []
 
 
 def test_no_report_and_the_same_id_twice_are_mistakes() -> None:
@@ -79,7 +58,7 @@ def test_an_allocation_does_not_move_while_it_claims_a_volume(changes: dict[str,
     machine = machine_with_plugin()
     machine.register(volume())
     put(machine, allocation())
-    machine.done(ClaimVolume("default", "v", "a1", WRITE))
+    machine.done(claim_volume("default", "v", "a1", WRITE))
     for forget in (False, True):  # the fields of a claim stay valid also for a vanished allocation
         if forget:
             machine.done(DeleteAllocation("a1"))
@@ -183,6 +162,6 @@ def test_a_new_allocation_belongs_to_a_namespace_that_exists_and_may_outlive_it(
         'validation: allocation a1 is in nonexistent namespace "prod": make th',
     )
     assert machine.state.allocation("a1") is None
-    machine.done(PutAllocations((allocation("a1", namespace="prod"),)))  # as an older build took it
+    machine.done(StoreAllocationsV2((allocation("a1", namespace="prod"),)))  # as an older build took it
     machine.done(StoreAllocations((allocation("a1", namespace="prod", client_status="complete"),)))
     assert stored(machine, "a1").client_status == "complete"

@@ -12,14 +12,12 @@ from volstore.core.model import READ, RELEASE, WRITE
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 
 
-def test_a_release_forgets_the_claim_and_may_be_repeated() -> None:
+def test_a_release_forgets_the_claim() -> None:
     machine = claimable()
     take(machine, "web1", WRITE)
-    for _ in range(2):
-        index = machine.state.index
-        release(machine, "web1")
-        assert held(machine) == ([], [], [])
-        assert machine.volume("v").modify_index == index + 1
+    release(machine, "web1")
+    assert held(machine) == ([], [], [])
+    assert machine.volume("v").modify_index == machine.state.index
 
 
 @pytest.mark.parametrize("state", [0, 1, 2])
@@ -37,8 +35,7 @@ def test_a_release_on_its_way_is_noted_and_the_volume_stays_in_use(state: int) -
 
 def test_a_release_of_nothing_notes_nothing() -> None:
     machine = claimable()
-    release(machine, "web1", 1)
-    take(machine, "nobody", RELEASE, state=1)
+    assert [take(machine, id, RELEASE, state=1)[0] for id in ("web1", "nobody")] == [404, 404]
     assert held(machine) == ([], [], [])
 
 
@@ -66,7 +63,7 @@ def test_an_allocation_that_ends_frees_all_that_it_claims(status: str) -> None:
 
 
 def test_an_allocation_that_is_lost_keeps_its_claims() -> None:
-    machine = claimable()
+    machine = claimable("single-node-writer")
     take(machine, "web1", WRITE)
     set_status(machine, "lost", "web1")
     assert held(machine) == ([], ["web1"], [])
@@ -74,7 +71,7 @@ def test_an_allocation_that_is_lost_keeps_its_claims() -> None:
 
 
 def test_a_writer_that_vanished_blocks_other_jobs_and_not_its_own() -> None:
-    machine = claimable()
+    machine = claimable("single-node-writer")
     take(machine, "web1", WRITE)
     machine.done(DeleteAllocation("web1"))
     assert take(machine, "db1", WRITE)[0] == 409

@@ -8,12 +8,13 @@ from msgspec.structs import replace
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
 from volstore.api.volumes.restore import _registering
 from volstore.core.claims.access_modes import is_used_as_stored
+from volstore.core.claims.allocation_commands import StoreAllocationsV2
 from volstore.core.claims.commands import ReleaseClaim, UseVolume, UseVolumeV2
 from volstore.core.commands import Command, level_of, older_form
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.reading import as_of
 from volstore.core.history.table import HistoryBounds
-from volstore.core.legacy.commands import PutAllocations
+from volstore.core.legacy.commands import RegisterVolumes
 from volstore.core.model import READ, READY_TO_FREE, WRITE, Capability, shown_modes
 from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes, PutVolumes, UpdateVolumes
 
@@ -24,8 +25,10 @@ READERS = Capability("multi-node-reader-only", "file-system")
 def stored(modes, *capabilities):
     """A volume as the first release registers it, and two allocations of different jobs and nodes."""
     machine = machine_with_plugin()
-    machine.register(volume(access_mode=modes.access_mode, requested_capabilities=capabilities))
-    machine.done(PutAllocations((allocation("a1"), allocation("a2", node_id="n2", job_id="other"))))
+    machine.done(
+        RegisterVolumes("default", (volume(access_mode=modes.access_mode, requested_capabilities=capabilities),))
+    )
+    machine.done(StoreAllocationsV2((allocation("a1"), allocation("a2", node_id="n2", job_id="other"))))
     return machine
 
 

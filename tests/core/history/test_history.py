@@ -13,8 +13,8 @@ from msgspec.structs import asdict
 
 from tests.core.machine import SECOND, Machine, allocation, machine_with_plugin, volume
 from tests.core.steps import Step, new_fsm, perform, sequences
-from volstore.core.backups.commands import BeginRestore, RestorePiece
-from volstore.core.claims.allocation_commands import StoreAllocations
+from volstore.core.backups.commands import BeginRestore, RestorePiece, RestoreState
+from volstore.core.claims.allocation_commands import StoreAllocations, StoreAllocationsV2
 from volstore.core.claims.commands import ReleaseClaim, SweepClaims, UseVolume
 from volstore.core.codec import Stamped
 from volstore.core.commands import Command
@@ -34,7 +34,6 @@ from volstore.core.history.commands import BoundHistory
 from volstore.core.history.reading import Forgotten, as_of, changes_of, index_at
 from volstore.core.history.recorder import Recorder
 from volstore.core.history.table import HistoryBounds
-from volstore.core.legacy.commands import AdoptRestore, PutAllocations
 from volstore.core.model import Key, Volume
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
@@ -122,7 +121,7 @@ def test_no_index_or_time_gives_a_state_that_was_not(
                     backup = backups[what % len(backups)]
                     take(BeginRestore("r", len(backup), sha256(backup).digest()))
                     take(RestorePiece("r", 1, backup))
-                    take(AdoptRestore("r"))
+                    take(RestoreState("r"))
     for index, (date, known) in past.items():
         for key in {key for _, known in past.values() for key in known}:
             with suppress(Forgotten):
@@ -147,21 +146,9 @@ def causes(machine: Machine, id: str = "v") -> list[int]:
     return [change.cause for change in changes_of(machine.state, "default", id)]
 
 
-def test_history_begins_with_the_first_command_of_level_three() -> None:
-    machine = machine_with_plugin()
-    machine.register(volume("old"))
-    assert len(machine.state.recorder.table) == 0
-    merged(machine, "v")
-    machine.done(DeregisterVolume("default", "old"))
-    (change,) = changes_of(machine.state, "default", "old")
-    assert (change.gone, change.row and change.row.name) == (True, "old")
-    with pytest.raises(Forgotten):
-        as_of(machine.state, "default", "old", 2)
-
-
 def test_it_tells_why_a_claim_ended() -> None:
     machine = machine_with_plugin()
-    machine.done(PutAllocations((allocation("a1"), allocation("a2"))))
+    machine.done(StoreAllocationsV2((allocation("a1"), allocation("a2"))))
     merged(machine, "v", access_mode="multi-node-multi-writer")
     machine.done(UseVolume("default", "v", "a1", 1))
     machine.done(UseVolume("default", "v", "a2", 0))
@@ -303,7 +290,7 @@ def test_a_row_that_the_table_keeps_beside_is_no_volume() -> None:
     backup = b"".join(machine.fsm.capture().chunks())
     machine.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     machine.done(RestorePiece("r", 1, backup))
-    machine.done(AdoptRestore("r"))
+    machine.done(RestoreState("r"))
     assert changes_of(machine.state, *table.RESTORES) == []
 
 
@@ -315,7 +302,7 @@ def test_history_survives_a_restore_and_says_so() -> None:
     before = len(changes_of(machine.state, "default", "v"))
     machine.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     machine.done(RestorePiece("r", 1, backup))
-    machine.done(AdoptRestore("r"))
+    machine.done(RestoreState("r"))
     told = changes_of(machine.state, "default", "v")
     assert (before, len(told), told[-1].cause) == (2, 3, changes.RESTORED)
     assert as_of(machine.state, "default", "v", machine.state.index) is not None
@@ -326,7 +313,7 @@ def test_history_survives_a_restore_and_says_so() -> None:
 def test_a_change_takes_less_than_200_bytes_on_average() -> None:
     machine = machine_with_plugin()
     long = "a8198d79-cfdb-6593-a999-{:012d}".format
-    machine.done(PutAllocations(tuple(allocation(long(n), job_id="example") for n in range(20))))
+    machine.done(StoreAllocationsV2(tuple(allocation(long(n), job_id="example") for n in range(20))))
     for number in range(20):
         id = f"volume-{number:06}"
         merged(machine, id)
@@ -335,5 +322,5 @@ def test_a_change_takes_less_than_200_bytes_on_average() -> None:
             machine.done(ReleaseClaim("default", id, long(number), 3))
         merged(machine, id, context={"rotated": "yes"})
     kept = machine.state.recorder.table
-    assert kept.count == 180
+    assert kept.count == 1 + 180  # the plugin came, too
     assert kept.bytes / kept.count < 170

@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.core.machine import Machine, allocation, node
+from tests.core.machine import Machine, allocation, node, put_managed_node
+from volstore.core.acl.namespaces import StoreNamespace
 from volstore.core.claims.allocation_commands import StoreAllocations
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import PENDING, READY, UNAVAILABLE, HostVolume
-from volstore.core.legacy.commands import PutManagedNode, PutNamespace, ReportNode
 from volstore.core.model import Capability
-from volstore.core.nodes.commands import DeleteNode, PutNodePool, SetNodeStatus
+from volstore.core.nodes.commands import DeleteNode, DescribeNode, PutNodePool, SetNodeStatus
 from volstore.core.nodes.rows import NodePool, SeenVolume, reported
 
 ID, OTHER = "11111111-0000-4000-8000-000000000000", "22222222-0000-4000-8000-000000000000"
@@ -26,7 +26,7 @@ def host_volume(id: str = ID, **changes: Any) -> HostVolume:
 def report(machine: Machine, id: str | None = None, *, manages: bool = False, **changes: Any) -> None:
     """Node n1 reports itself, with this volume under the name "data", or none."""
     seen = {} if id is None else {"data": SeenVolume(path="/srv/data", id=id)}
-    machine.done(ReportNode(replace(reported(node("n1")), host_volumes=seen, **changes), manages))
+    machine.done(DescribeNode(replace(reported(node("n1")), host_volumes=seen, **changes), manages))
 
 
 def row(machine: Machine, id: str = ID) -> HostVolume:
@@ -87,7 +87,7 @@ def test_an_agent_makes_a_volume_and_then_removes_it() -> None:
 
 def test_a_node_speaks_for_its_own_volumes_alone(machine: Machine) -> None:
     machine.done(PutHostVolume(host_volume()))
-    machine.done(PutManagedNode(node("n2")))
+    machine.done(put_managed_node(node("n2")))
     assert machine.do(ReportHostVolume("n2", ID, "/elsewhere", 1)).status == 404
 
 
@@ -197,7 +197,7 @@ def test_nobody_fills_the_state_with_volumes_or_pools(machine: Machine, monkeypa
     assert "takes no more" in machine.do(PutHostVolume(host_volume(OTHER, name="other"))).text
     report(machine, node_pool="first")
     report(machine, node_pool="first")
-    outcome = machine.do(ReportNode(replace(reported(node("n1")), node_pool="second")))
+    outcome = machine.do(DescribeNode(replace(reported(node("n1")), node_pool="second")))
     assert (outcome.status, "would be one more" in outcome.text) == (409, True)
     assert machine.do(PutNodePool(NodePool(name="third"))).status == 409
 
@@ -209,7 +209,7 @@ def test_a_node_has_one_volume_of_a_name(machine: Machine) -> None:
 
 
 def test_an_allocation_of_another_namespace_keeps_no_volume_by_naming_it(machine: Machine) -> None:
-    machine.done(PutNamespace("other"))
+    machine.done(StoreNamespace("other"))
     machine.done(PutHostVolume(host_volume()))
     names = {"stub": {"HostVolumeIDs": [ID]}}
     machine.done(StoreAllocations((allocation("a1", **names), allocation("b1", namespace="other", **names))))

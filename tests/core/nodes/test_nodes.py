@@ -7,8 +7,7 @@ import hashlib
 import pytest
 
 from tests.core.answers import node_instances
-from tests.core.machine import Machine, controller, fingerprint, machine_with_plugin, node, volume
-from volstore.core.legacy.commands import PutNode
+from tests.core.machine import Machine, controller, fingerprint, machine_with_plugin, node, put_node, volume
 from volstore.core.model import ControllerInfo, Fingerprint, Plugin
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 
@@ -88,8 +87,8 @@ def test_a_node_that_came_without_a_secret_may_take_one() -> None:
 
 def test_the_time_of_a_status_is_when_it_last_became_what_it_is() -> None:
     machine = Machine()
-    machine.do(PutNode(node()), time=100 * 10**9)
-    machine.do(PutNode(node()), time=200 * 10**9)
+    machine.do(put_node(node()), time=100 * 10**9)
+    machine.do(put_node(node()), time=200 * 10**9)
     assert machine.node("n1").status_updated_at == 100
     machine.do(SetNodeStatus("n1", "down"), time=300 * 10**9 + 1)
     assert machine.node("n1").status_updated_at == 300
@@ -216,15 +215,6 @@ def test_a_controller_is_required_when_it_says_so_and_attaches(
     says = fingerprint(requires_controller_plugin=requires, controller_info=info)
     machine.report("n2", controller_plugins={"p": says})
     assert machine.plugin("p").controller_required is required
-
-
-def test_the_latest_controller_fingerprint_decides_and_node_fingerprints_do_not() -> None:
-    machine = Machine()
-    machine.report("n1", controller_plugins={"p": controller()})
-    machine.report("n2", node_plugins={"p": fingerprint()})
-    assert machine.plugin("p").controller_required
-    machine.report("n3", controller_plugins={"p": fingerprint()})
-    assert not machine.plugin("p").controller_required
 
 
 def test_a_required_controller_stays_required_when_all_controllers_have_left() -> None:

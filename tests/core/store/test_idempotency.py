@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.machine import SECOND, Machine, machine_with_plugin, volume
-from volstore.core.legacy.commands import RegisterVolumes
+from tests.core.machine import SECOND, Machine, machine_with_plugin, put_volumes, volume
 from volstore.core.log_format import Idempotency
 from volstore.core.store import idempotency
 from volstore.core.volumes.commands import DeregisterVolume
 
 KEY = Idempotency("anonymous", "k", b"hash")
-REGISTER = RegisterVolumes("default", (volume(),))
+REGISTER = put_volumes("default", (volume(),))
 
 
 def test_the_same_key_returns_the_first_outcome_and_applies_nothing() -> None:
@@ -129,7 +128,7 @@ def test_a_restored_machine_forgets_the_same_keys_at_the_same_commands(monkeypat
 
 def test_outcomes_keep_no_secret_of_the_request() -> None:
     machine = machine_with_plugin()
-    machine.do(RegisterVolumes("default", (volume(secrets={"password": "xyzzy"}),)), key=KEY)
+    machine.do(put_volumes("default", (volume(secrets={"password": "xyzzy"}),)), key=KEY)
     machine.do(DeregisterVolume("default", "v"))
     assert b"xyzzy" not in b"".join(machine.fsm.capture().chunks())
 

@@ -8,8 +8,9 @@ from hashlib import sha256
 import msgspec
 import pytest
 
-from tests.core.machine import Machine, allocation, controller, fingerprint, machine_with_plugin, node, volume
-from tests.core.store.test_snapshot import full_machine
+from tests.core.legacy.machine import Machine, machine_with_plugin
+from tests.core.machine import allocation, controller, fingerprint, node, volume
+from tests.core.store.test_snapshot import filled
 from volstore.core.acl.commands import (
     BootstrapAcl,
     GrantAclToken,
@@ -41,6 +42,7 @@ from volstore.core.legacy.commands import (
     PutAllocations,
     PutManagedNode,
     PutNode,
+    RegisterVolumes,
     ReplaceState,
     ReportAllocations,
     ReportNode,
@@ -256,7 +258,7 @@ def test_a_row_that_earlier_levels_bring_about_keeps_its_bytes() -> None:
 
     Give new behaviour a kind and a level of its own, and keep it out of the state's bytes until it is used.
     """
-    assert full_machine().fsm.digest().hex() == "296b0d101b3e383509f583468ba58799"
+    assert filled(machine_with_plugin(), RegisterVolumes).fsm.digest().hex() == "296b0d101b3e383509f583468ba58799"
     assert of_level_two().fsm.digest().hex() == "0f69719cd057c2fde568bdf781787ed2"
     assert of_level_three().fsm.digest().hex() == "01bc86f6aa94d349a346719a65255d4e"
     assert of_level_four().fsm.digest().hex() == "9be9f17b51139d33188a8b153a6b2f68"
@@ -320,10 +322,10 @@ def test_the_state_tells_the_highest_level_that_was_used(monkeypatch: pytest.Mon
 
 
 def test_a_new_build_that_used_nothing_new_is_as_an_old_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    old = full_machine()
+    old = filled(machine_with_plugin(), RegisterVolumes)
     with monkeypatch.context() as newer:
         at(newer, RestorePiece, LEVEL + 1)
-        new = full_machine()
+        new = filled(machine_with_plugin(), RegisterVolumes)
         chunks = list(new.fsm.capture().chunks())
     assert new.fsm.digest() == old.fsm.digest()
     assert b"".join(chunks) == b"".join(old.fsm.capture().chunks())

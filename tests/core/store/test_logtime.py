@@ -8,11 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.core.machine import SECOND, Machine, node, volume
+from tests.core.machine import SECOND, Machine, grant_token, node, put_node, put_volumes, volume
 from volstore.api.acl.views import token_view
-from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.backups.commands import BeginRestore, RestorePiece, RestoreState
 from volstore.core.cluster_commands import AdvanceTime
-from volstore.core.legacy.commands import CommitRestore, PutAclToken, PutNode, RegisterVolumes
 from volstore.core.log_format import Idempotency
 from volstore.core.nodes.commands import SetNodeStatus, SweepNode
 from volstore.core.store import idempotency
@@ -37,12 +36,12 @@ def poisoned() -> Machine:
     """As the old build leaves a cluster through which one write went with a clock ten years ahead."""
     machine = Machine()
     machine.report("n1")
-    machine.do(PutNode(node("n2")), time=machine.clock + YEARS)
+    machine.do(put_node(node("n2")), time=machine.clock + YEARS)
     return machine
 
 
 def token(machine: Machine, accessor: str, ttl: int = 0, *, time: int | None = None) -> None:
-    command = PutAclToken(accessor, b"hash of " + accessor.encode(), accessor, "management", ttl=ttl)
+    command = grant_token(accessor, b"hash of " + accessor.encode(), accessor, "management", ttl=ttl)
     assert machine.do(command, time=time).status == 200
 
 
@@ -51,7 +50,7 @@ def works(machine: Machine, accessor: str) -> bool:
 
 
 def write(machine: Machine, name: str, *, time: int | None = None) -> int:
-    return machine.do(RegisterVolumes("default", (volume("v", name=name),)), key=KEY, time=time).index
+    return machine.do(put_volumes("default", (volume("v", name=name),)), key=KEY, time=time).index
 
 
 # What moves it.
@@ -61,7 +60,7 @@ def test_the_first_measure_moves_nothing_and_afterwards_no_stamp_does() -> None:
     machine = ready()
     before = machine.state.log_time
     shown = machine.clock + YEARS
-    machine.do(PutNode(node("n2")), time=shown)
+    machine.do(put_node(node("n2")), time=shown)
     assert machine.state.log_time == before
     assert machine.node("n2").status_updated_at == shown // SECOND
 
@@ -171,7 +170,7 @@ def test_it_moves_for_a_node_that_was_down_before_time_was_measured() -> None:
 def test_a_key_seconds_old_is_not_applied_again_whatever_the_clocks_show(jump: int) -> None:
     machine = ready()
     first = write(machine, "A")
-    machine.do(PutNode(node("n2")), time=machine.clock + jump)
+    machine.do(put_node(node("n2")), time=machine.clock + jump)
     write(machine, "B", time=machine.clock + jump)
     assert write(machine, "A") == first
     assert machine.volume("v").name == "A"
@@ -192,7 +191,7 @@ def test_no_proposers_clock_ends_or_prolongs_a_token(jump: int) -> None:
     machine = ready()
     token(machine, "hour", 3600 * SECOND)
     token(machine, "there", 60 * SECOND, time=machine.clock + jump)
-    machine.do(PutNode(node("n2")), time=machine.clock + jump)
+    machine.do(put_node(node("n2")), time=machine.clock + jump)
     token(machine, "afterwards", 60 * SECOND)
     machine.pass_(59)
     assert [works(machine, id) for id in ("hour", "there", "afterwards")] == [True, True, True]
@@ -205,7 +204,7 @@ def test_no_proposers_clock_ends_or_prolongs_a_token(jump: int) -> None:
 def test_a_token_keeps_its_end_when_it_is_changed_and_a_new_one_of_its_name_has_its_own() -> None:
     machine = ready()
     token(machine, "t", 60 * SECOND)
-    machine.done(PutAclToken("t", name="other", kind="management"))
+    machine.done(grant_token("t", name="other", kind="management"))
     machine.pass_(60)
     assert not works(machine, "t")
     token(machine, "t")
@@ -225,7 +224,7 @@ def test_the_date_of_expiry_that_a_user_sees_is_on_the_proposers_clock() -> None
 def test_no_date_that_a_clock_can_show_stops_a_member(shown: int) -> None:
     machine = ready()
     token(machine, "t", 100 * 365 * DAY, time=shown)
-    machine.do(PutNode(node("n2")), time=shown)
+    machine.do(put_node(node("n2")), time=shown)
     row = machine.state.access.tokens.rows["t"]
     assert token_view(machine.state.access, row).expiration_time
     assert works(machine, "t")
@@ -235,13 +234,13 @@ def test_a_full_table_of_keys_is_taken_up_again_after_ten_minutes(monkeypatch: p
     monkeypatch.setattr("volstore.core.fsm.CAPACITY", 3)
     monkeypatch.setattr(idempotency, "CAPACITY", 3)
     machine = ready()
-    machine.do(PutNode(node("n2")), time=machine.clock + YEARS)
+    machine.do(put_node(node("n2")), time=machine.clock + YEARS)
     for number in range(3):
         key = Idempotency("me", f"k{number}", b"")
-        assert machine.do(PutNode(node("n1")), key=key, time=machine.clock + YEARS).status == 200
-    assert machine.do(PutNode(node("n1")), key=KEY).status == 429
+        assert machine.do(put_node(node("n1")), key=key, time=machine.clock + YEARS).status == 200
+    assert machine.do(put_node(node("n1")), key=KEY).status == 429
     machine.pass_(660)
-    assert machine.do(PutNode(node("n1")), key=KEY).status == 200
+    assert machine.do(put_node(node("n1")), key=KEY).status == 200
 
 
 # A state that was poisoned by a build of level 1.
@@ -250,7 +249,7 @@ def test_a_full_table_of_keys_is_taken_up_again_after_ten_minutes(monkeypatch: p
 def test_a_node_that_was_down_when_the_clock_was_wrong_is_swept_after_its_time_and_not_before() -> None:
     machine = Machine()
     machine.report("n1", status="down")  # before the wrong clock
-    machine.do(PutNode(node("n2", status="down")), time=machine.clock + YEARS)
+    machine.do(put_node(node("n2", status="down")), time=machine.clock + YEARS)
     machine.measured()
     sweeps = [SweepNode(id, 0, HOUR) for id in ("n1", "n2")]
     machine.pass_(3599)
@@ -282,10 +281,10 @@ def test_a_table_full_of_keys_from_the_future_is_empty_ten_minutes_after_the_upg
         row = Remembered(caller="me", key=str(number), request_hash=b"", time=future, index=2, status=200, text="")
         outcomes.table.put(row)
         outcomes._queue.append(row)
-    assert machine.do(PutNode(node("n1")), key=KEY).status == 429
+    assert machine.do(put_node(node("n1")), key=KEY).status == 429
     machine.fsm.restore(list(machine.fsm.capture().chunks()))
     machine.measured().pass_(540)
-    assert machine.do(PutNode(node("n1")), key=KEY).status == 429
+    assert machine.do(put_node(node("n1")), key=KEY).status == 429
     machine.pass_(60)
     moves = 0
     while len(machine.state.outcomes.table):
@@ -293,7 +292,7 @@ def test_a_table_full_of_keys_from_the_future_is_empty_ten_minutes_after_the_upg
         machine.done(AdvanceTime(machine.state.log_time, SECOND))
         moves += 1
     assert moves <= 100
-    assert machine.do(PutNode(node("n1")), key=KEY).status == 200
+    assert machine.do(put_node(node("n1")), key=KEY).status == 200
 
 
 def test_keys_from_before_the_upgrade_are_kept_for_their_ten_minutes() -> None:
@@ -331,19 +330,11 @@ def test_it_survives_a_snapshot_and_goes_on_alike() -> None:
     assert b"".join(machine.fsm.capture().chunks()) == b"".join(other.fsm.capture().chunks())
 
 
-def test_before_the_first_measure_there_is_no_trace_of_it_in_the_state() -> None:
-    machine = Machine()
-    machine.report("n1", status="down")
-    token(machine, "t", 100 * SECOND)
-    assert "timers" not in [name for name, _ in machine.fsm.capture().header.tables]
-    assert machine.state.level == 1
-
-
 def put_on(machine: Machine, backup: Machine) -> None:
     data = b"".join(backup.fsm.capture().chunks())
     machine.done(BeginRestore("r", len(data), hashlib.sha256(data).digest()))
     machine.done(RestorePiece("r", 1, data))
-    machine.done(CommitRestore("r"))
+    machine.done(RestoreState("r"))
 
 
 def test_time_stays_measured_when_an_old_backup_is_put_on() -> None:
@@ -351,7 +342,7 @@ def test_time_stays_measured_when_an_old_backup_is_put_on() -> None:
     token(backup, "minute", 60 * SECOND)
     put_on(machine, backup)
     before = machine.state.log_time
-    machine.do(PutNode(node("n1")), time=machine.clock + 3 * YEARS)
+    machine.do(put_node(node("n1")), time=machine.clock + 3 * YEARS)
     assert machine.state.log_time == before
     assert works(machine, "minute")
     machine.pass_(60)

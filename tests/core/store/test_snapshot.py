@@ -8,9 +8,8 @@ import msgspec
 import pytest
 
 from tests.core.answers import node_instances
-from tests.core.machine import SECOND, Machine, claim, machine_with_plugin, volume
+from tests.core.machine import SECOND, Machine, claim, machine_with_plugin, put_volumes, volume
 from volstore.core.fsm import Fsm
-from volstore.core.legacy.commands import RegisterVolumes
 from volstore.core.log_format import Idempotency
 from volstore.core.model import Allocation
 from volstore.core.nodes.commands import DeleteNode
@@ -21,12 +20,13 @@ from volstore.core.volumes.commands import DeregisterVolume
 
 
 def full_machine() -> Machine:
-    """A machine with a row in every table."""
-    machine = machine_with_plugin()
+    return filled(machine_with_plugin(), put_volumes)
+
+
+def filled(machine: Machine, registering) -> Machine:
+    """The machine with a row in every table."""
     machine.report("n2")
-    machine.do(
-        RegisterVolumes("default", (volume("a"), volume("b", secrets={"k": "v"}))), key=Idempotency("", "k", b"h")
-    )
+    machine.do(registering("default", (volume("a"), volume("b", secrets={"k": "v"}))), key=Idempotency("", "k", b"h"))
     machine.claim("a", claim("alloc1", "n1"), claim("alloc2", "n2", 1))
     machine.state.put_allocation(Allocation(id="alloc1", stub={"ID": "alloc1", "TaskStates": {"t": {"Failed": False}}}))
     machine.done(DeregisterVolume("default", "b"))

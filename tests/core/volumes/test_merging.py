@@ -5,9 +5,18 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tests.core.machine import Machine, allocation, fingerprint, machine_with_plugin, node, volume
+from tests.core.machine import (
+    Machine,
+    allocation,
+    fingerprint,
+    machine_with_plugin,
+    node,
+    put_node,
+    volume,
+)
+from volstore.core.claims.allocation_commands import StoreAllocationsV2
 from volstore.core.claims.commands import ReleaseClaim, UseVolume
-from volstore.core.legacy.commands import PutAllocations, PutNode, RegisterVolumes
+from volstore.core.legacy.commands import RegisterVolumes
 from volstore.core.model import WRITE, Capability, DatedVolume, MountOptions, Topology, TopologyRequest, Volume, dates
 from volstore.core.volumes.commands import MergeVolumes, UpdateVolumes, check_merge, size
 
@@ -56,7 +65,7 @@ def registered(*, used: bool = False) -> Machine:
     machine = machine_with_plugin()
     assert merge(machine, FULL) == (200, "")
     if used:
-        machine.done(PutAllocations((allocation(),)))
+        machine.done(StoreAllocationsV2((allocation(),)))
         machine.done(UseVolume("default", "v", "a1", WRITE))
     return machine
 
@@ -286,7 +295,7 @@ def test_modes_of_csi_1_5_are_taken(mode: str) -> None:
 
 def test_another_provider_is_another_volume() -> None:
     machine = registered()
-    machine.done(PutNode(node(node_plugins={"p": fingerprint(provider="nfs")})))
+    machine.done(put_node(node(node_plugins={"p": fingerprint(provider="nfs")})))
     status, text = merge(machine, FULL)
     assert (status, "volume identity cannot be updated: v" in text) == (409, True)
 

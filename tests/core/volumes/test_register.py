@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.machine import Machine, claim, fingerprint, machine_with_plugin, volume
-from volstore.core.legacy.commands import RegisterVolumes, check_register, form_refusal
+from tests.core.machine import Machine, claim, machine_with_plugin, put_volumes, volume
+from volstore.core.legacy.commands import check_register, form_refusal
 from volstore.core.model import Capability, MountOptions, Topology, Volume
 from volstore.core.volumes.commands import DeregisterVolume
 
@@ -131,68 +131,17 @@ def test_a_namespace_that_does_not_exist_is_a_400_after_forms_and_plugins() -> N
     assert machine.register(volume("v", plugin_id="none"), namespace="nope").text.startswith("no CSI plugin named")
 
 
-@pytest.mark.parametrize(
-    ("change", "words"),
-    [
-        ({"external_id": "b"}, 'its external ID cannot be updated from "ext-v" to "b"'),
-        ({"plugin_id": "q"}, 'its plugin cannot be updated from "p" to "q"'),
-    ],
-)
-def test_a_field_that_names_the_storage_of_a_volume_cannot_be_updated(change: dict[str, str], words: str) -> None:
-    machine = machine_with_plugin()
-    machine.report("n2", node_plugins={"q": fingerprint()})
-    machine.register(volume())
-    before = machine.volume("v")
-    outcome = machine.register(volume(**change))
-    assert outcome.status == 409
-    assert outcome.text.startswith(f"volume exists: v: {words}; ")
-    assert machine.volume("v") is before
-
-
-def test_a_volume_whose_plugin_changed_its_provider_cannot_be_updated() -> None:
-    machine = machine_with_plugin()
-    machine.register(volume())
-    machine.report("n1", node_plugins={"p": fingerprint(provider="other")})
-    outcome = machine.register(volume())
-    assert (outcome.status, outcome.text) == (
-        409,
-        'volume exists: v: its provider cannot be updated from "ebs" to "other"; deregister the volume first',
-    )
-
-
-@pytest.mark.parametrize("mode", [0, 1, 2])
-def test_a_volume_in_use_cannot_be_updated_and_the_refusal_names_who_holds_it(mode: int) -> None:
-    machine = machine_with_plugin()
-    machine.register(volume())
-    machine.claim("v", claim("alloc1", "n1", mode))
-    outcome = machine.register(volume())
-    assert (outcome.status, outcome.text) == (
-        409,
-        "volume exists: v: cannot be updated while in use by allocation alloc1 (job web, node n1, "
-        "since 1970-01-01T00:00:00Z; free it with: volstore volume detach v n1)",
-    )
-
-
-def test_a_refusal_names_at_most_three_holders() -> None:
-    machine = machine_with_plugin()
-    machine.register(volume())
-    machine.claim("v", *(claim(f"a{number}") for number in range(5)))
-    text = machine.register(volume()).text
-    assert [f"allocation a{number} " in text for number in range(5)] == [True, True, True, False, False]
-    assert text.endswith("volstore volume detach v n1) and 2 more")
-
-
 def test_every_refusal_of_a_register_but_a_missing_plugin_tells_terraform_to_give_up() -> None:
     machine = machine_with_plugin()
     machine.register(volume("used"), volume("there"))
     machine.claim("used", claim("alloc1"))
     commands = [
-        RegisterVolumes("default", ()),
-        RegisterVolumes("default", (volume(access_mode="x"),)),
-        RegisterVolumes("default", (volume("a"), volume("a"))),
-        RegisterVolumes("nope", (volume(),)),
-        RegisterVolumes("default", (volume("used"),)),
-        RegisterVolumes("default", (volume("there", external_id="x"),)),
+        put_volumes("default", ()),
+        put_volumes("default", (volume(access_mode="x"),)),
+        put_volumes("default", (volume("a"), volume("a"))),
+        put_volumes("nope", (volume(),)),
+        put_volumes("default", (volume("used"),)),
+        put_volumes("default", (volume("there", external_id="x"),)),
     ]
     for command in commands:
         refusal = check_register(machine.state, command)
@@ -240,33 +189,3 @@ def test_a_volume_that_was_removed_and_comes_again_has_a_new_createindex() -> No
     machine.done(DeregisterVolume("default", "v"))
     outcome = machine.register(volume())
     assert machine.volume("v").create_index == outcome.index
-
-
-@pytest.mark.parametrize(
-    ("given", "modes", "capabilities"),
-    [
-        (
-            volume(),
-            ("multi-node-single-writer", "file-system"),
-            (Capability("multi-node-single-writer", "file-system"),),
-        ),
-        (
-            Volume(id="v", plugin_id="p", requested_capabilities=(WRITER, READER)),
-            ("single-node-writer", "block-device"),
-            (WRITER, READER),
-        ),
-        (volume(requested_capabilities=(WRITER,)), ("multi-node-single-writer", "file-system"), (WRITER,)),
-        (
-            volume(access_mode="", requested_capabilities=(WRITER,)),
-            ("single-node-writer", "file-system"),
-            (WRITER,),
-        ),
-    ],
-)
-def test_modes_and_capabilities_are_made_of_each_other(
-    given: Volume, modes: tuple[str, str], capabilities: tuple[Capability, ...]
-) -> None:
-    machine = machine_with_plugin()
-    assert machine.register(given).status == 200
-    stored = machine.volume("v")
-    assert ((stored.access_mode, stored.attachment_mode), stored.requested_capabilities) == (modes, capabilities)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.core.machine import claim_volume, put_node, put_volumes
 from tests.http.registry import InProcessRegistry
 from tests.simulation.front import NoTurns
 from volstore.api.claims import allocations
@@ -15,12 +16,11 @@ from volstore.api.nodes import endpoints as nodes
 from volstore.api.nodes import plugins
 from volstore.api.volumes import endpoints as volumes
 from volstore.api.volumes.views import VolumeRenderer
-from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocationsV2
 from volstore.core.claims.commands import DetachVolume
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
 from volstore.core.model import Allocation, Fingerprint, Node, Volume
-from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.nodes.commands import DeleteNode, DescribeNode, SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.http.json.parameters import Parameters
 from volstore.http.json.replies import Reply
@@ -69,7 +69,7 @@ VOLUMES = st.builds(
     attachment_mode=st.just("file-system"),
 )
 STEPS: st.SearchStrategy[Command | Restore] = st.one_of(
-    st.lists(VOLUMES, min_size=1, max_size=2).map(lambda found: RegisterVolumes("default", tuple(found))),
+    st.lists(VOLUMES, min_size=1, max_size=2).map(lambda found: put_volumes("default", tuple(found))),
     st.builds(DeregisterVolume, st.just("default"), IDS),
     st.builds(
         Node,
@@ -77,7 +77,7 @@ STEPS: st.SearchStrategy[Command | Restore] = st.one_of(
         controller_plugins=FINGERPRINTS,
         node_plugins=FINGERPRINTS,
         status=st.sampled_from(["ready", "down"]),
-    ).map(PutNode),
+    ).map(put_node),
     st.builds(SetNodeStatus, NODES, st.sampled_from(["ready", "down"])),
     st.builds(DeleteNode, NODES),
     st.builds(
@@ -88,30 +88,30 @@ STEPS: st.SearchStrategy[Command | Restore] = st.one_of(
         client_status=st.sampled_from(["running", "lost", "complete"]),
         desired_status=st.just("run"),
         namespace=st.sampled_from(["default", "default", "other"]),
-    ).map(lambda row: PutAllocations((row,))),
+    ).map(lambda row: StoreAllocationsV2((row,))),
     st.builds(DeleteAllocation, CLAIMANTS),
-    st.builds(ClaimVolume, st.just("default"), IDS, CLAIMANTS, st.integers(0, 2), st.just(0)),
-    st.builds(ClaimVolume, st.just("default"), IDS, CLAIMANTS, st.just(2), st.just(3)),
+    st.builds(claim_volume, st.just("default"), IDS, CLAIMANTS, st.integers(0, 2), st.just(0)),
+    st.builds(claim_volume, st.just("default"), IDS, CLAIMANTS, st.just(2), st.just(3)),
     st.builds(DetachVolume, st.just("default"), IDS, NODES),
     st.just(Restore()),
 )
-UNLISTED = (PutNode, SetNodeStatus, DeleteNode, PutAllocations, DeleteAllocation)
+UNLISTED = (DescribeNode, SetNodeStatus, DeleteNode, StoreAllocationsV2, DeleteAllocation)
 BEGINNING: list[Command] = [
-    PutNode(Node(id="n1", node_plugins={"p1": Fingerprint(healthy=True), "q1": Fingerprint()})),
-    RegisterVolumes(
+    put_node(Node(id="n1", node_plugins={"p1": Fingerprint(healthy=True), "q1": Fingerprint()})),
+    put_volumes(
         "default",
         tuple(
             Volume(id=id, plugin_id=plugin, access_mode="single-node-writer", attachment_mode="file-system")
             for id, plugin in (("a1", "p1"), ("b1", "q1"))
         ),
     ),
-    PutAllocations(
+    StoreAllocationsV2(
         (
             Allocation(id="w1", node_id="n1", job_id="web", client_status="running", desired_status="run"),
             Allocation(id="w2", node_id="n1", job_id="web", client_status="running", desired_status="run"),
         )
     ),
-    ClaimVolume("default", "a1", "w1", 1),
+    claim_volume("default", "a1", "w1", 1),
 ]
 
 

@@ -9,13 +9,12 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.core.machine import allocation, node, volume
+from tests.core.machine import allocation, claim_volume, node, put_node, put_volumes, volume
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
-from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocationsV2
 from volstore.core.cluster_commands import AdvanceTime, NoteLeader
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
 from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.nodes.commands import SetNodeStatus, SweepNode
 from volstore.core.store.errors import ApiError, NoLeader
@@ -102,7 +101,7 @@ async def leader(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Leader]:
     made = Leader(registry, duties, heartbeats, failures)
     registry.leading = duties
     for id in ("n1", "n2"):
-        registry.apply(PutNode(node(id)))
+        registry.apply(put_node(node(id)))
     duties.leadership_changed()
     await until(lambda: len(heartbeats) == 2)
     yield made
@@ -128,7 +127,7 @@ async def test_a_node_that_is_silent_goes_down_and_one_that_is_heard_does_not(le
 
 async def test_a_report_counts_as_a_heartbeat(leader: Leader) -> None:
     for _ in range(10):
-        leader.registry.apply(PutNode(node("n1")))
+        leader.registry.apply(put_node(node("n1")))
         await leader.wait_out(5)
     assert leader.status("n1") == "ready"
     await leader.wait_out(35)
@@ -187,7 +186,7 @@ async def test_a_report_that_comes_first_beats_the_command_that_calls_its_node_d
     await leader.hear("n1")
     await leader.wait_out(35)
     await until(lambda: leader.registry.commands)
-    leader.registry.apply(PutNode(node("n1")))
+    leader.registry.apply(put_node(node("n1")))
     leader.registry.hold.set()
     await until(lambda: not leader.leading._going_down)
     assert leader.status("n1") == "ready"
@@ -231,7 +230,7 @@ async def test_a_node_that_does_not_lead_calls_nobody_down_and_answers_nobody(le
     await until(duties.done)
     assert leader.leading._task is None
     assert leader.leading.answer(b"n1") is None
-    leader.registry.apply(PutNode(node("n1")))
+    leader.registry.apply(put_node(node("n1")))
     assert not leader.registry.commands
     leader.term = 2
     leader.leading.leadership_changed()
@@ -251,9 +250,9 @@ def two_days(registry: Submitting) -> None:
 
 async def test_a_claim_that_hangs_is_swept_by_the_leader(leader: Leader) -> None:
     registry = leader.registry
-    registry.apply(RegisterVolumes("default", (volume("v", access_mode="multi-node-reader-only"),)))
-    registry.apply(PutAllocations((allocation("a1", node_id="unknown"),)))
-    registry.apply(ClaimVolume("default", "v", "a1", 0))
+    registry.apply(put_volumes("default", (volume("v", access_mode="multi-node-reader-only"),)))
+    registry.apply(StoreAllocationsV2((allocation("a1", node_id="unknown"),)))
+    registry.apply(claim_volume("default", "v", "a1", 0))
     registry.apply(DeleteAllocation("a1"))
     registry.apply(SetNodeStatus("n2", "down"))
 

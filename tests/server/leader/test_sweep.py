@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.machine import SECOND, Machine, allocation, node, volume
-from volstore.core.claims.allocation_commands import DeleteAllocation
+from tests.core.machine import SECOND, Machine, allocation, claim_volume, node, put_managed_node, put_node, volume
+from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocationsV2
 from volstore.core.claims.commands import ClaimKey, FreeClaims, SweepClaims, UseVolume
 from volstore.core.commands import Command
 from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutManagedNode, PutNode, ReportNode
 from volstore.core.model import READ
-from volstore.core.nodes.commands import EndDrain, SetNodeStatus, SweepNode, UpdateDrain
+from volstore.core.nodes.commands import DescribeNode, EndDrain, SetNodeStatus, SweepNode, UpdateDrain
 from volstore.core.nodes.rows import Drain, reported
 from volstore.core.store.logtime import MAX_STEP
 from volstore.server.leader import duties
@@ -25,9 +24,9 @@ def claimed(*volumes: str, on: str = "n1") -> Machine:
     machine = Machine().measured()
     machine.report("n2")
     machine.register(*(volume(id, access_mode="multi-node-reader-only") for id in volumes))
-    machine.done(PutAllocations((allocation("a1", node_id=on),)))
+    machine.done(StoreAllocationsV2((allocation("a1", node_id=on),)))
     for id in volumes:
-        machine.done(ClaimVolume("default", id, "a1", READ))
+        machine.done(claim_volume("default", id, "a1", READ))
     return machine
 
 
@@ -38,7 +37,9 @@ def found(machine: Machine, *, later: float = 0.0, most: int = 100) -> list[Comm
 
 
 def end(machine: Machine, how: str) -> None:
-    command = DeleteAllocation("a1") if how == "vanished" else PutAllocations((allocation("a1", client_status=how),))
+    command = (
+        DeleteAllocation("a1") if how == "vanished" else StoreAllocationsV2((allocation("a1", client_status=how),))
+    )
     machine.done(command)
 
 
@@ -67,8 +68,8 @@ def test_claims_of_deleted_allocations_are_freed_though_their_node_is_there() ->
 
 def test_a_volume_that_its_node_is_unmounting_is_not_freed_again_and_again() -> None:
     machine = claimed("v")
-    machine.done(PutManagedNode(node("n1")))
-    machine.done(PutAllocations((allocation("a2"),)))
+    machine.done(put_managed_node(node("n1")))
+    machine.done(StoreAllocationsV2((allocation("a2"),)))
     machine.done(UseVolume("default", "v", "a2", READ))
     machine.done(DeleteAllocation("a2"))
     (command,) = found(machine)
@@ -83,7 +84,7 @@ def test_an_allocation_that_runs_as_far_as_is_known_keeps_its_claims_though_its_
 
 def test_an_allocation_that_is_lost_on_a_node_that_is_known_keeps_its_claims() -> None:
     machine = claimed("v", on="n2")
-    machine.done(PutAllocations((allocation("a1", node_id="n2", client_status="lost"),)))
+    machine.done(StoreAllocationsV2((allocation("a1", node_id="n2", client_status="lost"),)))
     machine.done(SetNodeStatus("n2", "down"))
     assert found(machine) == []
 
@@ -91,8 +92,8 @@ def test_an_allocation_that_is_lost_on_a_node_that_is_known_keeps_its_claims() -
 @pytest.mark.parametrize(
     "meanwhile",
     [
-        PutAllocations((allocation("a1"),)),
-        PutNode(node("n1")),
+        StoreAllocationsV2((allocation("a1"),)),
+        put_node(node("n1")),
     ],
 )
 def test_a_node_that_came_back_before_the_command_is_applied_keeps_its_claims(meanwhile: Command) -> None:
@@ -177,7 +178,7 @@ def test_an_allocation_that_starts_while_its_node_is_swept_keeps_the_node() -> N
     machine.report("n1", status="down")
     end(machine, "lost")
     (command,) = found(machine, later=DAY + 60)
-    machine.done(PutAllocations((allocation("a1"),)))
+    machine.done(StoreAllocationsV2((allocation("a1"),)))
     assert machine.do(command).status == 409
     assert machine.volume("v").in_use
 
@@ -196,21 +197,21 @@ def test_no_proposers_clock_makes_a_node_be_swept(years: int) -> None:
     machine = claimed("v")
     machine.report("n1", status="down")
     end(machine, "lost")
-    machine.do(PutNode(node("n3")), time=machine.clock + round(years * 365 * DAY * SECOND))
+    machine.do(put_node(node("n3")), time=machine.clock + round(years * 365 * DAY * SECOND))
     assert found(machine, later=DAY - 1) == []
 
 
 def test_nothing_is_swept_by_the_clock_before_time_is_measured() -> None:
     machine = Machine()
     machine.report("n1", status="down")
-    machine.do(PutNode(node("n2")), time=machine.clock + round(100 * DAY * SECOND))
+    machine.do(put_node(node("n2")), time=machine.clock + round(100 * DAY * SECOND))
     assert duties.abandoned(machine.state, DAY, 100) == []
 
 
 def test_work_that_nobody_waits_for_any_more_ends() -> None:
     """A drain whose node has no claims, and a host volume that its node couldn't make."""
     machine = Machine()
-    machine.done(ReportNode(reported(node("n1")), manages=True))
+    machine.done(DescribeNode(reported(node("n1")), manages=True))
     machine.done(UpdateDrain("n1", Drain()))
     for id in ("11111111-0000-4000-8000-000000000000", "22222222-0000-4000-8000-000000000000"):
         machine.done(PutHostVolume(HostVolume(id=id, name=id[:4], node_id="n1")))

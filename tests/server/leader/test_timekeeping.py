@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import cast
 
-from tests.core.machine import SECOND, Machine
+from tests.core.machine import SECOND, Machine, grant_token
 from volstore.core.attachments.rows import AttemptResult
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.commands import DECLARATIONS, Command
-from volstore.core.legacy.commands import PutAclToken
 from volstore.core.state import State
 from volstore.http.server.registry import Registry
 from volstore.server.leader.timekeeping import LogClock
@@ -38,7 +37,7 @@ def prepared(before: Machine, log: Machine, ttl: int) -> Behind:
     """What becomes of a member before it proposes a token."""
     member = Behind(before, log)
     clock = LogClock(lambda: 100.0, lambda: 0)  # it has just started
-    command = PutAclToken("t", b"hash", "t", "management", ttl=ttl)
+    command = grant_token("t", b"hash", "t", "management", ttl=ttl)
     asyncio.run(clock.prepare(command, cast(Registry, member), 0.0))
     return member
 

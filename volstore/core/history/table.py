@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import islice
 from struct import Struct
+from struct import error as StructError
 
 import msgspec
 
@@ -199,7 +200,7 @@ class Histories:
             named = _HEAD.unpack_from(frame)[4]
             name = frame[_HEAD.size : _HEAD.size + named].decode()
             known = [decode(change).index for change in _changes(frame)]
-        except (ValueError, msgspec.MsgspecError, IndexError) as error:
+        except (ValueError, msgspec.MsgspecError, IndexError, StructError) as error:
             raise ValueError(f"a row of {self.name} is malformed: {error}") from None
         if len(known) != frame[4] or name in self.frames:
             raise ValueError(f"a row of {self.name} is malformed, or there twice")

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.core.machine import Machine, allocation, fingerprint, volume
+from tests.core.legacy.machine import Machine
+from tests.core.machine import allocation, fingerprint, volume
 from volstore.core.claims.allocation_commands import _move_plugins, contradiction_refusal
 from volstore.core.claims.commands import ClaimKey, DetachVolume, SweepClaims, check_detach
 from volstore.core.claims.counts import ClaimCounts

@@ -1,0 +1,40 @@
+"""The state machine of the tests, with the commands of level 1."""
+
+from __future__ import annotations
+
+from tests.core import machine as current
+from tests.core.machine import allocation, node, volume
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
+from volstore.core.model import READ, READY_TO_FREE, RELEASE
+
+
+class Machine(current.Machine):
+    def register(self, *volumes, namespace="default"):
+        return self.do(RegisterVolumes(namespace, volumes))
+
+    def report(self, id, **changes):
+        return self.do(PutNode(node(id, **changes)))
+
+
+def machine_with_plugin():
+    machine = Machine()
+    machine.done(PutNode(node()))
+    return machine
+
+
+def claimable(mode="multi-node-multi-writer", *more):
+    """Volume v; allocations web1 and web2 of job web, and db1 of job db, all on n1."""
+    machine = machine_with_plugin()
+    machine.register(volume("v", access_mode=mode))
+    machine.done(PutAllocations((allocation("web1"), allocation("web2"), allocation("db1", job_id="db"), *more)))
+    return machine
+
+
+def take(machine, allocation_id, mode=READ, **changes):
+    fields = {"namespace": "default", "id": "v", "allocation_id": allocation_id, "mode": mode}
+    outcome = machine.do(ClaimVolume(**fields | changes))
+    return outcome.status, outcome.text
+
+
+def release(machine, allocation_id, state=READY_TO_FREE):
+    assert take(machine, allocation_id, RELEASE, state=state) == (200, "")
