@@ -11,16 +11,17 @@ from volstore.api.events.buffer import EventBuffer
 from volstore.api.volumes.watch import VolumeWatch
 from volstore.core.acl.rows import Caller
 from volstore.core.codec import Stamped, encode
-from volstore.core.commands import Command
-from volstore.core.fsm import Fsm
+from volstore.core.commands import Command, known_form
 from volstore.core.log_format import Idempotency, Outcome, decode_outcome
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader
+from volstore.core.store.levels import Known
 from volstore.http.server.registry import ClusterView, Contact, Heard, ServerView
 from volstore.http.watch.waiters import MAX_WAITERS, Watch
 from volstore.server.leader.duties import Leading, hear
 from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings
 from volstore.server.leader.timekeeping import LogClock
+from volstore.server.state_machine import WatchedFsm
 
 SERVER = ServerView(
     name="server1",
@@ -35,13 +36,12 @@ SERVER = ServerView(
 
 
 class InProcessRegistry:
-    """The registry of a single node that always leads, in place of the agent.
+    """The registry of a single server that always leads.
 
-    `cut_off` makes it a node without a leader: stale reads work, everything else waits out its deadline.
+    `cut_off` makes it a server without a leader: stale reads work, everything else waits out its deadline.
     """
 
     def __init__(self, max_waiters: int = MAX_WAITERS) -> None:
-        self.fsm = Fsm()
         self._watch = VolumeWatch(max_waiters)
         self.events = EventBuffer()
         self.heartbeats = Heartbeats(HeartbeatSettings(), clock=time.monotonic, asleep_too=time.monotonic)
@@ -52,8 +52,13 @@ class InProcessRegistry:
             node_gc_threshold=86_400,
             failed=lambda error: None,
         )
-        self.leading._begin()
         self.clock = LogClock(time.monotonic, time.time_ns)
+        self._machine = WatchedFsm(self._watch, self.clock, self.events)
+        self._machine.applied = self.leading.applied
+        self.fsm = self._machine.fsm
+        self.leading._begin()
+        self.other_members: list[Known] = []
+        """Their levels decide which commands can be proposed."""
         self.cut_off = False
         self.barriers = 0
         self.new_rounds = 0
@@ -80,20 +85,11 @@ class InProcessRegistry:
         if self.cut_off:
             await _until(deadline)
             raise NoLeader(may_happen=False)
-        return self.apply(command, idempotency, caller)
+        return self.apply(known_form(command, self.state, self.other_members), idempotency, caller)
 
     def apply(self, command: Command, idempotency: Idempotency | None = None, caller: Caller | None = None) -> Outcome:
         """Handle a committed entry: apply it, then wake the waiters."""
-        encoded = encode(Stamped(time.time_ns(), command, idempotency, caller))
-        result = self.fsm.apply(encoded)
-        if self.state.log_time != self.clock.base or self.state.timers.measured is not self.clock.measured:
-            self.clock.follow(self.state)
-        events = self.fsm.take_events()
-        if events:
-            self.events.add(self.state, events, len(encoded))
-        self._watch.notify(events)
-        self.leading.applied(events)
-        return decode_outcome(result)
+        return decode_outcome(self._machine.apply(encode(Stamped(time.time_ns(), command, idempotency, caller))))
 
     async def heartbeat(self, node_id: str, deadline: float) -> Heard:
         return await hear(node_id, self._ask, self, deadline)
@@ -122,9 +118,7 @@ class InProcessRegistry:
 
     def restore(self) -> None:
         """As if a snapshot of the present state were installed: another state object, everybody woken."""
-        self.fsm.restore(list(self.fsm.capture().chunks()))
-        self.events.install(self.state.index)
-        self._watch.wake_all()
+        self._machine.load(list(self.fsm.capture().chunks()))()
 
     def cluster(self) -> ClusterView:
         return ClusterView(

@@ -7,14 +7,16 @@ the decoder and the server know about it. A released command never changes its t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, Generic, TypeVar
 
 from volstore.core.acl.callers import Rights
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.store.errors import NotKnownToAll
 from volstore.core.store.frozen import Frozen
+from volstore.core.store.levels import Known, lacking
 
 
 class Command(Frozen, frozen=True):
@@ -99,3 +101,14 @@ def named_in(command: Command) -> Iterator[str]:
 def older_form(command: Command) -> Command | None:
     fall_back = DECLARATIONS[type(command)].fall_back
     return None if fall_back is None else fall_back(command)
+
+
+def known_form(command: Command, state: State, members: Collection[Known]) -> Command:
+    """`command`, or its fall-back if a member lacks its level. Once the log holds a command of a level, every member
+    knows that level. Raises NotKnownToAll."""
+    while (level := level_of(command)) > state.level and (why := lacking(level, members)):
+        older = older_form(command)
+        if older is None:
+            raise NotKnownToAll(why)
+        command = older
+    return command

@@ -15,12 +15,7 @@ from volstore.core.attachments.tables import Attachments
 from volstore.core.backups.upload import Upload
 from volstore.core.claims.allocations import Allocations
 from volstore.core.claims.counts import Job
-from volstore.core.events import (
-    Event,
-    PluginChanged,
-    Restored,
-    VolumeChanged,
-)
+from volstore.core.events import Event, PluginChanged, Restored, VolumeChanged
 from volstore.core.history.recorder import Recorder
 from volstore.core.host_volumes.tables import HostVolumes
 from volstore.core.model import (

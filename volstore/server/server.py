@@ -39,7 +39,7 @@ from volstore.core import codec, log_format
 from volstore.core.acl.rows import Caller
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.codec import Stamped
-from volstore.core.commands import DECLARATIONS, Command, level_of, older_form
+from volstore.core.commands import DECLARATIONS, Command, known_form, level_of
 from volstore.core.events import Event
 from volstore.core.fsm import Fsm
 from volstore.core.log_format import Idempotency, Outcome
@@ -332,12 +332,7 @@ class RunningServer:
             await self.barrier(stale=False, deadline=deadline)  # The level may be in entries that aren't applied here.
         except NoLeader:
             raise self._no_leader(may_happen=False) from None
-        while why := self._lacking(command):
-            older = older_form(command)
-            if older is None:
-                raise NotKnownToAll(why)
-            command = older
-        return command
+        return known_form(command, self.state, self._known_members())
 
     async def _adopt_level(self) -> None:
         """As the leader, write this build's level into the log once every member has it."""

@@ -9,15 +9,7 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
-from volstore.core.attachments.rows import (
-    ASSIGNED,
-    Attachment,
-    AttachmentKey,
-    Host,
-    Loss,
-    Operation,
-    WatchedAttachment,
-)
+from volstore.core.attachments.rows import ASSIGNED, Attachment, AttachmentKey, Host, Loss, Operation, WatchedAttachment
 from volstore.core.events import Event, HostChanged
 from volstore.core.store.tables import Stored, Table, grown
 
