@@ -18,6 +18,7 @@ from volstore.api.routes import api_server
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
 from volstore.core.claims.allocation_commands import StoreAllocationsV2
+from volstore.core.legacy.commands import ClaimVolume
 from volstore.core.model import READ, Allocation, MountOptions, Node
 from volstore.core.model import Volume as Row
 from volstore.core.store.idempotency import TOO_MANY_OF_ONE
@@ -155,7 +156,7 @@ FOREIGN = {**stub("alloc-test", NodeID="n2", JobID="another"), "Namespace": "tes
 
 
 async def test_an_old_claim_across_namespaces_shows_nobody_what_they_may_not_see(api: Api) -> None:
-    assert api.registry.apply(claim_volume("prod", "of-prod", "alloc-test", READ)).status == 200
+    assert api.registry.apply(ClaimVolume("prod", "of-prod", "alloc-test", READ)).status == 200
     assert api.registry.apply(claim_volume("prod", "of-prod", "alloc-prod", READ)).status == 200
     seen = {}
     tokens = {"prod": client(api, 1, MOUNTS_PROD), "reads": client(api, 2, READS_PROD), "management": MANAGEMENT}

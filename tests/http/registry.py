@@ -21,7 +21,7 @@ from volstore.http.watch.waiters import MAX_WAITERS, Watch
 from volstore.server.leader.duties import Leading, hear
 from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings
 from volstore.server.leader.timekeeping import LogClock
-from volstore.server.state_machine import WatchedFsm
+from volstore.server.server import WatchedFsm
 
 SERVER = ServerView(
     name="server1",

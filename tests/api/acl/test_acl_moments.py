@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.core.machine import grant_token, put_volumes
+from tests.core.machine import grant_token, put_volumes, volume
 from tests.http.conftest import Api
 from tests.http.guarded import (
     DENIED,
@@ -54,7 +54,7 @@ async def test_a_blocking_query_is_authorized_again_before_it_answers(
     assert api.registry.apply(take_away("accessor-of-00000001")).status == 200
     row = api.registry.state.volume("default", "of-default")
     assert row is not None
-    api.registry.apply(put_volumes("default", (row,)))
+    api.registry.apply(put_volumes("default", (volume(row.id, external_id=row.external_id),)))
     status, _, text = await asked
     assert (status, text) == refusal
 
@@ -282,6 +282,6 @@ async def test_waiters_of_one_token_are_limited_and_others_wait_on() -> None:
         await waiting(api, 3)
         row = api.registry.state.volume("default", "of-default")
         assert row is not None
-        api.registry.apply(put_volumes("default", (row,)))
+        api.registry.apply(put_volumes("default", (volume(row.id, external_id=row.external_id),)))
         assert [(await task)[0] for task in (*tasks, other)] == [200, 200, 200]
         assert (await api.get(f"{VOLUMES}&index=1", **with_token(secret)))[0] == 200

@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import Cli, Registries, write
-from tests.core.machine import allocation, put_volumes, volume
+from tests.core.machine import allocation, volume
 from tests.http.registry import InProcessRegistry
 from volstore.core.claims.allocation_commands import StoreAllocationsV2
 from volstore.core.claims.commands import UseVolume
+from volstore.core.legacy.commands import RegisterVolumes
 from volstore.core.model import WRITE, Capability, Volume, shown_modes
 
 
@@ -193,7 +194,7 @@ async def test_top_level_modes_stay_through_apply_and_a_status_that_is_registere
 async def test_an_export_has_the_mode_that_holds_for_a_volume_of_the_first_release(registry, cli: Cli, second):
     wider = (Capability("multi-node-multi-writer", "file-system"), *second)
     old = volume(plugin_id="plugin-id1", access_mode="single-node-writer", requested_capabilities=wider)
-    assert registry.apply(put_volumes("default", (old,))).status == 200
+    assert registry.apply(RegisterVolumes("default", (old,))).status == 200
     for flags in ((), ("-secrets",)):
         exported = (await cli("volume", "export", *flags)).stdout
         assert ("single-node-writer" in exported, "multi-writer" in exported) == (True, False)
