@@ -11,7 +11,7 @@ from tests.http.conftest import Api
 from tests.http.guarded import MANAGEMENT, SEES_PROD, client, served, with_token
 from volstore.api import search
 from volstore.api.volumes import catalog
-from volstore.core.model import Allocation
+from volstore.core.claims.rows import Allocation
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.limits.scheduler import next_slice
 

@@ -14,7 +14,7 @@ from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from tests.process.agents import until
 from volstore.api import history
-from volstore.core.backups.commands import BeginRestore, RestorePiece, RestoreState
+from volstore.core.backups.commands import BeginRestore, RestoreBackupV2, RestorePiece
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
 from volstore.http.limits.scheduler import next_slice
@@ -106,7 +106,7 @@ def restore(api: Api, backup: bytes) -> int:
     for command in (
         BeginRestore("r", len(backup), sha256(backup).digest()),
         RestorePiece("r", 1, backup),
-        RestoreState("r"),
+        RestoreBackupV2("r"),
     ):
         assert api.registry.apply(command).status == 200
     return api.registry.state.index

@@ -17,11 +17,13 @@ from volstore.api.operator.endpoints import operator_routes
 from volstore.api.routes import api_server
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
-from volstore.core.claims.allocation_commands import StoreAllocationsV2
+from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.claims.rows import READ, Allocation
 from volstore.core.legacy.commands import ClaimVolume
-from volstore.core.model import READ, Allocation, MountOptions, Node
-from volstore.core.model import Volume as Row
+from volstore.core.nodes.rows import Node
 from volstore.core.store.idempotency import TOO_MANY_OF_ONE
+from volstore.core.volumes.rows import MountOptions
+from volstore.core.volumes.rows import Volume as Row
 from volstore.http.server.declaration import Write
 
 SECRET, FLAG = "hush", "password=hush-too"
@@ -108,7 +110,7 @@ async def test_a_node_releases_nothing_that_another_claims(api: Api) -> None:
     other = Allocation(
         id="on-n2", namespace="prod", node_id="n2", job_id="x", client_status="running", desired_status="run"
     )
-    api.registry.apply(StoreAllocationsV2((other,)))
+    api.registry.apply(PutAllocationsV4((other,)))
     assert (await put(api, IN_PROD, body("write", "on-n2"), **with_token(MANAGEMENT)))[0] == 200
     for fields in ({}, {"NodeID": "n1"}, {"NodeID": "n2"}):
         assert await put(api, IN_PROD, body("release", "on-n2", **fields), **NODE) == DENIED
@@ -184,7 +186,7 @@ async def test_a_claims_answer_shows_of_claims_and_allocations_its_own(api: Api)
             desired_status="run",
             stub={"ID": id},
         )
-        api.registry.apply(StoreAllocationsV2((more,)))
+        api.registry.apply(PutAllocationsV4((more,)))
         await put(api, IN_PROD, body("read", id), **with_token(MANAGEMENT))
     _, answer = await put(api, IN_PROD, body("read"), **NODE)
     assert (list(answer["ReadClaims"]), [one["ID"] for one in answer["Allocations"]]) == (

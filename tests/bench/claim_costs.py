@@ -15,12 +15,12 @@ from collections.abc import Callable, Iterable
 
 from tests.core.machine import Machine, allocation, fingerprint, node, put_node, put_volumes, volume
 from volstore.api.volumes.watch import VolumeWatch
-from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocationsV2
-from volstore.core.claims.commands import DetachVolume, ReleaseClaim, TakeClaim
+from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsV4
+from volstore.core.claims.commands import ClaimVolumeV2, DetachVolume, ReleaseClaim
+from volstore.core.claims.rows import READ, WRITE, Allocation
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
-from volstore.core.model import READ, WRITE, Allocation
-from volstore.core.nodes.commands import DeleteNode, DescribeNode
+from volstore.core.nodes.commands import DeleteNode, ReportNodeV2
 from volstore.core.nodes.rows import reported
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.server.leader import duties
@@ -37,7 +37,7 @@ def _machine(volumes: Iterable[str] = ("v",), nodes: int = 1, *, managed: bool =
     machine.done(put_node(node("keeper", node_plugins={"p": fingerprint()})))
     for number in range(nodes):
         if managed:
-            machine.done(DescribeNode(reported(node(f"n{number}", node_plugins={"p": fingerprint()})), manages=True))
+            machine.done(ReportNodeV2(reported(node(f"n{number}", node_plugins={"p": fingerprint()})), manages=True))
         else:
             machine.done(put_node(node(f"n{number}", node_plugins={})))
     rows = [volume(id, access_mode=MODE) for id in volumes]
@@ -54,7 +54,7 @@ def _claimed(
     machine = _machine((f"v{number}" for number in range(volumes)), nodes, managed=managed)
     _report(machine, count, nodes, "running")
     for number in range(count):
-        machine.done(TakeClaim("default", f"v{number % volumes}", f"a{number}", mode))
+        machine.done(ClaimVolumeV2("default", f"v{number % volumes}", f"a{number}", mode))
     if gone:
         _report(machine, count, nodes, "lost")
     machine.state.take_events()
@@ -63,7 +63,7 @@ def _claimed(
 
 def _report(machine: Machine, count: int, nodes: int, status: str) -> None:
     if count:
-        machine.done(StoreAllocationsV2(_allocations(count, nodes, status)))
+        machine.done(PutAllocationsV4(_allocations(count, nodes, status)))
 
 
 def _allocations(count: int, nodes: int, status: str) -> tuple[Allocation, ...]:
@@ -71,7 +71,7 @@ def _allocations(count: int, nodes: int, status: str) -> tuple[Allocation, ...]:
 
 
 def report(
-    status: str, *, spread: bool = False, nodes: int = 1, kind: type = StoreAllocationsV2, managed: bool = False
+    status: str, *, spread: bool = False, nodes: int = 1, kind: type = PutAllocationsV4, managed: bool = False
 ) -> Build:
     def build(count: int) -> tuple[Machine, list[Command]]:
         machine = _claimed(count, volumes=count if spread else 1, nodes=nodes, managed=managed)
@@ -85,8 +85,8 @@ def one_claim(mode: int = READ, *, nodes: int = 1) -> Build:
 
     def build(count: int) -> tuple[Machine, list[Command]]:
         machine = _claimed(count, mode=mode, nodes=nodes)
-        machine.done(StoreAllocationsV2(tuple(allocation(f"x{n}", node_id="n0") for n in range(100))))
-        return machine, [TakeClaim("default", "v0", f"x{n}", mode) for n in range(100)]
+        machine.done(PutAllocationsV4(tuple(allocation(f"x{n}", node_id="n0") for n in range(100))))
+        return machine, [ClaimVolumeV2("default", "v0", f"x{n}", mode) for n in range(100)]
 
     return build
 
@@ -126,7 +126,7 @@ def swept(count: int) -> tuple[Machine, list[Command]]:
 
 ROWS: dict[str, tuple[Build, tuple[int, ...]]] = {
     "a report that all of one volume's ended": (report("complete"), (500, 1000, 2000, 4000)),
-    "the same, as level 1 says it": (report("complete", kind=StoreAllocationsV2), (2000,)),
+    "the same, as level 1 says it": (report("complete", kind=PutAllocationsV4), (2000,)),
     "the same, each on a node of its own": (report("complete", nodes=200), (2000,)),
     "the same, where the node's agent has them": (report("complete", managed=True), (500, 1000, 2000)),
     "a report that all of one volume's run on": (report("running"), (500, 1000, 2000, 4000)),

@@ -18,7 +18,7 @@ from urllib.parse import quote, urlsplit
 from tests.bench.costs import TimedLoop, as_agents_do, serving, settled
 from tests.core.machine import node, put_node, put_volumes
 from tests.http.registry import InProcessRegistry
-from volstore.core.model import Capability, Volume
+from volstore.core.volumes.rows import Capability, Volume
 
 FILTERS = (
     'ID == "volume-77777"',

@@ -25,8 +25,10 @@ from tests.bench.costs import MOST_MS, TimedLoop, as_agents_do, serving, settled
 from tests.core.machine import put_managed_node
 from tests.http.conftest import stub, volume
 from tests.http.registry import InProcessRegistry
+from volstore.core.claims.rows import READ, Allocation, Claim
 from volstore.core.host_volumes.rows import GroupClaim, HostVolume
-from volstore.core.model import READ, Allocation, Claim, Fingerprint, Node, Topology, Volume
+from volstore.core.nodes.rows import Fingerprint, Node
+from volstore.core.volumes.rows import Topology, Volume
 
 NODES = 10_000
 READS = (

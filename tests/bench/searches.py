@@ -17,8 +17,8 @@ from urllib.request import urlopen
 from tests.bench.costs import TimedLoop, as_agents_do, serving, settled
 from tests.bench.filters import fill, volume
 from tests.http.registry import InProcessRegistry
-from volstore.core.model import Allocation
-from volstore.core.volumes.commands import MergeVolumes
+from volstore.core.claims.rows import Allocation
+from volstore.core.volumes.commands import RegisterVolumesV2
 
 VOLUMES, ALLOCATIONS, CHANGED = 100_000, 60_000, 100
 FOUND = ("search=3", "search=3fa9", "search=", "search=disk+7&sort=name", "sort=changed&reverse=true&offset=9990")
@@ -28,7 +28,7 @@ FUZZY = (("volumes", "nowhere"), ("allocs", "nowhere"), ("allocs", "job"))
 def _row(registry: InProcessRegistry, loop: TimedLoop, url: str, body: bytes | None = None) -> str:
     spent, turns = [], []
     for _ in range(6):
-        change = MergeVolumes(tuple(map(volume, random.sample(range(VOLUMES), CHANGED))))
+        change = RegisterVolumesV2(tuple(map(volume, random.sample(range(VOLUMES), CHANGED))))
         loop.call_soon_threadsafe(registry.apply, change)
         settled(loop)
         loop.worst, before = 0.0, time.process_time()

@@ -19,7 +19,7 @@ from tests.http.registry import InProcessRegistry
 from volstore.api import history as endpoint
 from volstore.api.routes import api_server
 from volstore.cli import history
-from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes, try_next
 
@@ -252,7 +252,7 @@ async def test_more_changes_than_one_answer_may_have_come_in_pages(
     plugin = registry.state.plugins()[0].id
     at_once = tuple(volume(f"v{number}", plugin_id=plugin) for number in range(5))
     for volumes in (at_once, at_once[:1], at_once[1:2]):
-        registry.apply(MergeVolumes(tuple(replace(one, context={"n": str(len(volumes))}) for one in volumes)))
+        registry.apply(RegisterVolumesV2(tuple(replace(one, context={"n": str(len(volumes))}) for one in volumes)))
     registry.apply(DeregisterVolume("default", "v0"))
     told = await cli("volume", "history", "--all")
     assert told.code == 0, told.stderr

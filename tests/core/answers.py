@@ -8,9 +8,10 @@ from itertools import product
 from msgspec.structs import replace
 
 from tests.core.steps import ALLOCATION_IDS, NODE_IDS, PLUGIN_IDS, VOLUME_IDS
-from volstore.core.model import Fingerprint, Volume
+from volstore.core.nodes.rows import Fingerprint
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Volume
 
 Answer = Callable[[State], object]
 Moved = Callable[[State, int], bool]

@@ -6,15 +6,15 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from tests.core.machine import SECOND, allocation, controller, fingerprint, node, volume
-from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocations
+from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsV3
 from volstore.core.claims.commands import (
     ClaimKey,
+    ClaimVolumeV2,
+    ClaimVolumeV3,
     DetachVolume,
-    FreeClaims,
     ReleaseClaim,
     SweepClaims,
-    TakeClaim,
-    UseVolume,
+    SweepClaimsV2,
 )
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped, encode
@@ -25,26 +25,27 @@ from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.legacy.commands import (
     ClaimVolume,
     PutAllocations,
+    PutAllocationsV2,
     PutNode,
     RegisterVolumes,
-    ReportAllocations,
     ReportNode,
 )
 from volstore.core.log_format import Idempotency
-from volstore.core.model import Capability, MountOptions, Namespace, Topology, TopologyRequest
+from volstore.core.namespaces.rows import Namespace
 from volstore.core.nodes.commands import (
     DeleteNode,
     DeleteNodePool,
-    DescribeNode,
     EndDrain,
     PutNodePool,
+    ReportNodeV2,
     SetEligibility,
     SetNodeStatus,
     SweepNode,
     UpdateDrain,
 )
 from volstore.core.nodes.rows import Drain, NodePool, SeenVolume, reported
-from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes, UpdateVolumes
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2, RegisterVolumesV3
+from volstore.core.volumes.rows import Capability, MountOptions, Topology, TopologyRequest
 
 VOLUME_IDS = ("a", "ab", "b\u00e9")
 PLUGIN_IDS = ("p", "pq", "q")
@@ -152,7 +153,7 @@ _merged = st.builds(
     st.sampled_from((0, 0, 5)),
 )
 _merged_volumes = st.lists(_merged, min_size=1, max_size=3).map(tuple)
-_merges = st.builds(MergeVolumes, _merged_volumes) | st.builds(UpdateVolumes, _merged_volumes)
+_merges = st.builds(RegisterVolumesV2, _merged_volumes) | st.builds(RegisterVolumesV3, _merged_volumes)
 _node_ids = st.sampled_from(("n1", *NODE_IDS))
 _rarely_an_index = st.one_of(st.just(0), st.just(0), st.integers(1, 9))
 _commands: st.SearchStrategy[Command] = st.one_of(
@@ -162,7 +163,7 @@ _commands: st.SearchStrategy[Command] = st.one_of(
     _merges,
     st.builds(DeregisterVolume, _namespaces, _volume_ids, st.booleans()),
     st.builds(PutNode, _nodes),
-    st.builds(DescribeNode, _nodes.map(reported), st.just(False), st.booleans()),
+    st.builds(ReportNodeV2, _nodes.map(reported), st.just(False), st.booleans()),
     st.builds(
         lambda row, pool, volumes, manages: ReportNode(
             replace(reported(row), node_pool=pool, host_volumes=volumes), manages
@@ -210,11 +211,11 @@ _claims: st.SearchStrategy[Command] = st.one_of(
         st.integers(-1, 4),
         st.sampled_from(("", *NODE_IDS)),
     ),
-    st.builds(ReportAllocations, st.lists(_allocations, min_size=1, max_size=2).map(tuple)),
-    st.builds(TakeClaim, _namespaces, _volume_ids, _allocation_ids, st.sampled_from((0, 1, 1, 2)), _maybe_node_ids),
-    st.builds(StoreAllocations, st.lists(_allocations, min_size=1, max_size=2).map(tuple)),
+    st.builds(PutAllocationsV2, st.lists(_allocations, min_size=1, max_size=2).map(tuple)),
+    st.builds(ClaimVolumeV2, _namespaces, _volume_ids, _allocation_ids, st.sampled_from((0, 1, 1, 2)), _maybe_node_ids),
+    st.builds(PutAllocationsV3, st.lists(_allocations, min_size=1, max_size=2).map(tuple)),
     st.builds(
-        UseVolume,
+        ClaimVolumeV3,
         _namespaces,
         _volume_ids,
         _allocation_ids,
@@ -242,7 +243,7 @@ _claims: st.SearchStrategy[Command] = st.one_of(
     st.builds(DeleteNodePool, st.sampled_from(("gpu", "all"))),
     st.builds(DeleteAllocation, _allocation_ids),
     st.builds(SweepClaims, st.lists(_claim_keys, max_size=3).map(tuple)),
-    st.builds(FreeClaims, st.lists(_claim_keys, max_size=3).map(tuple)),
+    st.builds(SweepClaimsV2, st.lists(_claim_keys, max_size=3).map(tuple)),
 )
 
 _time: st.SearchStrategy[Command] = st.one_of(

@@ -8,8 +8,8 @@ import pytest
 from tests.core.machine import Machine, machine_with_plugin, node, put_node, put_volumes, volume
 from volstore.core.codec import Stamped, UnknownCommand, encode
 from volstore.core.events import VolumeChanged
-from volstore.core.model import MountOptions
 from volstore.core.store.levels import LEVEL
+from volstore.core.volumes.rows import MountOptions
 
 SECRETIVE = volume(secrets={"password": "xyzzy"}, mount_options=MountOptions("ext4", ("password=xyzzy",)))
 

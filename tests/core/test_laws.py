@@ -21,7 +21,7 @@ from volstore.core.codec import Stamped
 from volstore.core.fsm import Fsm
 from volstore.core.history.table import Histories
 from volstore.core.log_format import decode_outcome
-from volstore.core.model import Fingerprint
+from volstore.core.nodes.rows import Fingerprint
 from volstore.core.state import State
 from volstore.core.store import idempotency, tombstones
 from volstore.core.store.logtime import MAX_STEP

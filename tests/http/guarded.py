@@ -11,10 +11,11 @@ from typing import Any
 from tests.core.machine import grant_token, put_volumes
 from tests.http.conftest import SETTINGS, Api, serve
 from volstore.core.acl.commands import PutAclPolicy
-from volstore.core.acl.namespaces import StoreNamespace
 from volstore.core.acl.policy import parse_policy
-from volstore.core.claims.allocation_commands import StoreAllocationsV2
-from volstore.core.model import Allocation, Volume
+from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.claims.rows import Allocation
+from volstore.core.namespaces.commands import PutNamespaceV2
+from volstore.core.volumes.rows import Volume
 
 MANAGEMENT = "11111111-1111-1111-1111-111111111111"
 NODE_SECRET = "22222222-2222-2222-2222-222222222222"
@@ -48,7 +49,7 @@ async def served(**settings: Any) -> AsyncIterator[Api]:
         status, _, answer = await api.do("PUT", "/v1/node/n1", json=body, **with_token(MANAGEMENT))
         assert status == 200, answer
         for namespace in ("default", "prod", "test"):
-            api.registry.apply(StoreNamespace(namespace))
+            api.registry.apply(PutNamespaceV2(namespace))
             row = Volume(
                 id=f"of-{namespace}",
                 plugin_id="plugin-id1",
@@ -66,7 +67,7 @@ async def served(**settings: Any) -> AsyncIterator[Api]:
                 desired_status="run",
                 stub={"ID": f"alloc-{namespace}", "Namespace": namespace, "NodeID": "n1"},
             )
-            api.registry.apply(StoreAllocationsV2((allocation,)))
+            api.registry.apply(PutAllocationsV4((allocation,)))
         yield api
 
 

@@ -44,7 +44,7 @@ Declaration(
 """
 _NEXT = {
     "volstore/core/store/levels.py": [(f"LEVEL = {LEVEL}\n", f"LEVEL = {LEVEL + 1}\n")],
-    "volstore/core/acl/namespaces.py": [("class DeleteNamespace(", _DESCRIBE + "class DeleteNamespace(")],
+    "volstore/core/namespaces/commands.py": [("class DeleteNamespace(", _DESCRIBE + "class DeleteNamespace(")],
     "volstore/api/acl/namespaces.py": [
         ("import DeleteNamespace, ", "import DeleteNamespace, DescribeNamespace, "),
         (

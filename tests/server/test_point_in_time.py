@@ -8,10 +8,10 @@ from hashlib import sha256
 import pytest
 
 from tests.core.machine import SECOND, Machine, machine_with_plugin, volume
-from volstore.core.backups.commands import BeginRestore, RestorePiece, RestoreState
+from volstore.core.backups.commands import BeginRestore, RestoreBackupV2, RestorePiece
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
-from volstore.core.volumes.commands import MergeVolumes
+from volstore.core.volumes.commands import RegisterVolumesV2
 from volstore.server.point_in_time import _Reached, _Until
 
 
@@ -19,7 +19,7 @@ def elsewhere() -> Machine:
     """Another cluster, with higher indexes."""
     machine = machine_with_plugin()
     for _ in range(20):
-        machine.done(MergeVolumes((volume("theirs"),)))
+        machine.done(RegisterVolumesV2((volume("theirs"),)))
     return machine
 
 
@@ -33,7 +33,7 @@ def test_before_a_restore_that_skipped_indexes_is_what_was_before_it() -> None:
     for command in commands:
         ours.done(command)
     index, digest = ours.state.index, ours.fsm.digest()
-    restored = ours.done(RestoreState("r")).index
+    restored = ours.done(RestoreBackupV2("r")).index
     assert restored > index + 1
     for asked in (index, index + 1, restored - 1):
         past, start = _Until(asked, None), machine_with_plugin().clock
@@ -42,7 +42,7 @@ def test_before_a_restore_that_skipped_indexes_is_what_was_before_it() -> None:
             start += SECOND
             past.apply(encode(Stamped(start, command)))
         with pytest.raises(_Reached):
-            past.apply(encode(Stamped(start, RestoreState("r"))))
+            past.apply(encode(Stamped(start, RestoreBackupV2("r"))))
         assert (past.fsm.state.index, past.fsm.digest()) == (index, digest)
 
 
@@ -59,6 +59,6 @@ def test_a_wrong_date_that_ends_the_replay_is_told(dates: tuple[int, ...], doubt
     past = _Until(None, 500 * SECOND, now=1000 * SECOND)
     with suppress(_Reached):
         for date in dates:
-            past.apply(encode(Stamped(date * SECOND, MergeVolumes((volume("v"),)))))
+            past.apply(encode(Stamped(date * SECOND, RegisterVolumesV2((volume("v"),)))))
     assert (past.fsm.state.index, past.time) == (3, 20 * SECOND)
     assert (doubt in past.doubt) if doubt else not past.doubt

@@ -16,10 +16,16 @@ from tests.core.machine import allocation, controller, fingerprint, node, volume
 from volstore.api.events.buffer import EventBuffer
 from volstore.api.volumes.watch import VolumeWatch
 from volstore.core import commands, log_format
-from volstore.core.attachments.commands import CloseAttempt, FenceHost, FenceHostV2, FinishAttempt, ReportHost
+from volstore.core.attachments.commands import (
+    FenceNodeV2,
+    FenceNodeV3,
+    ReportAttachmentsV2,
+    ReportOutcomeV4,
+    ReportOutcomeV5,
+)
 from volstore.core.attachments.rows import DETACH, TargetState, VolumeState
-from volstore.core.claims.allocation_commands import StoreAllocationsV2
-from volstore.core.claims.commands import DetachVolume, ReleaseClaim, UseVolume, UseVolumeV2
+from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.claims.commands import ClaimVolumeV3, ClaimVolumeV4, DetachVolume, ReleaseClaim
 from volstore.core.codec import Stamped, encode
 from volstore.core.legacy.commands import (
     ClaimVolume,
@@ -33,10 +39,10 @@ from volstore.core.legacy.commands import (
     ReportOutcome,
 )
 from volstore.core.log_format import Idempotency
-from volstore.core.model import Volume
-from volstore.core.nodes.commands import DeleteNode, DescribeNode, SetNodeStatus, UpdateDrainV2
+from volstore.core.nodes.commands import DeleteNode, ReportNodeV2, SetNodeStatus, UpdateDrainV2
 from volstore.core.nodes.rows import Drain, reported
-from volstore.core.volumes.commands import DeregisterVolume, PutVolumes
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV4
+from volstore.core.volumes.rows import Volume
 from volstore.server.leader.timekeeping import LogClock
 from volstore.server.server import WatchedFsm
 
@@ -185,18 +191,18 @@ def _of_a_fleet(draw: Random, number: int) -> tuple[commands.Command, ...]:
     there = (VolumeState("q", "ext-managed", draw.random() < 0.5, (TargetState(id, "published"),)),)
     told = node(host, node_plugins={"q": fingerprint()}, controller_plugins={"q": controller()} if number % 2 else {})
     new = number % 3 > 0
-    report = ReportHost if new else ReportAttachments
-    outcome = (ReportOutcome, CloseAttempt, FinishAttempt)[number % 3]
+    report = ReportAttachmentsV2 if new else ReportAttachments
+    outcome = (ReportOutcome, ReportOutcomeV4, ReportOutcomeV5)[number % 3]
     return (
-        DescribeNode(reported(told), True, number % 5 > 0) if new else PutManagedNode(told),
+        ReportNodeV2(reported(told), True, number % 5 > 0) if new else PutManagedNode(told),
         RegisterVolumes("default", (volume("managed", plugin_id="q", access_mode="single-node-writer"),)),
         PutAllocations((allocation(id, node_id=host, client_status=draw.choice(_STATUSES)),)),
-        UseVolume("default", "managed", id, draw.choice((0, 1)), "", "/srv/x"),
-        (partial(UseVolumeV2, share=True, resume=True) if new else UseVolume)("default", "managed", id, 1),
+        ClaimVolumeV3("default", "managed", id, draw.choice((0, 1)), "", "/srv/x"),
+        (partial(ClaimVolumeV4, share=True, resume=True) if new else ClaimVolumeV3)("default", "managed", id, 1),
         ReleaseClaim("default", "managed", id, 3),
         report(host, "boot", draw.randrange(2 * number + 1), there if draw.random() < 0.3 else ()),
         outcome(f"op-{draw.randrange(2 * number + 1)}-0", 1, draw.choice(("OK", "INTERNAL"))),
-        (FenceNode, FenceHost, FenceHostV2)[number % 3](host, draw.random() < 0.3, "simulated", True),
+        (FenceNode, FenceNodeV2, FenceNodeV3)[number % 3](host, draw.random() < 0.3, "simulated", True),
         (
             UpdateDrainV2(host, Drain() if draw.random() < 0.2 else None, True)
             if new
@@ -207,7 +213,7 @@ def _of_a_fleet(draw: Random, number: int) -> tuple[commands.Command, ...]:
 
 def _registering(given: Volume, number: int) -> commands.Command:
     if number % 3:
-        return PutVolumes((given,), if_exists=412 if number % 2 else 0)
+        return RegisterVolumesV4((given,), if_exists=412 if number % 2 else 0)
     return RegisterVolumes("default", (given,))
 
 
@@ -243,7 +249,7 @@ class RegistryFlavour:
         shared = draw.choice(sorted(_SHARED))
         kinds: tuple[commands.Command, ...] = (
             PutNode(node(name, node_plugins={"p": replace(fingerprint(), healthy=draw.random() < 0.7)})),
-            (StoreAllocationsV2 if number % 2 else PutAllocations)(
+            (PutAllocationsV4 if number % 2 else PutAllocations)(
                 tuple(
                     replace(allocation(f"{job}-{k}"), job_id=job, node_id=name, client_status=draw.choice(_STATUSES))
                     for k in range(2)
@@ -251,7 +257,7 @@ class RegistryFlavour:
             ),
             _registering(volume(shared, access_mode=_SHARED[shared]), number),
             ClaimVolume("default", shared, f"{job}-{draw.randrange(2)}", draw.choice((0, 1, 1, 2)), 0, ""),
-            (UseVolumeV2 if number % 2 else UseVolume)(
+            (ClaimVolumeV4 if number % 2 else ClaimVolumeV3)(
                 "default", shared, f"{job}-{draw.randrange(2)}", draw.choice((0, 1, 1))
             ),
             ReleaseClaim("default", shared, f"{job}-{draw.randrange(2)}", draw.choice((1, 3))),

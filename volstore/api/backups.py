@@ -26,7 +26,13 @@ from volstore.backup.sealed import BackupKeys
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import SNAPSHOT_SAVE
 from volstore.core.acl.rows import MANAGEMENT_TYPE
-from volstore.core.backups.commands import RESTORE_PIECE_BYTES, AbandonRestore, BeginRestore, RestorePiece, RestoreState
+from volstore.core.backups.commands import (
+    RESTORE_PIECE_BYTES,
+    AbandonRestore,
+    BeginRestore,
+    RestoreBackupV2,
+    RestorePiece,
+)
 from volstore.core.backups.restored import Lineage, is_own, lineage_of, unknown_hosts
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -264,7 +270,7 @@ def _packed(
     return content, backup.digest_header(content)
 
 
-async def _admitted(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[BackupMeta, bytes, RestoreState]:
+async def _admitted(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[BackupMeta, bytes, RestoreBackupV2]:
     """The backup in the body, its state, and the command that ends its restore. Raises ApiError."""
     keep, replace_tokens = call.query.flag("keep_tokens"), call.query.flag("replace_tokens")
     if keep and replace_tokens:
@@ -292,10 +298,10 @@ async def _admitted(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[
     own, checked = own and is_own(registry.state, lineage), call.query.flag("hosts_checked")
     if not own and (why := unknown_hosts(registry.state, lineage, checked=checked)):
         raise ApiError(409, why)
-    return meta, data, RestoreState(os.urandom(8).hex(), keep, not own, checked)
+    return meta, data, RestoreBackupV2(os.urandom(8).hex(), keep, not own, checked)
 
 
-def _previewed(present: Iterable[bytes], data: bytes, command: RestoreState) -> PreviewView:
+def _previewed(present: Iterable[bytes], data: bytes, command: RestoreBackupV2) -> PreviewView:
     removed: dict[str, list[str]] = {}
     added, changed = 0, set()
     for one in of_restore(present, data, command, time.time_ns()):

@@ -19,10 +19,10 @@ from volstore.api.volumes.views import nobody, volume_view
 from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.history.changes import NODE, RESTORED, TOKEN, Change
 from volstore.core.history.reading import Forgotten, as_of, changes_of, end_of, index_at, own_changes
-from volstore.core.model import Key
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Key
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import EVERY, READ_VOLUME, Need, visible_namespaces
 from volstore.http.json.parameters import BLOCKING, NAMESPACE, NEXT_TOKEN, PER_PAGE, REVERSE, Parameter

@@ -9,12 +9,12 @@ from typing import Any, NamedTuple
 from msgspec.structs import asdict
 
 from volstore.common.text import shortened
-from volstore.core.backups.commands import RESTORE_PIECE_BYTES, BeginRestore, RestorePiece, RestoreState
+from volstore.core.backups.commands import RESTORE_PIECE_BYTES, BeginRestore, RestoreBackupV2, RestorePiece
 from volstore.core.codec import Stamped
 from volstore.core.commands import Command
 from volstore.core.fsm import apply
-from volstore.core.model import Volume
 from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
 
 ADDED, REMOVED, CHANGED, CLAIMED, RELEASED = "added", "removed", "changed", "claimed", "released"
 _MOVING = frozenset(("create_index", "modify_index", "touch_index", "modify_time", "create_time"))
@@ -51,7 +51,7 @@ def differences(before: State, after: State) -> Iterator[Difference]:
                 yield from _changes(kind, key, old[key], new[key])
 
 
-def of_restore(present: Iterable[bytes], backup: bytes, command: RestoreState, date: int) -> Iterator[Difference]:
+def of_restore(present: Iterable[bytes], backup: bytes, command: RestoreBackupV2, date: int) -> Iterator[Difference]:
     """What a restore would change: it is done on a copy of the `present` state. Raises ValueError."""
     copy = State.restored(present)
     starts = range(0, len(backup), RESTORE_PIECE_BYTES)

@@ -15,7 +15,6 @@ import msgspec
 # Each of these modules declares commands. A new resource adds its own here.
 import volstore.core.acl.commands
 import volstore.core.acl.methods
-import volstore.core.acl.namespaces
 import volstore.core.attachments.commands
 import volstore.core.backups.commands
 import volstore.core.claims.allocation_commands
@@ -24,6 +23,7 @@ import volstore.core.cluster_commands
 import volstore.core.history.commands
 import volstore.core.host_volumes.commands
 import volstore.core.legacy.commands
+import volstore.core.namespaces.commands
 import volstore.core.nodes.commands
 import volstore.core.volumes.commands  # noqa: F401
 from volstore.core.acl.rows import Caller

@@ -84,12 +84,12 @@ def may(state: State, rights: Rights, command: Command) -> bool:
     return rights.acl.management or DECLARATIONS[type(command)].may(state, rights, command)
 
 
-def effort_of(state: State, command: Command, most: int) -> int:
+def cost_of(state: State, command: Command, most: int) -> int:
     cost = DECLARATIONS[type(command)].cost
     return 0 if cost is None else cost(state, command, most)
 
 
-def room_refusal(most_bytes: int, state: State, command: Command) -> Refusal | None:
+def quota_refusal(most_bytes: int, state: State, command: Command) -> Refusal | None:
     quota = DECLARATIONS[type(command)].quota
     return None if quota is None else quota(state, command, most_bytes)
 
@@ -98,7 +98,7 @@ def named_in(command: Command) -> Iterator[str]:
     return filter(None, DECLARATIONS[type(command)].names(command))
 
 
-def older_form(command: Command) -> Command | None:
+def fall_back_of(command: Command) -> Command | None:
     fall_back = DECLARATIONS[type(command)].fall_back
     return None if fall_back is None else fall_back(command)
 
@@ -107,7 +107,7 @@ def known_form(command: Command, state: State, members: Collection[Known]) -> Co
     """`command`, or its fall-back if a member lacks its level. Once the log holds a command of a level, every member
     knows that level. Raises NotKnownToAll."""
     while (level := level_of(command)) > state.level and (why := lacking(level, members)):
-        older = older_form(command)
+        older = fall_back_of(command)
         if older is None:
             raise NotKnownToAll(why)
         command = older

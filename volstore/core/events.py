@@ -7,8 +7,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from volstore.core.model import Node, Plugin, Volume
+from volstore.core.nodes.rows import Node, Plugin
 from volstore.core.store.rows import RowChanged
+from volstore.core.volumes.rows import Volume
 
 
 class VolumeChanged(Struct, frozen=True, gc=False):

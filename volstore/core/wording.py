@@ -11,8 +11,9 @@ import re
 from collections.abc import Iterable
 
 from volstore.common.text import command_line, shortened
-from volstore.core.model import Node, Topology
+from volstore.core.nodes.rows import Node
 from volstore.core.state import State
+from volstore.core.volumes.rows import Topology
 
 _SEGMENTS_SHOWN = 400
 _SHELL_WORD = r"""(?:[\w@%+=:,./-]+|'[^']*'(?:"'"'[^']*')*)"""

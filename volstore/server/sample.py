@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import shlex
 
-from volstore.core.model import ControllerInfo, Fingerprint, Node, NodeInfo
-from volstore.core.nodes.commands import DescribeNode
-from volstore.core.nodes.rows import reported
+from volstore.core.nodes.commands import ReportNodeV2
+from volstore.core.nodes.rows import ControllerInfo, Fingerprint, Node, NodeInfo, reported
 
 PLUGIN_ID = "plugin-id1"
 NODE_PREFIX = "volstore-dev-sample-"
@@ -15,12 +14,12 @@ NODES, HEALTHY_NODES, CONTROLLERS = 18, 15, 3
 _UPDATE_TIME = "2000-01-01T00:00:00Z"
 
 
-def sample_nodes() -> list[DescribeNode]:
+def sample_nodes() -> list[ReportNodeV2]:
     """The 18 sample nodes, always the same: 15 are healthy, the first three run a controller too.
 
     Their names begin with `NODE_PREFIX`, unlike those of real nodes.
     """
-    return [DescribeNode(reported(_node(number))) for number in range(1, NODES + 1)]
+    return [ReportNodeV2(reported(_node(number))) for number in range(1, NODES + 1)]
 
 
 def sample_report() -> dict[str, dict[str, object]]:

@@ -13,7 +13,7 @@ from tests.core.machine import put_managed_node
 from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, served, waiting, with_token
 from tests.process.agents import until
-from volstore.core.model import Node
+from volstore.core.nodes.rows import Node
 
 OTHER_SECRET = "33333333-2222-2222-2222-222222222222"
 

@@ -20,9 +20,10 @@ from volstore.api.common import filters, paging
 from volstore.api.nodes.views import NODE, NodeView, node_view
 from volstore.api.volumes.lists import LISTED_VOLUME, VOLUME
 from volstore.api.volumes.views import VolumeItem, nobody, volume_item, volume_view
-from volstore.core.model import Capability, Claim, Node, Plugin, Topology, TopologyRequest, Volume
-from volstore.core.nodes.rows import FullFingerprint, ReportedNode
+from volstore.core.claims.rows import Claim
+from volstore.core.nodes.rows import FullFingerprint, Node, Plugin, ReportedNode
 from volstore.core.state import State
+from volstore.core.volumes.rows import Capability, Topology, TopologyRequest, Volume
 from volstore.http.json.parameters import NARROWING
 from volstore.http.server.openapi import document
 

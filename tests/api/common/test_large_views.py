@@ -14,7 +14,7 @@ from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import MANAGEMENT, client, served, with_token
 from volstore.api.common import large_views
 from volstore.api.volumes import views as volume_views
-from volstore.core.model import Fingerprint, Node
+from volstore.core.nodes.rows import Fingerprint, Node
 from volstore.http.limits.scheduler import next_slice
 
 SHARED = volume("v", AccessMode="multi-node-multi-writer")

@@ -22,8 +22,8 @@ from volstore.api.operator.metrics import Figures, families
 from volstore.api.routes import api_server
 from volstore.backup.archive import digest_header, pack, unpack
 from volstore.backup.sealed import BackupKeys
-from volstore.core.model import Node as NodeRow
 from volstore.core.nodes.commands import DeleteNode
+from volstore.core.nodes.rows import Node as NodeRow
 from volstore.http.server.registry import ClusterView
 from volstore.http.server.settings import HttpSettings
 

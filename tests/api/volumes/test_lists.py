@@ -22,14 +22,15 @@ from volstore.api.volumes import views as volume_views
 from volstore.api.volumes.lists import Page, VolumeLists
 from volstore.api.volumes.views import VolumeRenderer, volume_item, volume_view
 from volstore.core.acl.callers import UNRESTRICTED
-from volstore.core.acl.namespaces import StoreNamespace
 from volstore.core.commands import Command
-from volstore.core.model import Fingerprint, Node, Volume
+from volstore.core.namespaces.commands import PutNamespaceV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.nodes.rows import Fingerprint, Node
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Volume
 
 IDS = [f"v{number:02}" for number in range(20)]
 PAGES = [
@@ -265,7 +266,7 @@ def test_nothing_that_is_kept_is_ever_given_back_when_it_is_no_longer_true(
 
 async def _play(steps: list[Command | Restore]) -> None:
     registry, kept, renderer = InProcessRegistry(), VolumeLists(), VolumeRenderer()
-    for command in (StoreNamespace("other"), *BEGINNING):
+    for command in (PutNamespaceV2("other"), *BEGINNING):
         registry.apply(command)
     for step in steps:
         if isinstance(step, Restore):

@@ -8,8 +8,10 @@ from msgspec import UNSET
 from msgspec.structs import asdict
 
 from volstore.api.volumes.views import ClaimView, claimed_volume_view, nobody, volume_view
-from volstore.core.model import Capability, Claim, DatedVolume, MountOptions, Plugin, Topology, TopologyRequest
+from volstore.core.claims.rows import Claim
+from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
+from volstore.core.volumes.rows import Capability, DatedVolume, MountOptions, Topology, TopologyRequest
 
 PLUGIN = Plugin(
     id="plugin",

@@ -10,9 +10,9 @@ import pytest
 from volstore.api.volumes import catalog as volume_catalog
 from volstore.api.volumes.catalog import Turn, VolumeCatalog, searched_text
 from volstore.api.volumes.search import SORTS, Wanted, matching
-from volstore.core.model import Volume
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Volume
 from volstore.http.limits.scheduler import Scheduler
 
 

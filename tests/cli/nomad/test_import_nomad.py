@@ -17,9 +17,9 @@ from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
 from volstore.cli.nomad.copy import Copy, Nomad
 from volstore.client import Connection, HttpError, SyncClient
-from volstore.core.claims.allocation_commands import StoreAllocationsV2
-from volstore.core.claims.commands import UseVolume
-from volstore.core.model import WRITE, Allocation
+from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.claims.commands import ClaimVolumeV3
+from volstore.core.claims.rows import WRITE, Allocation
 from volstore.core.nodes.commands import DeleteNode, SetEligibility, SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.server.sample import node_id
@@ -59,8 +59,8 @@ async def both(
     write("volumes.hcl", VOLUME.format(id="used", namespace="default") + VOLUME.format(id="free", namespace="prod"))
     await cli("namespace", "apply", "prod")
     assert (await cli("volume", "apply", "volumes.hcl")).code == 0
-    source.apply(StoreAllocationsV2((running("a1"),)))
-    source.apply(UseVolume("default", "used", "a1", WRITE))
+    source.apply(PutAllocationsV4((running("a1"),)))
+    source.apply(ClaimVolumeV3("default", "used", "a1", WRITE))
     target, url = await registries()
     for node in list(target.state.nodes()):
         target.apply(DeleteNode(node.id))
@@ -109,7 +109,7 @@ async def test_a_follower_keeps_volstore_in_step(both: tuple[InProcessRegistry, 
     try:
         await until(lambda: claimants(target) == {"a1"}, what="all is copied")
 
-        source.apply(StoreAllocationsV2((running("a1", "unknown"),)))
+        source.apply(PutAllocationsV4((running("a1", "unknown"),)))
         await until(lambda: getattr(target.state.allocation("a1"), "client_status", "") == "unknown", what="a status")
 
         nomad = f"-address={os.environ['NOMAD_ADDR']}"
@@ -122,8 +122,8 @@ async def test_a_follower_keeps_volstore_in_step(both: tuple[InProcessRegistry, 
         source.apply(SetEligibility(node_id(4), False))
         await until(lambda: getattr(target.state.node(node_id(4)), "ineligible", False), what="a node is ineligible")
 
-        source.apply(StoreAllocationsV2((running("a1", "complete"), running("a2"))))
-        source.apply(UseVolume("default", "used", "a2", WRITE))
+        source.apply(PutAllocationsV4((running("a1", "complete"), running("a2"))))
+        source.apply(ClaimVolumeV3("default", "used", "a2", WRITE))
         await until(lambda: claimants(target) == {"a2"}, what="another allocation has the volume")
         ended = target.state.allocation("a1")
         assert ended is not None
@@ -149,7 +149,7 @@ Both = tuple[InProcessRegistry, InProcessRegistry]
 async def test_an_allocation_with_two_volumes_is_copied(both: Both, cli: Cli) -> None:
     write("second.hcl", VOLUME.format(id="second", namespace="default"))
     await cli("volume", "apply", f"-address={os.environ['NOMAD_ADDR']}", "second.hcl")
-    both[0].apply(UseVolume("default", "second", "a1", WRITE))
+    both[0].apply(ClaimVolumeV3("default", "second", "a1", WRITE))
     assert (await cli("import", "nomad")).stdout == "Copied 18 node(s), 3 volume(s) and 2 claim(s)\n"
 
 

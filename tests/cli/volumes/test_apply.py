@@ -9,10 +9,11 @@ import pytest
 from tests.cli.conftest import Cli, Registries, write
 from tests.core.machine import allocation, volume
 from tests.http.registry import InProcessRegistry
-from volstore.core.claims.allocation_commands import StoreAllocationsV2
-from volstore.core.claims.commands import UseVolume
+from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.claims.commands import ClaimVolumeV3
+from volstore.core.claims.rows import WRITE
 from volstore.core.legacy.commands import RegisterVolumes
-from volstore.core.model import WRITE, Capability, Volume, shown_modes
+from volstore.core.volumes.rows import Capability, Volume, shown_modes
 
 
 def block(id: str, *more: str, plugin: str = "plugin-id1") -> str:
@@ -108,8 +109,8 @@ async def test_pruning_asks_and_keeps_to_the_namespaces_of_the_files(registry: I
     await cli("namespace", "apply", "prod")
     write("all.hcl", block("keep") + block("free") + block("used") + block("other", 'namespace = "prod"'))
     await cli("volume", "apply", "all.hcl")
-    registry.apply(StoreAllocationsV2((allocation(node_id="d5000001-0000-4000-8000-000000000001"),)))
-    registry.apply(UseVolume("default", "used", "a1", WRITE))
+    registry.apply(PutAllocationsV4((allocation(node_id="d5000001-0000-4000-8000-000000000001"),)))
+    registry.apply(ClaimVolumeV3("default", "used", "a1", WRITE))
     write("some.hcl", block("keep"))
 
     for answer in (b"", b"n\n"):

@@ -4,17 +4,22 @@ from volstore.core.acl.commands import (
     DeleteAclPolicy,
     DeleteAclRole,
     DeleteAclToken,
-    GrantAclToken,
     PutAclPolicy,
     PutAclRole,
+    PutAclTokenV2,
     PutClusterKeys,
     PutJobPolicy,
 )
 from volstore.core.acl.methods import DeleteAuthMethod, DeleteBindingRule, LogIn, PutAuthMethod, PutBindingRule
-from volstore.core.acl.namespaces import DeleteNamespace, StoreNamespace
-from volstore.core.attachments.commands import CancelOperation, FenceHost, FenceHostV2
-from volstore.core.backups.commands import ConfirmHosts, NoteRecoveryV2, RestoreBackup, RestoreElsewhere, RestoreState
-from volstore.core.claims.commands import FreeClaims, SweepClaims
+from volstore.core.attachments.commands import CancelOperation, FenceNodeV2, FenceNodeV3
+from volstore.core.backups.commands import (
+    ConfirmNodes,
+    NoteRecoveryV2,
+    RestoreBackup,
+    RestoreBackupV2,
+    RestoreForeignBackup,
+)
+from volstore.core.claims.commands import SweepClaims, SweepClaimsV2
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.history.commands import BoundHistory
 from volstore.core.legacy.commands import (
@@ -27,6 +32,7 @@ from volstore.core.legacy.commands import (
     ReplaceRegistry,
     ReplaceState,
 )
+from volstore.core.namespaces.commands import DeleteNamespace, PutNamespaceV2
 from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, SweepNode
 
 MANAGEMENT_ALONE: frozenset[type] = frozenset(
@@ -40,8 +46,8 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         PutJobPolicy,
         PutAclRole,
         DeleteAclRole,
-        GrantAclToken,
-        StoreNamespace,
+        PutAclTokenV2,
+        PutNamespaceV2,
         PutAuthMethod,
         DeleteAuthMethod,
         PutBindingRule,
@@ -49,7 +55,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         LogIn,
         PutClusterKeys,
         SweepClaims,
-        FreeClaims,
+        SweepClaimsV2,
         AdoptRestore,
         ReplaceRegistry,
         RestoreBackup,
@@ -60,15 +66,15 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         SweepNode,
         AdvanceTime,
         FenceNode,
-        FenceHost,
-        FenceHostV2,
+        FenceNodeV2,
+        FenceNodeV3,
         DrainNode,
         CancelOperation,
         NoteRecovery,
         NoteRecoveryV2,
-        ConfirmHosts,
-        RestoreElsewhere,
-        RestoreState,
+        ConfirmNodes,
+        RestoreForeignBackup,
+        RestoreBackupV2,
         EndDrain,
         PutNodePool,
         DeleteNodePool,

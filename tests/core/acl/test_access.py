@@ -15,46 +15,45 @@ from volstore.core.acl.commands import (
     DeleteAclPolicy,
     DeleteAclRole,
     DeleteAclToken,
-    GrantAclToken,
     OfferSession,
     OpenSession,
     PutAclPolicy,
     PutAclRole,
+    PutAclTokenV2,
     PutClusterKeys,
     PutJobPolicy,
 )
 from volstore.core.acl.methods import DeleteAuthMethod, DeleteBindingRule, LogIn, PutAuthMethod, PutBindingRule
-from volstore.core.acl.namespaces import DeleteNamespace, StoreNamespace
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import Caller, JobAcl, MethodConfig
 from volstore.core.acl.tables import POLICY, TOKEN
 from volstore.core.attachments.commands import (
     CancelOperation,
-    CloseAttempt,
-    FenceHost,
-    FenceHostV2,
-    FinishAttempt,
-    ReportHost,
+    FenceNodeV2,
+    FenceNodeV3,
+    ReportAttachmentsV2,
+    ReportOutcomeV4,
+    ReportOutcomeV5,
 )
 from volstore.core.backups.commands import (
     AbandonRestore,
     BeginRestore,
-    ConfirmHosts,
+    ConfirmNodes,
     NoteRecoveryV2,
     RestoreBackup,
-    RestoreElsewhere,
+    RestoreBackupV2,
+    RestoreForeignBackup,
     RestorePiece,
-    RestoreState,
 )
-from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocations, StoreAllocationsV2
+from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsV3, PutAllocationsV4
 from volstore.core.claims.commands import (
+    ClaimVolumeV2,
+    ClaimVolumeV3,
+    ClaimVolumeV4,
     DetachVolume,
-    FreeClaims,
     ReleaseClaim,
     SweepClaims,
-    TakeClaim,
-    UseVolume,
-    UseVolumeV2,
+    SweepClaimsV2,
 )
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.codec import Stamped, encode
@@ -68,31 +67,31 @@ from volstore.core.legacy.commands import (
     ClaimVolume,
     CommitRestore,
     DrainNode,
-    EndAttempt,
     FenceNode,
     NoteRecovery,
     PutAclToken,
     PutAllocations,
+    PutAllocationsV2,
     PutManagedNode,
     PutNamespace,
     PutNode,
     RegisterVolumes,
     ReplaceRegistry,
     ReplaceState,
-    ReportAllocations,
     ReportAttachments,
     ReportNode,
     ReportOutcome,
-    SettleAttempt,
+    ReportOutcomeV2,
+    ReportOutcomeV3,
 )
 from volstore.core.log_format import Idempotency, Outcome, decode_outcome
-from volstore.core.model import MountOptions
+from volstore.core.namespaces.commands import DeleteNamespace, PutNamespaceV2
 from volstore.core.nodes.commands import (
     DeleteNode,
     DeleteNodePool,
-    DescribeNode,
     EndDrain,
     PutNodePool,
+    ReportNodeV2,
     SetEligibility,
     SetNodeStatus,
     SweepNode,
@@ -100,7 +99,8 @@ from volstore.core.nodes.commands import (
     UpdateDrainV2,
 )
 from volstore.core.nodes.rows import Drain, NodePool, reported
-from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes, PutVolumes, UpdateVolumes
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2, RegisterVolumesV3, RegisterVolumesV4
+from volstore.core.volumes.rows import MountOptions
 
 ANONYMOUS = Caller()
 HOST_VOLUME_ID = "11111111-0000-4000-8000-000000000000"
@@ -152,7 +152,7 @@ def prepared() -> Machine:
         assert put_policy(machine, name, text).status == 200
         assert put_token(machine, name, name).status == 200
     assert put_token(machine, "manage").status == 200
-    machine.done(GrantAclToken("joins", hashed("secret of joins"), kind="client", node_id="new"))
+    machine.done(PutAclTokenV2("joins", hashed("secret of joins"), kind="client", node_id="new"))
     return machine
 
 
@@ -171,26 +171,26 @@ ALWAYS = {"the cluster", "manage"}
 COMMANDS: list[tuple[Command, set[str]]] = [
     (RegisterVolumes("default", (volume("w"),)), {"write"}),
     (RegisterVolumes("other", (volume("w"),)), set()),
-    (MergeVolumes((volume("w"),)), {"write"}),
-    (PutVolumes((volume("w"),), keep_secrets=True), {"write"}),
-    (PutVolumes((volume("w", namespace="other"),)), set()),
-    (UpdateVolumes((volume("w"),)), {"write"}),
-    (UpdateVolumes((volume("w", namespace="other"),)), set()),
-    (MergeVolumes((volume("w"), volume("w", namespace="other"))), set()),
-    (MergeVolumes((volume("w", namespace="other"),)), set()),
+    (RegisterVolumesV2((volume("w"),)), {"write"}),
+    (RegisterVolumesV4((volume("w"),), keep_secrets=True), {"write"}),
+    (RegisterVolumesV4((volume("w", namespace="other"),)), set()),
+    (RegisterVolumesV3((volume("w"),)), {"write"}),
+    (RegisterVolumesV3((volume("w", namespace="other"),)), set()),
+    (RegisterVolumesV2((volume("w"), volume("w", namespace="other"))), set()),
+    (RegisterVolumesV2((volume("w", namespace="other"),)), set()),
     (DeregisterVolume("default", "v"), {"write"}),
     (ClaimVolume("default", "v", "a1", 0), {"write", "n1"}),
     (ClaimVolume("default", "v", "a2", 0), {"write", "n2"}),
     (ClaimVolume("default", "v", "a1", 0, node_id="n2"), {"write"}),
     (ClaimVolume("default", "v", "vanished", 2, 3, node_id="n1"), {"write", "n1"}),
     (ClaimVolume("default", "v", "vanished", 2, 3), {"write"}),
-    (TakeClaim("default", "v", "a1", 0), {"write", "n1"}),
-    (TakeClaim("default", "v", "a2", 0), {"write", "n2"}),
-    (TakeClaim("default", "v", "a1", 0, node_id="n2"), {"write"}),
-    (TakeClaim("other", "v", "a1", 0), {"n1"}),
-    (UseVolume("default", "v", "a1", 0), {"write", "n1"}),
-    (UseVolume("default", "v", "a1", 0, node_id="n2"), {"write"}),
-    (UseVolume("other", "v", "a1", 0), {"n1"}),
+    (ClaimVolumeV2("default", "v", "a1", 0), {"write", "n1"}),
+    (ClaimVolumeV2("default", "v", "a2", 0), {"write", "n2"}),
+    (ClaimVolumeV2("default", "v", "a1", 0, node_id="n2"), {"write"}),
+    (ClaimVolumeV2("other", "v", "a1", 0), {"n1"}),
+    (ClaimVolumeV3("default", "v", "a1", 0), {"write", "n1"}),
+    (ClaimVolumeV3("default", "v", "a1", 0, node_id="n2"), {"write"}),
+    (ClaimVolumeV3("other", "v", "a1", 0), {"n1"}),
     (ReleaseClaim("default", "v", "vanished", 3, node_id="n1"), {"write", "n1"}),
     (ReleaseClaim("default", "v", "vanished", 3), {"write"}),
     (DetachVolume("default", "v", "n1"), {"write", "n1"}),
@@ -208,19 +208,19 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (PutAllocations((allocation("a1"), allocation("a3"))), {"nodes", "n1"}),
     (PutAllocations((allocation("a1"), allocation("a2", node_id="n2"))), {"nodes"}),
     (PutAllocations((allocation("a2"),)), {"nodes"}),  # n2's, which n1 would take
-    (ReportAllocations((allocation("a1"),)), {"nodes", "n1"}),
-    (ReportAllocations((allocation("a1", client_status="complete"),)), {"nodes", "n1"}),
-    (ReportAllocations((allocation("a1"), allocation("a3"))), {"nodes"}),  # a3 was never placed
-    (ReportAllocations((allocation("a1", namespace="other"),)), {"nodes"}),
-    (ReportAllocations((allocation("a1", job_id="another"),)), {"nodes"}),
-    (ReportAllocations((allocation("a2"),)), {"nodes"}),
-    (ReportAllocations((allocation("a2", node_id="n2"), allocation("a1"))), {"nodes"}),
-    (ReportAllocations((allocation("mine", node_id="n2", namespace="lent"),)), {"nodes", "n2"}),  # by n2's policy
-    (ReportAllocations((allocation("mine", node_id="n1", namespace="lent"),)), {"nodes"}),
-    (ReportAllocations((allocation("mine", node_id="n2", namespace="other"),)), {"nodes"}),
-    (StoreAllocations((allocation("a1"),)), {"nodes", "n1"}),
-    (StoreAllocationsV2((allocation("a1"),)), {"nodes", "n1"}),
-    (StoreAllocations((allocation("a1"), allocation("a3"))), {"nodes"}),
+    (PutAllocationsV2((allocation("a1"),)), {"nodes", "n1"}),
+    (PutAllocationsV2((allocation("a1", client_status="complete"),)), {"nodes", "n1"}),
+    (PutAllocationsV2((allocation("a1"), allocation("a3"))), {"nodes"}),  # a3 was never placed
+    (PutAllocationsV2((allocation("a1", namespace="other"),)), {"nodes"}),
+    (PutAllocationsV2((allocation("a1", job_id="another"),)), {"nodes"}),
+    (PutAllocationsV2((allocation("a2"),)), {"nodes"}),
+    (PutAllocationsV2((allocation("a2", node_id="n2"), allocation("a1"))), {"nodes"}),
+    (PutAllocationsV2((allocation("mine", node_id="n2", namespace="lent"),)), {"nodes", "n2"}),  # by n2's policy
+    (PutAllocationsV2((allocation("mine", node_id="n1", namespace="lent"),)), {"nodes"}),
+    (PutAllocationsV2((allocation("mine", node_id="n2", namespace="other"),)), {"nodes"}),
+    (PutAllocationsV3((allocation("a1"),)), {"nodes", "n1"}),
+    (PutAllocationsV4((allocation("a1"),)), {"nodes", "n1"}),
+    (PutAllocationsV3((allocation("a1"), allocation("a3"))), {"nodes"}),
     (DeleteAllocation("a1"), {"nodes", "n1"}),
     (DeleteAllocation("none"), {"nodes"}),
     (BeginRestore("id", 1, b""), {"operate"}),
@@ -235,28 +235,28 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (AdoptLevel(9), set()),
     (BoundHistory(HistoryBounds()), set()),
     (SweepClaims(()), set()),
-    (FreeClaims(()), set()),
+    (SweepClaimsV2(()), set()),
     (SweepNode("n1", 0, 0), set()),
     (AdvanceTime(0, 10**9), set()),
     (PutManagedNode(node("n1", secret_hash=b"")), {"nodes", "n1"}),
     (ReportAttachments("n1", "boot", 1), {"n1"}),
-    (SettleAttempt("op-1-0", 1, "OK"), {"n1", "n2"}),
-    (EndAttempt("op-1-0", 1, "OK"), {"n1", "n2"}),
+    (ReportOutcomeV2("op-1-0", 1, "OK"), {"n1", "n2"}),
+    (ReportOutcomeV3("op-1-0", 1, "OK"), {"n1", "n2"}),
     (ReportOutcome("op-1-0", 1, "OK"), {"n1", "n2"}),  # one that is over; it changes nothing
     (FenceNode("n1", True), set()),
-    (FenceHost("n1", True), set()),
-    (FenceHostV2("n1", True), set()),
-    (FinishAttempt("op-1-0", 1, "OK"), {"n1", "n2"}),
-    (UseVolumeV2("default", "v", "a1", 0, resume=True), {"write", "n1"}),
-    (ReportHost("n1", "boot", 1), {"n1"}),
-    (CloseAttempt("op-1-0", 1, "OK"), {"n1", "n2"}),
-    (DescribeNode(reported(node("n1"))), {"nodes", "n1"}),
+    (FenceNodeV2("n1", True), set()),
+    (FenceNodeV3("n1", True), set()),
+    (ReportOutcomeV5("op-1-0", 1, "OK"), {"n1", "n2"}),
+    (ClaimVolumeV4("default", "v", "a1", 0, resume=True), {"write", "n1"}),
+    (ReportAttachmentsV2("n1", "boot", 1), {"n1"}),
+    (ReportOutcomeV4("op-1-0", 1, "OK"), {"n1", "n2"}),
+    (ReportNodeV2(reported(node("n1"))), {"nodes", "n1"}),
     (DrainNode("n1", True), set()),
     (NoteRecovery(), set()),
     (NoteRecoveryV2(), set()),
-    (ConfirmHosts(), set()),
-    (RestoreElsewhere("id"), set()),
-    (RestoreState("id"), set()),
+    (ConfirmNodes(), set()),
+    (RestoreForeignBackup("id"), set()),
+    (RestoreBackupV2("id"), set()),
     (CancelOperation("op-1-0"), set()),
     (BootstrapAcl("accessor", b"hash"), set(CALLERS)),
     (PutAclPolicy("p", "", "", parse_policy("")), set()),
@@ -279,8 +279,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (PutJobPolicy("p", "", "", parse_policy(""), JobAcl("default")), set()),
     (PutAclRole("id", "role", "", ("read",), True), set()),
     (DeleteAclRole("id"), set()),
-    (GrantAclToken("read", kind="management"), set()),
-    (StoreNamespace("web"), set()),
+    (PutAclTokenV2("read", kind="management"), set()),
+    (PutNamespaceV2("web"), set()),
     (PutAuthMethod("m", "JWT", "local", 3600 * 10**9, MethodConfig(), b"key"), set()),
     (DeleteAuthMethod("m"), set()),
     (PutBindingRule("id", "", "m", "", "management", "", True), set()),
@@ -323,14 +323,14 @@ def test_secrets_are_kept_for_another_server_only_by_who_may_see_them(
     assert put_token(machine, "blind", "blind").status == 200
     machine.done(RegisterVolumes("default", (volume("s", external_id="s", secrets={"k": "secret"}),)))
     plain, moved = volume("s", external_id="s"), volume("s", external_id="s", **elsewhere)
-    assert do_as(machine, Caller("blind"), UpdateVolumes((plain,))).status == 200
-    assert refusal(do_as(machine, Caller("blind"), UpdateVolumes((moved,)))) == DENIED
-    assert refusal(do_as(machine, Caller("blind"), PutVolumes((moved,), keep_secrets=True))) == DENIED
-    assert do_as(machine, Caller("write"), UpdateVolumes((moved,))).status == 200
-    cleared = PutVolumes((plain,), keep_secrets=True, empty={(plain.namespace, plain.id): ("context",)})
+    assert do_as(machine, Caller("blind"), RegisterVolumesV3((plain,))).status == 200
+    assert refusal(do_as(machine, Caller("blind"), RegisterVolumesV3((moved,)))) == DENIED
+    assert refusal(do_as(machine, Caller("blind"), RegisterVolumesV4((moved,), keep_secrets=True))) == DENIED
+    assert do_as(machine, Caller("write"), RegisterVolumesV3((moved,))).status == 200
+    cleared = RegisterVolumesV4((plain,), keep_secrets=True, empty={(plain.namespace, plain.id): ("context",)})
     assert do_as(machine, Caller("blind"), cleared).status == (403 if moved.context else 200)
     assert machine.volume("s").secrets == {"k": "secret"}
-    assert do_as(machine, Caller("blind"), MergeVolumes((plain,))).status == 200  # which has no secrets after that
+    assert do_as(machine, Caller("blind"), RegisterVolumesV2((plain,))).status == 200  # which has no secrets after that
 
 
 def test_a_removed_tokens_command_is_refused_at_its_own_index(machine: Machine) -> None:

@@ -13,28 +13,34 @@ from volstore.core.acl.commands import (
     DeleteAclPolicy,
     DeleteAclRole,
     DeleteAclToken,
-    GrantAclToken,
     OfferSession,
     OpenSession,
     PutAclPolicy,
     PutAclRole,
+    PutAclTokenV2,
     PutClusterKeys,
     PutJobPolicy,
     RoleName,
 )
 from volstore.core.acl.methods import DeleteAuthMethod, LogIn, PutAuthMethod, PutBindingRule
-from volstore.core.acl.namespaces import DeleteNamespace, StoreNamespace
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import Caller, JobAcl, KeyHolder, MethodConfig
-from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestoreElsewhere, RestorePiece, RestoreState
+from volstore.core.backups.commands import (
+    BeginRestore,
+    RestoreBackup,
+    RestoreBackupV2,
+    RestoreForeignBackup,
+    RestorePiece,
+)
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
 from volstore.core.legacy.commands import ReplaceRegistry
 from volstore.core.log_format import decode_outcome
+from volstore.core.namespaces.commands import DeleteNamespace, PutNamespaceV2
 from volstore.core.nodes.commands import DeleteNode
-from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2
 
 TEXTS = (
     'namespace "default" { policy = "write" } plugin { policy = "read" }',
@@ -70,7 +76,7 @@ commands = st.one_of(
     ),
     st.builds(DeleteAclToken, accessors),
     st.builds(
-        lambda accessor, new, kind, policies, roles, lasts: GrantAclToken(
+        lambda accessor, new, kind, policies, roles, lasts: PutAclTokenV2(
             accessor,
             hashed(accessor) if new else b"",
             "",
@@ -116,13 +122,13 @@ commands = st.one_of(
         st.integers(1, 12),
     ),
     st.builds(lambda text: PutJobPolicy("p", "", text, parse_policy(text), JobAcl("default")), st.sampled_from(TEXTS)),
-    st.builds(lambda name: StoreNamespace(name, meta={"a": "b"}), namespaces),
-    st.builds(StoreNamespace, namespaces),
+    st.builds(lambda name: PutNamespaceV2(name, meta={"a": "b"}), namespaces),
+    st.builds(PutNamespaceV2, namespaces),
     st.builds(DeleteNamespace, namespaces),
     st.builds(lambda secret: put_node(node("n1", secret_hash=hashed(secret))), st.sampled_from(("s", "t"))),
     st.builds(DeleteNode, st.just("n1")),
     st.builds(lambda namespace: put_volumes(namespace, (volume("v"),)), namespaces),
-    st.builds(lambda namespace: MergeVolumes((volume("v", namespace=namespace),)), namespaces),
+    st.builds(lambda namespace: RegisterVolumesV2((volume("v", namespace=namespace),)), namespaces),
     st.builds(DeregisterVolume, namespaces, st.just("v")),
 )
 callers = st.one_of(
@@ -139,14 +145,14 @@ def _backup(*, measured: bool) -> bytes:
     machine.report("n1", secret_hash=hashed("s"))
     machine.done(PutAclPolicy("p", "", TEXTS[1], parse_policy(TEXTS[1])))
     machine.done(PutAclRole("1", "q", "", ("p",), new=True))
-    machine.done(GrantAclToken("a", hashed("a"), "", "client", (), (RoleName(name="q"),), lasts=30 * SECOND))
+    machine.done(PutAclTokenV2("a", hashed("a"), "", "client", (), (RoleName(name="q"),), lasts=30 * SECOND))
     machine.done(grant_token("b", hashed("b"), "", "management"))
     machine.done(OfferSession("b", hashed("once b")))
     machine.done(OpenSession(hashed("once b"), "s", hashed("s of b"), 60 * SECOND))
     return b"".join(machine.state.capture().chunks())
 
 
-def _restore(backup: bytes, last: type[RestoreState | ReplaceRegistry | RestoreBackup]) -> list[Stamped]:
+def _restore(backup: bytes, last: type[RestoreBackupV2 | ReplaceRegistry | RestoreBackup]) -> list[Stamped]:
     begin = BeginRestore("r", len(backup), sha256(backup).digest())
     said: tuple[Command, ...] = (begin, RestorePiece("r", 1, backup), last("r"))
     return [Stamped(SECOND, command) for command in said]
@@ -155,7 +161,9 @@ def _restore(backup: bytes, last: type[RestoreState | ReplaceRegistry | RestoreB
 restores_of_backups = st.builds(
     _restore,
     st.sampled_from([_backup(measured=True), _backup(measured=False)]),
-    st.sampled_from((ReplaceRegistry, ReplaceRegistry, RestoreState, RestoreBackup, RestoreElsewhere, RestoreState)),
+    st.sampled_from(
+        (ReplaceRegistry, ReplaceRegistry, RestoreBackupV2, RestoreBackup, RestoreForeignBackup, RestoreBackupV2)
+    ),
 )
 one_step = st.builds(Stamped, st.integers(1, 20).map(lambda t: t * SECOND), commands, st.none(), callers)
 begins_measuring = st.just(Stamped(SECOND, AdvanceTime(0, 0, SECOND)))

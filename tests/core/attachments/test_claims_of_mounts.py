@@ -5,11 +5,12 @@ from __future__ import annotations
 from tests.core.attachments.test_attachments import fleet, release, report, take, the
 from tests.core.machine import Machine, drain_node, volume
 from volstore.core.attachments.rows import ATTACHED
-from volstore.core.claims.commands import UseVolumeV2
-from volstore.core.model import READ, WRITE, Capability
-from volstore.core.volumes.commands import MergeVolumes
+from volstore.core.claims.commands import ClaimVolumeV4
+from volstore.core.claims.rows import READ, WRITE
+from volstore.core.volumes.commands import RegisterVolumesV2
+from volstore.core.volumes.rows import Capability
 
-RESUME = UseVolumeV2("default", "v", "a1", WRITE, resume=True)
+RESUME = ClaimVolumeV4("default", "v", "a1", WRITE, resume=True)
 
 
 def released() -> Machine:
@@ -35,7 +36,7 @@ def test_a_release_is_taken_back_and_a_late_report_ends_nothing() -> None:
 
 def test_a_release_stays_in_another_mode_and_on_a_drained_node() -> None:
     machine = released()
-    assert machine.do(UseVolumeV2("default", "v", "a1", READ, resume=True)).status == 409
+    assert machine.do(ClaimVolumeV4("default", "v", "a1", READ, resume=True)).status == 409
     machine.done(drain_node("n1", True))
     assert machine.do(RESUME).status == 409
     assert not the(machine).live
@@ -44,9 +45,9 @@ def test_a_release_stays_in_another_mode_and_on_a_drained_node() -> None:
 def test_readers_that_share_get_the_mode_for_many_nodes() -> None:
     machine = fleet(attaches=False)
     modes = tuple(Capability(mode, "file-system") for mode in ("single-node-writer", "multi-node-reader-only"))
-    machine.done(MergeVolumes((volume("w", access_mode="", attachment_mode="", requested_capabilities=modes),)))
+    machine.done(RegisterVolumesV2((volume("w", access_mode="", attachment_mode="", requested_capabilities=modes),)))
     for id in ("a1", "a2"):
-        machine.done(UseVolumeV2("default", "w", id, READ, share=True))
-    assert "until its last claim is released" in machine.do(UseVolumeV2("default", "w", "c1", WRITE, share=True)).text
-    machine.done(UseVolumeV2("default", "v", "a1", READ, share=True))
+        machine.done(ClaimVolumeV4("default", "w", id, READ, share=True))
+    assert "until its last claim is released" in machine.do(ClaimVolumeV4("default", "w", "c1", WRITE, share=True)).text
+    machine.done(ClaimVolumeV4("default", "v", "a1", READ, share=True))
     assert the(machine).access_mode == "single-node-writer"

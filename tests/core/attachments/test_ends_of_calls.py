@@ -7,14 +7,20 @@ import pytest
 from tests.core.attachments.test_attachments import call, fleet, managed, release, report, row, take, the
 from tests.core.machine import Machine, volume
 from volstore.api.attachments.endpoints import _attachment
-from volstore.core.attachments.commands import CancelOperation, CloseAttempt, FenceHost, FenceHostV2, FinishAttempt
+from volstore.core.attachments.commands import (
+    CancelOperation,
+    FenceNodeV2,
+    FenceNodeV3,
+    ReportOutcomeV4,
+    ReportOutcomeV5,
+)
 from volstore.core.attachments.problems import UNMOUNT_STUCK, of_registry
 from volstore.core.attachments.rows import ASSIGNED, ATTACHED, QUEUED
-from volstore.core.claims.commands import UseVolume
-from volstore.core.model import WRITE
+from volstore.core.claims.commands import ClaimVolumeV3
+from volstore.core.claims.rows import WRITE
 
 
-def answer(machine: Machine, code: str, kind: type[CloseAttempt] = FinishAttempt) -> None:
+def answer(machine: Machine, code: str, kind: type[ReportOutcomeV4] = ReportOutcomeV5) -> None:
     (one,) = (one for one in machine.state.attachments.calls if one.state == ASSIGNED)
     machine.done(kind(one.id, one.attempt, code))
 
@@ -42,7 +48,7 @@ def test_a_detach_that_finds_nothing_is_repeated_until_an_operator_ends_it() -> 
 
 def test_the_released_command_takes_not_found_as_a_detach() -> None:
     machine = detaching()
-    answer(machine, "NOT_FOUND", CloseAttempt)
+    answer(machine, "NOT_FOUND", ReportOutcomeV4)
     assert row(machine) is None
 
 
@@ -66,12 +72,12 @@ def test_an_unimplemented_attach_ends_with_its_claim() -> None:
     assert (row(machine), list(machine.state.attachments.calls)) == (None, [])
 
 
-@pytest.mark.parametrize(("fence", "ends"), [(FenceHostV2, True), (FenceHost, False)])
-def test_a_fence_ends_the_calls_of_its_node(fence: type[FenceHost], ends: bool) -> None:
+@pytest.mark.parametrize(("fence", "ends"), [(FenceNodeV3, True), (FenceNodeV2, False)])
+def test_a_fence_ends_the_calls_of_its_node(fence: type[FenceNodeV2], ends: bool) -> None:
     machine = detaching()
     first = call(machine)
     machine.register(volume("w", external_id="ext-w"))
-    machine.done(UseVolume("default", "w", "a2", WRITE))
+    machine.done(ClaimVolumeV3("default", "w", "a2", WRITE))
     (other,) = machine.state.attachments.on_node("n2")
     assert f"of another volume (operation {first.id} on node" in _attachment(machine.state, other).awaits
     machine.done(fence("n1", True, force=True))
@@ -90,7 +96,7 @@ def test_a_fence_ends_the_calls_of_its_node(fence: type[FenceHost], ends: bool) 
 def test_an_attach_that_a_fence_has_ended_may_still_be_made() -> None:
     machine = fleet()
     take(machine, "a1")
-    machine.done(FenceHostV2("n1", True, force=True))
+    machine.done(FenceNodeV3("n1", True, force=True))
     answer(machine, "OK")
     machine.pass_(500)
     assert take(machine, "a2")[0] == 409

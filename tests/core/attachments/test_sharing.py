@@ -9,16 +9,19 @@ from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, fingerprint, node, put_managed_node, put_node, volume
 from volstore.core.attachments.claiming import listed_refusal
-from volstore.core.attachments.commands import FenceHostV2, ReportHost
+from volstore.core.attachments.commands import FenceNodeV3, ReportAttachmentsV2
 from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
-from volstore.core.backups.commands import BeginRestore, RestorePiece, RestoreState
+from volstore.core.backups.commands import BeginRestore, RestoreBackupV2, RestorePiece
 from volstore.core.backups.restored import set_up_waits
-from volstore.core.claims.allocation_commands import StoreAllocationsV2
-from volstore.core.claims.commands import ReleaseClaim, UseVolume
+from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.claims.commands import ClaimVolumeV3, ReleaseClaim
+from volstore.core.claims.rows import READ, WRITE
 from volstore.core.log_format import Idempotency
-from volstore.core.model import READ, WRITE, Capability, MountOptions, Namespace, NodeInfo, Volume
+from volstore.core.namespaces.rows import Namespace
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.volumes.commands import MergeVolumes
+from volstore.core.nodes.rows import NodeInfo
+from volstore.core.volumes.commands import RegisterVolumesV2
+from volstore.core.volumes.rows import Capability, MountOptions, Volume
 
 MANAGED, PLAIN = ("m1", "m2"), ("n1", "n2")
 READERS = Capability("multi-node-reader-only", "file-system")
@@ -41,16 +44,16 @@ def fleet(*volumes: Volume) -> Machine:
     for id in PLAIN:
         machine.done(put_node(node(id)))
     machine.state.put_namespace(Namespace(name="other", create_index=1, modify_index=1))
-    machine.done(MergeVolumes(volumes))
+    machine.done(RegisterVolumesV2(volumes))
     for job in ("web", "db"):
         for id in (*MANAGED, *PLAIN):
-            machine.done(StoreAllocationsV2((allocation(f"{job}-{id}", node_id=id, job_id=job),)))
+            machine.done(PutAllocationsV4((allocation(f"{job}-{id}", node_id=id, job_id=job),)))
     return machine
 
 
 def use(machine: Machine, id: str, by: str, mode: int = WRITE, access: str = "", path: str = "") -> str:
     """The refusal's words, "" for a claim that was taken."""
-    outcome = machine.do(UseVolume("default", id, by, mode, path=path, access_mode=access))
+    outcome = machine.do(ClaimVolumeV3("default", id, by, mode, path=path, access_mode=access))
     assert outcome.status in (200, 400, 409), outcome
     return outcome.text
 
@@ -62,7 +65,7 @@ def release(machine: Machine, id: str, by: str) -> None:
 def report(machine: Machine, node_id: str, *targets: str, staged: bool = False) -> None:
     told = tuple(TargetState(target, "published") for target in targets)
     volumes = (VolumeState("p", "ext", staged, told),) if told or staged else ()
-    machine.done(ReportHost(node_id, "boot", machine.state.index, volumes))
+    machine.done(ReportAttachmentsV2(node_id, "boot", machine.state.index, volumes))
 
 
 @pytest.mark.parametrize("second", ["web-m2", "web-n1"])
@@ -135,9 +138,9 @@ def test_options_and_context_that_changed_wait_until_the_old_mount_is_gone() -> 
     assert use(machine, "v", "web-m1") == ""
     release(machine, "v", "web-m1")
     report(machine, "m1", staged=True)
-    machine.done(MergeVolumes((disk("v", WRITER, mount_options=MountOptions("xfs"), context={"share": "a"}),)))
+    machine.done(RegisterVolumesV2((disk("v", WRITER, mount_options=MountOptions("xfs"), context={"share": "a"}),)))
     assert "mounted there with other options" in use(machine, "v", "db-m1")
-    machine.done(MergeVolumes((disk("v", WRITER, mount_options=MountOptions("ext4"), context={"share": "b"}),)))
+    machine.done(RegisterVolumesV2((disk("v", WRITER, mount_options=MountOptions("ext4"), context={"share": "b"}),)))
     assert "context that the volume had before" in use(machine, "v", "db-m1")
     report(machine, "m1")
     assert use(machine, "v", "db-m1") == ""
@@ -152,8 +155,8 @@ def test_a_disk_is_shared_on_a_node_only_by_volumes_with_its_secrets() -> None:
 
 def test_a_claimant_that_holds_a_disk_in_another_namespace_is_not_named() -> None:
     machine = fleet(disk("v", WRITER), disk("hidden", WRITER, namespace="other"))
-    machine.done(StoreAllocationsV2((allocation("secret-job", node_id="n1", job_id="hush", namespace="other"),)))
-    machine.done(UseVolume("other", "hidden", "secret-job", WRITE))
+    machine.done(PutAllocationsV4((allocation("secret-job", node_id="n1", job_id="hush", namespace="other"),)))
+    machine.done(ClaimVolumeV3("other", "hidden", "secret-job", WRITE))
     refusal = use(machine, "v", "web-m1")
     assert (
         refusal == "volume max claim reached: its disk is used as single-node-writer file-system in another namespace"
@@ -163,7 +166,7 @@ def test_a_claimant_that_holds_a_disk_in_another_namespace_is_not_named() -> Non
 def test_new_secrets_are_work_for_the_nodes_that_have_the_disk() -> None:
     machine = fleet(disk("v", WRITER, secrets={"k": "old"}))
     assert use(machine, "v", "web-m1") == ""
-    machine.done(MergeVolumes((disk("v", WRITER, secrets={"k": "new"}),)))
+    machine.done(RegisterVolumesV2((disk("v", WRITER, secrets={"k": "new"}),)))
     host = machine.state.attachments.host("m1")
     assert host is not None
     assert host.work_index == machine.state.index
@@ -198,7 +201,7 @@ def restored(machine: Machine, backup: bytes) -> None:
     """Put a backup on."""
     machine.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     machine.done(RestorePiece("r", 1, backup))
-    machine.done(RestoreState("r"))
+    machine.done(RestoreBackupV2("r"))
 
 
 def test_after_a_backup_was_restored_hosts_say_first_what_they_have() -> None:
@@ -212,8 +215,8 @@ def test_after_a_backup_was_restored_hosts_say_first_what_they_have() -> None:
     assert "node m1 has it, though" in use(same, "v", "web-n1")
     told = (UnexpectedMount("/x", "p", "ext", "web-m1"),)
     for one in (machine, same):
-        one.done(ReportHost("m2", "boot", one.state.index))
-        one.done(ReportHost("m1", "boot", one.state.index, (), told))
+        one.done(ReportAttachmentsV2("m2", "boot", one.state.index))
+        one.done(ReportAttachmentsV2("m1", "boot", one.state.index, (), told))
         assert "node m1 has it, though" in use(one, "v", "web-m2")
         assert use(one, "v", "web-m1") == ""
         release(one, "v", "web-m1")
@@ -226,7 +229,7 @@ def test_a_host_that_never_came_back_after_a_restore_is_fenced() -> None:
     restored(machine, b"".join(machine.fsm.capture().chunks()))
     machine.done(SetNodeStatus("m1", "down"))
     assert "volstore node fence m1" in use(machine, "v", "web-m2")
-    machine.done(FenceHostV2("m1", True, "burnt"))
+    machine.done(FenceNodeV3("m1", True, "burnt"))
     assert use(machine, "v", "web-m2") == ""
 
 
@@ -237,7 +240,7 @@ def test_hosts_stay_fenced_as_they_are_whatever_a_backup_says() -> None:
     assert use(machine, "v", "web-m1") == ""
     before = b"".join(machine.fsm.capture().chunks())
     machine.done(SetNodeStatus("m1", "down"))
-    machine.done(FenceHostV2("m1", True, "burnt"))
+    machine.done(FenceNodeV3("m1", True, "burnt"))
     during = b"".join(machine.fsm.capture().chunks())
     for backup in (before, nothing):
         restored(machine, backup)
@@ -245,9 +248,9 @@ def test_hosts_stay_fenced_as_they_are_whatever_a_backup_says() -> None:
         assert row is not None
         assert (row.fenced, row.reason, len(row.revoked)) == (True, "burnt", 1)
         assert not machine.volume("v").in_use
-    assert "hasn't said yet what it has" in machine.do(FenceHostV2("m1", False)).text
+    assert "hasn't said yet what it has" in machine.do(FenceNodeV3("m1", False)).text
     report(machine, "m1")
-    machine.done(FenceHostV2("m1", False))
+    machine.done(FenceNodeV3("m1", False))
     machine.done(SetNodeStatus("m1", "ready"))
     restored(machine, during)
     row = machine.state.attachments.host("m1")
@@ -270,7 +273,7 @@ def test_a_volume_that_a_backup_lists_is_set_up_once_no_other_host_has_it() -> N
     assert row is not None
     assert "node m2 has it: release this claim" in set_up_waits(machine.state, row)
     there = (VolumeState("p", "ext", True, (TargetState("web-m2", "published"),)),)
-    machine.done(ReportHost("m2", "boot", machine.state.index, there))
+    machine.done(ReportAttachmentsV2("m2", "boot", machine.state.index, there))
     assert "node m2 has it: release this claim" in set_up_waits(machine.state, row)
     report(machine, "m2")
     assert set_up_waits(machine.state, row) == ""
@@ -280,8 +283,8 @@ def test_which_host_a_refusal_names_is_the_same_on_a_member_that_began_from_a_sn
     machine = fleet(disk("v", WRITER))
     told = (UnexpectedMount("/x", "p", "ext", "lost"),)
     for id in reversed(MANAGED):
-        machine.done(ReportHost(id, "boot", machine.state.index, (), told))
-    ask = UseVolume("default", "v", "web-n1", WRITE)
+        machine.done(ReportAttachmentsV2(id, "boot", machine.state.index, (), told))
+    ask = ClaimVolumeV3("default", "v", "web-n1", WRITE)
     key, same = Idempotency("me", "key", b"request"), machine.restored()
     assert "has it, though" in machine.do(ask, key=key).text
     same.do(ask, key=key)

@@ -14,23 +14,23 @@ from tests.core.machine import SECOND, Machine, fingerprint, node, put_managed_n
 from tests.core.store.test_levels import begin_restore
 from tests.simulation.machine import RegistryFlavour
 from volstore.core.attachments import problems
-from volstore.core.attachments.commands import ReportHost
+from volstore.core.attachments.commands import ReportAttachmentsV2
 from volstore.core.backups import restored
 from volstore.core.backups.commands import (
     BeginRestore,
-    ConfirmHosts,
+    ConfirmNodes,
     NoteRecoveryV2,
     RestoreBackup,
-    RestoreElsewhere,
+    RestoreBackupV2,
+    RestoreForeignBackup,
     RestorePiece,
-    RestoreState,
 )
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import decode
-from volstore.core.commands import Command, older_form
+from volstore.core.commands import Command, fall_back_of
 from volstore.core.legacy.commands import NoteRecovery
-from volstore.core.nodes.commands import DescribeNode
-from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
+from volstore.core.nodes.commands import ReportNodeV2
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2
 
 Lose = Callable[[Machine], Machine]
 
@@ -40,7 +40,7 @@ def recovered(machine: Machine) -> Machine:
     return machine
 
 
-ELSEWHERE, FOREIGN = RestoreElsewhere("r"), RestoreState("r", foreign=True)
+ELSEWHERE, FOREIGN = RestoreForeignBackup("r"), RestoreBackupV2("r", foreign=True)
 
 
 def moved(machine: Machine, new: Machine | None = None, last: Command = ELSEWHERE) -> Machine:
@@ -59,7 +59,7 @@ def lose(request: pytest.FixtureRequest) -> Lose:
 
 def test_a_foreign_backup_waits_for_the_operator_unless_the_hosts_are_checked() -> None:
     assert "volstore node hosts-checked" in take(moved(fleet(), last=FOREIGN), "a2")[1]
-    checked = RestoreState("r", foreign=True, hosts_checked=True)
+    checked = RestoreBackupV2("r", foreign=True, hosts_checked=True)
     assert "node n1 hasn't said yet" in take(moved(fleet(), last=checked), "a2")[1]
 
 
@@ -68,7 +68,7 @@ def test_a_claim_waits_for_the_operator_and_for_each_known_host(lose: Lose) -> N
     assert machine.restored().fsm.digest() == machine.fsm.digest()
     assert "volstore node hosts-checked" in take(machine, "a2")[1]
     assert "volstore node hosts-checked" in next(problems.descriptions(machine.state))
-    machine.done(ConfirmHosts())
+    machine.done(ConfirmNodes())
     assert "node n1 hasn't said yet" in take(machine, "a2")[1]
     tell(machine, "n1", MOUNT)
     assert "node n1 has it" in take(machine, "a2")[1]
@@ -84,7 +84,7 @@ def test_an_old_claim_is_not_set_up_before_the_operator_has_checked(lose: Lose, 
     tell(machine, "n2")
     assert (old := row(machine)) is not None
     assert "hosts-checked" in restored.waits(machine.state, old)
-    machine.done(ConfirmHosts())
+    machine.done(ConfirmNodes())
     assert restored.waits(machine.state, old) == ""
     assert machine.state.attachments.hosts.rows["n1"].work_index == machine.state.index
 
@@ -93,15 +93,15 @@ def test_a_report_about_lost_work_does_not_count(lose: Lose) -> None:
     lost = (machine := fleet()).state.index + 3
     machine = lose(machine)
     for _ in range(5):
-        machine.done(ConfirmHosts())
-    machine.done(ReportHost("n1", "boot", lost))
+        machine.done(ConfirmNodes())
+    machine.done(ReportAttachmentsV2("n1", "boot", lost))
     assert "node n1 hasn't said yet" in take(machine, "a2")[1]
 
 
 @pytest.mark.parametrize("outdated", [FENCE, put_managed_node(node("n1"))])
-def test_a_host_may_have_lost_its_fence_or_got_the_plugin(lose: Lose, outdated: DescribeNode) -> None:
+def test_a_host_may_have_lost_its_fence_or_got_the_plugin(lose: Lose, outdated: ReportNodeV2) -> None:
     (machine := fleet(attaches=False)).done(outdated)
-    (machine := lose(machine)).done(ConfirmHosts())
+    (machine := lose(machine)).done(ConfirmNodes())
     assert "node n1 hasn't said yet" in take(machine, "a2")[1]
     machine.done(FENCE)
     assert take(machine, "a2") == (200, "")
@@ -124,7 +124,7 @@ def test_another_clusters_backup_keeps_its_time_and_its_history(writes: int) -> 
     """A write before the first measure sets log time to the date. Without one, it begins at 0."""
     old, new = Machine().measured(), Machine()
     old.report("n1", node_plugins={"p": fingerprint()})
-    old.done(MergeVolumes((volume(),)))
+    old.done(RegisterVolumesV2((volume(),)))
     old.done(DeregisterVolume("default", "v"))
     for _ in range(writes):
         new.report("other")
@@ -154,14 +154,14 @@ def test_members_agree_through_losses_though_one_restarts_from_snapshots(seed: i
     for _ in range(30):
         for _ in range(20):
             both(decode(RegistryFlavour().background(draw.randrange(10**6), 0)).command)
-        both(ReportHost(f"host-{draw.randrange(3)}", "boot", straight.state.index))
+        both(ReportAttachmentsV2(f"host-{draw.randrange(3)}", "boot", straight.state.index))
         backups.append(b"".join(straight.fsm.capture().chunks()))
         backup = draw.choice(backups[-4:])
         both(BeginRestore("r", len(backup), sha256(backup).digest()))
         both(RestorePiece("r", 1, backup))
-        elsewhere = RestoreElsewhere("r", draw.random() < 0.5, draw.random() < 0.5)
-        last: tuple[Command, ...] = (NoteRecovery(), ConfirmHosts(), ConfirmHosts(), RestoreBackup("r"), elsewhere)
-        both(draw.choice((*last, NoteRecoveryV2(), RestoreState("r", *(draw.random() < 0.5 for _ in range(3))))))
+        elsewhere = RestoreForeignBackup("r", draw.random() < 0.5, draw.random() < 0.5)
+        last: tuple[Command, ...] = (NoteRecovery(), ConfirmNodes(), ConfirmNodes(), RestoreBackup("r"), elsewhere)
+        both(draw.choice((*last, NoteRecoveryV2(), RestoreBackupV2("r", *(draw.random() < 0.5 for _ in range(3))))))
         other = other.restored()
 
 
@@ -191,9 +191,9 @@ def test_a_cluster_with_a_foreign_backup_stays_itself_and_leaves_all_known_index
 
 
 def test_beside_a_member_of_level_eight_a_restore_keeps_its_safeguards() -> None:
-    assert older_form(RestoreState("r", True, True, True)) == RestoreElsewhere("r", True, True)
-    assert older_form(RestoreState("r", True)) == RestoreBackup("r", True)
-    assert older_form(RestoreElsewhere("r")) is None
+    assert fall_back_of(RestoreBackupV2("r", True, True, True)) == RestoreForeignBackup("r", True, True)
+    assert fall_back_of(RestoreBackupV2("r", True)) == RestoreBackup("r", True)
+    assert fall_back_of(RestoreForeignBackup("r")) is None
 
 
 @pytest.mark.parametrize(("command", "leaps"), [(NoteRecovery(), False), (NoteRecoveryV2(), True)])

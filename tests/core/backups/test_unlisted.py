@@ -8,17 +8,17 @@ from tests.core.attachments.test_attachments import fleet, managed, release, row
 from tests.core.attachments.test_sharing import restored
 from tests.core.machine import Machine, fingerprint, node, put_managed_node
 from tests.core.store.test_levels import begin_restore
-from volstore.core.attachments.commands import CloseAttempt, FenceHost, ReportHost
+from volstore.core.attachments.commands import FenceNodeV2, ReportAttachmentsV2, ReportOutcomeV4
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import RestoreBackup
 from volstore.core.backups.restored import waits
-from volstore.core.model import NodeInfo
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus, SweepNode
+from volstore.core.nodes.rows import NodeInfo
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.server.leader import duties
 
 MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")
-FENCE, LIFT = FenceHost("n1", True, force=True), FenceHost("n1", False)
+FENCE, LIFT = FenceNodeV2("n1", True, force=True), FenceNodeV2("n1", False)
 
 
 def after_a_restore(*, attaches: bool = False) -> Machine:
@@ -29,13 +29,13 @@ def after_a_restore(*, attaches: bool = False) -> Machine:
 
 
 def tell(machine: Machine, node_id: str, *mounts: UnexpectedMount) -> None:
-    machine.done(ReportHost(node_id, "boot", machine.state.index, (), mounts))
+    machine.done(ReportAttachmentsV2(node_id, "boot", machine.state.index, (), mounts))
 
 
 def answer(machine: Machine, code: str) -> tuple[str, str, str]:
     """End the only call. Returns its kind, its node and its executor."""
     (call,) = machine.state.attachments.calls
-    machine.done(CloseAttempt(call.id, call.attempt, code))
+    machine.done(ReportOutcomeV4(call.id, call.attempt, code))
     return call.kind, call.node_id, call.executor
 
 

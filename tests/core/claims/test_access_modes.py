@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import Machine, allocation, machine_with_plugin, node, put_node, volume
-from volstore.core.claims.allocation_commands import DeleteAllocation, StoreAllocationsV2
-from volstore.core.claims.commands import ClaimKey, FreeClaims, ReleaseClaim, SweepClaims, UseVolume
-from volstore.core.model import READ, WRITE, Capability
-from volstore.core.volumes.commands import MergeVolumes
+from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsV4
+from volstore.core.claims.commands import ClaimKey, ClaimVolumeV3, ReleaseClaim, SweepClaims, SweepClaimsV2
+from volstore.core.claims.rows import READ, WRITE
+from volstore.core.volumes.commands import RegisterVolumesV2
+from volstore.core.volumes.rows import Capability
 
 READERS = Capability("single-node-reader-only", "file-system")
 WRITER = Capability("single-node-writer", "file-system")
@@ -20,9 +21,9 @@ def open_to(*capabilities: Capability) -> Machine:
     """A volume with these, two allocations of job web on n1 and n2, one of job db on each."""
     machine = machine_with_plugin()
     machine.done(put_node(node("n2")))
-    machine.done(MergeVolumes((volume(access_mode="", attachment_mode="", requested_capabilities=capabilities),)))
+    machine.done(RegisterVolumesV2((volume(access_mode="", attachment_mode="", requested_capabilities=capabilities),)))
     machine.done(
-        StoreAllocationsV2(
+        PutAllocationsV4(
             (
                 allocation("w1"),
                 allocation("w2", node_id="n2"),
@@ -36,7 +37,7 @@ def open_to(*capabilities: Capability) -> Machine:
 
 def take(machine: Machine, id: str, mode: int = WRITE, access: str = "", attachment: str = "") -> str:
     """The refusal's words, "" for a claim that was taken."""
-    outcome = machine.do(UseVolume("default", "v", id, mode, access_mode=access, attachment_mode=attachment))
+    outcome = machine.do(ClaimVolumeV3("default", "v", id, mode, access_mode=access, attachment_mode=attachment))
     return outcome.text.partition(": claimed by ")[0]
 
 
@@ -142,7 +143,7 @@ def test_claims_of_what_was_deleted_on_a_node_that_is_there_are_freed_and_no_oth
     machine.done(DeleteAllocation("w1"))
     machine.done(SweepClaims(keys))
     assert list(machine.volume("v").write_claims) == ["w1", "w2"]  # level 1 keeps them
-    machine.done(FreeClaims((*keys, ClaimKey("default", "none", "w1", "n1"))))
+    machine.done(SweepClaimsV2((*keys, ClaimKey("default", "none", "w1", "n1"))))
     assert list(machine.volume("v").write_claims) == ["w2"]
-    machine.done(FreeClaims((ClaimKey("default", "v", "w2", "n1"),)))  # found where it isn't any more
+    machine.done(SweepClaimsV2((ClaimKey("default", "v", "w2", "n1"),)))  # found where it isn't any more
     assert list(machine.volume("v").write_claims) == ["w2"]

@@ -8,7 +8,7 @@ from tests.core.claimable import RELEASED, claimable, held, release, set_status,
 from tests.core.machine import Machine, volume
 from volstore.core.claims.allocation_commands import DeleteAllocation
 from volstore.core.claims.commands import DetachVolume
-from volstore.core.model import READ, RELEASE, WRITE
+from volstore.core.claims.rows import READ, RELEASE, WRITE
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 
 

@@ -12,15 +12,23 @@ from tests.core.machine import Machine, allocation, fingerprint, volume
 from tests.core.steps import Step, new_fsm, perform, sequences
 from volstore.api.volumes.views import volume_item
 from volstore.core.claims.allocation_commands import DeleteAllocation
-from volstore.core.claims.commands import ClaimKey, DetachVolume, FreeClaims, ReleaseClaim, TakeClaim, UseVolume
+from volstore.core.claims.commands import (
+    ClaimKey,
+    ClaimVolumeV2,
+    ClaimVolumeV3,
+    DetachVolume,
+    ReleaseClaim,
+    SweepClaimsV2,
+)
+from volstore.core.claims.rows import READ, RELEASE, WRITE, Claim
 from volstore.core.claims.rules import READER_ONLY_MODES
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNamespace, RegisterVolumes, ReportAllocations
-from volstore.core.model import ACCESS_MODES, READ, RELEASE, SINGLE_NODE_MODES, WRITE, Capability, Claim, Volume
+from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutAllocationsV2, PutNamespace, RegisterVolumes
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.state import State
-from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import ACCESS_MODES, SINGLE_NODE_MODES, Capability, Volume
 from volstore.server.leader import duties
 
 NODES = ("n1", "n2")
@@ -104,16 +112,16 @@ _MODES = (
 )
 
 
-def _open_to(capabilities: list[Capability]) -> MergeVolumes:
+def _open_to(capabilities: list[Capability]) -> RegisterVolumesV2:
     given = volume("v", access_mode="", attachment_mode="", requested_capabilities=tuple(capabilities))
-    return MergeVolumes((given,))
+    return RegisterVolumesV2((given,))
 
 
 _some_modes = st.lists(st.sampled_from(_MODES), min_size=1, max_size=4)
 _open: st.SearchStrategy[Command] = st.one_of(
     *(
         st.builds(
-            UseVolume,
+            ClaimVolumeV3,
             st.just("default"),
             st.just("v"),
             _ids,
@@ -127,7 +135,7 @@ _open: st.SearchStrategy[Command] = st.one_of(
     st.builds(ReleaseClaim, st.just("default"), st.just("v"), _ids, st.sampled_from((1, 3, 3))),
     st.builds(_reported, _ids, st.sampled_from(("running", "complete"))),
     st.builds(DeleteAllocation, _ids),
-    st.builds(FreeClaims, st.just(tuple(ClaimKey("default", "v", row.id, row.node_id) for row in ALLOCATIONS))),
+    st.builds(SweepClaimsV2, st.just(tuple(ClaimKey("default", "v", row.id, row.node_id) for row in ALLOCATIONS))),
     st.builds(DetachVolume, st.just("default"), st.just("v"), _nodes),
     st.builds(_open_to, _some_modes),
 )
@@ -153,7 +161,7 @@ def test_the_mode_in_use_is_one_of_the_capabilities_and_stays_while_others_hold_
         holders = {claim.allocation_id for claim in claims_of(before)} & {
             claim.allocation_id for claim in claims_of(after)
         }
-        if holders - {command.allocation_id if isinstance(command, UseVolume) else ""}:
+        if holders - {command.allocation_id if isinstance(command, ClaimVolumeV3) else ""}:
             assert used == Capability(before.access_mode, before.attachment_mode)
 
 
@@ -196,11 +204,11 @@ def test_no_claim_gets_stuck_once_its_node_is_gone_and_nothing_runs(mode: str, c
 
 PLACES = {row.id: row.node_id for row in ALLOCATIONS}
 _in_one_namespace = st.one_of(
-    st.builds(UseVolume, st.sampled_from(("default", "other")), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
-    st.builds(TakeClaim, st.sampled_from(("default", "other")), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
+    st.builds(ClaimVolumeV3, st.sampled_from(("default", "other")), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
+    st.builds(ClaimVolumeV2, st.sampled_from(("default", "other")), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
     st.builds(ReleaseClaim, st.sampled_from(("default", "other")), st.just("v"), _ids, st.integers(0, 3)),
     st.builds(
-        lambda id, status, namespace: ReportAllocations(
+        lambda id, status, namespace: PutAllocationsV2(
             (allocation(id, node_id=PLACES[id], client_status=status, namespace=namespace),)
         ),
         _ids,

@@ -8,15 +8,16 @@ from msgspec.structs import replace
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
 from volstore.api.volumes.restore import _registering
 from volstore.core.claims.access_modes import is_used_as_stored
-from volstore.core.claims.allocation_commands import StoreAllocationsV2
-from volstore.core.claims.commands import ReleaseClaim, UseVolume, UseVolumeV2
-from volstore.core.commands import Command, level_of, older_form
+from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.claims.commands import ClaimVolumeV3, ClaimVolumeV4, ReleaseClaim
+from volstore.core.claims.rows import READ, READY_TO_FREE, WRITE
+from volstore.core.commands import Command, fall_back_of, level_of
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.reading import as_of
 from volstore.core.history.table import HistoryBounds
 from volstore.core.legacy.commands import RegisterVolumes
-from volstore.core.model import READ, READY_TO_FREE, WRITE, Capability, shown_modes
-from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes, PutVolumes, UpdateVolumes
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2, RegisterVolumesV3, RegisterVolumesV4
+from volstore.core.volumes.rows import Capability, shown_modes
 
 ONE, MANY = Capability("single-node-writer", "file-system"), Capability("multi-node-multi-writer", "file-system")
 READERS = Capability("multi-node-reader-only", "file-system")
@@ -28,11 +29,11 @@ def stored(modes, *capabilities):
     machine.done(
         RegisterVolumes("default", (volume(access_mode=modes.access_mode, requested_capabilities=capabilities),))
     )
-    machine.done(StoreAllocationsV2((allocation("a1"), allocation("a2", node_id="n2", job_id="other"))))
+    machine.done(PutAllocationsV4((allocation("a1"), allocation("a2", node_id="n2", job_id="other"))))
     return machine
 
 
-def claim(id, mode=WRITE, kind=UseVolumeV2, **modes):
+def claim(id, mode=WRITE, kind=ClaimVolumeV4, **modes):
     return kind("default", "v", id, mode, **modes)
 
 
@@ -77,13 +78,13 @@ def test_a_volume_without_a_mode_of_its_own_offers_all_capabilities_after_each_u
 
 def test_a_claim_of_level_3_keeps_its_effect():
     machine = stored(ONE, MANY)
-    assert [machine.do(claim(id, kind=UseVolume)).status for id in ("a1", "a2")] == [200, 200]
+    assert [machine.do(claim(id, kind=ClaimVolumeV3)).status for id in ("a1", "a2")] == [200, 200]
 
 
 @pytest.mark.parametrize("capabilities", [[MANY], [ONE, MANY]])
 def test_a_mode_that_a_claim_of_level_3_replaced_comes_back_from_the_history(capabilities):
     machine = stored(ONE, *capabilities)
-    machine.done(claim("a1", kind=UseVolume, access_mode=MANY.access_mode))
+    machine.done(claim("a1", kind=ClaimVolumeV3, access_mode=MANY.access_mode))
     release(machine, "a1")
     assert writers(machine) == 1
 
@@ -91,7 +92,7 @@ def test_a_mode_that_a_claim_of_level_3_replaced_comes_back_from_the_history(cap
 def test_the_mode_of_a_forgotten_claim_lets_no_more_writers_in():
     machine = stored(ONE, ONE, MANY)
     machine.done(BoundHistory(HistoryBounds(changes=1)))
-    machine.done(claim("a1", kind=UseVolume, access_mode=MANY.access_mode))
+    machine.done(claim("a1", kind=ClaimVolumeV3, access_mode=MANY.access_mode))
     release(machine, "a1")
     assert writers(machine) == 1
 
@@ -99,16 +100,16 @@ def test_the_mode_of_a_forgotten_claim_lets_no_more_writers_in():
 def test_the_stored_mode_holds_beside_a_member_at_level_8():
     machine, statuses = stored(ONE, MANY), []
     for id in ("a1", "a2"):
-        older = older_form(replace(claim(id), as_stored=is_used_as_stored(machine.state, machine.volume("v"))))
+        older = fall_back_of(replace(claim(id), as_stored=is_used_as_stored(machine.state, machine.volume("v"))))
         statuses.append(machine.do(older).status)
     assert (statuses, machine.state.level < 9) == ([200, 409], True)
 
 
 def test_the_same_definition_keeps_the_stored_mode_and_another_one_ends_it():
     machine = stored(ONE, MANY)
-    machine.done(PutVolumes((volume(access_mode=ONE.access_mode, requested_capabilities=(MANY,)),)))
+    machine.done(RegisterVolumesV4((volume(access_mode=ONE.access_mode, requested_capabilities=(MANY,)),)))
     assert writers(machine) == 1
-    machine.done(PutVolumes((volume(access_mode="", attachment_mode="", requested_capabilities=(MANY,)),)))
+    machine.done(RegisterVolumesV4((volume(access_mode="", attachment_mode="", requested_capabilities=(MANY,)),)))
     assert (writers(machine), shown_modes(machine.volume("v"))) == (2, ("", ""))
 
 
@@ -123,14 +124,14 @@ def test_a_volume_that_is_brought_back_keeps_the_stored_mode(capabilities):
 
 def test_a_removed_volume_has_its_modes_in_the_history():
     machine = machine_with_plugin()
-    index = machine.done(PutVolumes((volume(),))).index
+    index = machine.done(RegisterVolumesV4((volume(),))).index
     machine.done(DeregisterVolume("default", "v"))
     assert shown_modes(as_of(machine.restored().state, "default", "v", index)) == (volume().access_mode, "file-system")
 
 
 def test_a_register_falls_back_to_level_8_unless_it_must_only_create():
     volumes = (volume(),)
-    older: list[Command | None] = [older_form(PutVolumes(volumes, keep)) for keep in (False, True)]
-    assert older == [MergeVolumes(volumes), UpdateVolumes(volumes)]
+    older: list[Command | None] = [fall_back_of(RegisterVolumesV4(volumes, keep)) for keep in (False, True)]
+    assert older == [RegisterVolumesV2(volumes), RegisterVolumesV3(volumes)]
     assert all(level_of(command) <= 8 for command in older)
-    assert [older_form(PutVolumes(volumes, if_exists=status)) for status in (409, 412)] == [None, None]
+    assert [fall_back_of(RegisterVolumesV4(volumes, if_exists=status)) for status in (409, 412)] == [None, None]

@@ -13,9 +13,9 @@ from msgspec.structs import asdict
 
 from tests.core.machine import SECOND, Machine, allocation, machine_with_plugin, volume
 from tests.core.steps import Step, new_fsm, perform, sequences
-from volstore.core.backups.commands import BeginRestore, RestorePiece, RestoreState
-from volstore.core.claims.allocation_commands import StoreAllocations, StoreAllocationsV2
-from volstore.core.claims.commands import ReleaseClaim, SweepClaims, UseVolume
+from volstore.core.backups.commands import BeginRestore, RestoreBackupV2, RestorePiece
+from volstore.core.claims.allocation_commands import PutAllocationsV3, PutAllocationsV4
+from volstore.core.claims.commands import ClaimVolumeV3, ReleaseClaim, SweepClaims
 from volstore.core.codec import Stamped
 from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
@@ -34,10 +34,10 @@ from volstore.core.history.commands import BoundHistory
 from volstore.core.history.reading import Forgotten, as_of, changes_of, index_at
 from volstore.core.history.recorder import Recorder
 from volstore.core.history.table import HistoryBounds
-from volstore.core.model import Key, Volume
 from volstore.core.nodes.commands import DeleteNode
-from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Key, Volume
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -121,7 +121,7 @@ def test_no_index_or_time_gives_a_state_that_was_not(
                     backup = backups[what % len(backups)]
                     take(BeginRestore("r", len(backup), sha256(backup).digest()))
                     take(RestorePiece("r", 1, backup))
-                    take(RestoreState("r"))
+                    take(RestoreBackupV2("r"))
     for index, (date, known) in past.items():
         for key in {key for _, known in past.values() for key in known}:
             with suppress(Forgotten):
@@ -139,7 +139,7 @@ def recorded(fsm: Fsm, key: Key, index: int) -> bool:
 
 
 def merged(machine: Machine, *ids: str, **fields: object) -> None:
-    machine.done(MergeVolumes(tuple(volume(id, **fields) for id in ids)))
+    machine.done(RegisterVolumesV2(tuple(volume(id, **fields) for id in ids)))
 
 
 def causes(machine: Machine, id: str = "v") -> list[int]:
@@ -148,11 +148,11 @@ def causes(machine: Machine, id: str = "v") -> list[int]:
 
 def test_it_tells_why_a_claim_ended() -> None:
     machine = machine_with_plugin()
-    machine.done(StoreAllocationsV2((allocation("a1"), allocation("a2"))))
+    machine.done(PutAllocationsV4((allocation("a1"), allocation("a2"))))
     merged(machine, "v", access_mode="multi-node-multi-writer")
-    machine.done(UseVolume("default", "v", "a1", 1))
-    machine.done(UseVolume("default", "v", "a2", 0))
-    machine.done(StoreAllocations((allocation("a1", client_status="complete"),)))
+    machine.done(ClaimVolumeV3("default", "v", "a1", 1))
+    machine.done(ClaimVolumeV3("default", "v", "a2", 0))
+    machine.done(PutAllocationsV3((allocation("a1", client_status="complete"),)))
     machine.done(DeleteNode("n1"))
     assert causes(machine) == [REQUEST, REQUEST, REQUEST, ALLOCATION_ENDED, NODE_GONE, PLUGIN_LOST]
     machine.done(SweepClaims(()))
@@ -191,7 +191,7 @@ def test_a_volume_whose_changes_were_all_dropped_is_not_denied() -> None:
     fsm = machine_with_plugin().fsm
     commands: tuple[Command, ...] = (
         BoundHistory(HistoryBounds(changes=1, total=1)),
-        MergeVolumes((volume("v"), volume("w"))),
+        RegisterVolumesV2((volume("v"), volume("w"))),
         DeregisterVolume("default", "v"),
         DeregisterVolume("default", "w"),
     )
@@ -206,10 +206,10 @@ def test_a_dropped_life_of_a_volume_that_came_back_is_not_denied() -> None:
     fsm = machine_with_plugin().fsm
     commands: tuple[Command, ...] = (
         BoundHistory(HistoryBounds(changes=1, total=1)),
-        MergeVolumes((volume("v"), volume("w"))),
+        RegisterVolumesV2((volume("v"), volume("w"))),
         DeregisterVolume("default", "v"),
         DeregisterVolume("default", "w"),
-        MergeVolumes((volume("v"),)),
+        RegisterVolumesV2((volume("v"),)),
     )
     for second, command in enumerate(commands, 1_700_000_000):
         perform(fsm, Stamped(second * SECOND, command))
@@ -290,7 +290,7 @@ def test_a_row_that_the_table_keeps_beside_is_no_volume() -> None:
     backup = b"".join(machine.fsm.capture().chunks())
     machine.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     machine.done(RestorePiece("r", 1, backup))
-    machine.done(RestoreState("r"))
+    machine.done(RestoreBackupV2("r"))
     assert changes_of(machine.state, *table.RESTORES) == []
 
 
@@ -302,7 +302,7 @@ def test_history_survives_a_restore_and_says_so() -> None:
     before = len(changes_of(machine.state, "default", "v"))
     machine.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     machine.done(RestorePiece("r", 1, backup))
-    machine.done(RestoreState("r"))
+    machine.done(RestoreBackupV2("r"))
     told = changes_of(machine.state, "default", "v")
     assert (before, len(told), told[-1].cause) == (2, 3, changes.RESTORED)
     assert as_of(machine.state, "default", "v", machine.state.index) is not None
@@ -313,12 +313,12 @@ def test_history_survives_a_restore_and_says_so() -> None:
 def test_a_change_takes_less_than_200_bytes_on_average() -> None:
     machine = machine_with_plugin()
     long = "a8198d79-cfdb-6593-a999-{:012d}".format
-    machine.done(StoreAllocationsV2(tuple(allocation(long(n), job_id="example") for n in range(20))))
+    machine.done(PutAllocationsV4(tuple(allocation(long(n), job_id="example") for n in range(20))))
     for number in range(20):
         id = f"volume-{number:06}"
         merged(machine, id)
         for _ in range(4):
-            machine.done(UseVolume("default", id, long(number), 1))
+            machine.done(ClaimVolumeV3("default", id, long(number), 1))
             machine.done(ReleaseClaim("default", id, long(number), 3))
         merged(machine, id, context={"rotated": "yes"})
     kept = machine.state.recorder.table

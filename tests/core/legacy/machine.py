@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.core import machine as current
 from tests.core.machine import allocation, node, volume
+from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE
 from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
-from volstore.core.model import READ, READY_TO_FREE, RELEASE
 
 
 class Machine(current.Machine):

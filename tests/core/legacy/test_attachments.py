@@ -18,15 +18,16 @@ from volstore.core.attachments.rows import (
     TargetState,
     VolumeState,
 )
-from volstore.core.claims.commands import ReleaseClaim, UseVolume
+from volstore.core.claims.commands import ClaimVolumeV3, ReleaseClaim
+from volstore.core.claims.rows import UNPUBLISHING, WRITE
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.legacy.commands import (
     PutAllocations,
     PutManagedNode,
     ReportAttachments,
-    SettleAttempt,
+    ReportOutcomeV2,
 )
-from volstore.core.model import UNPUBLISHING, WRITE, NodeInfo
+from volstore.core.nodes.rows import NodeInfo
 
 
 def managed(id: str, *, attaches: bool = True, **info: Any) -> PutManagedNode:
@@ -50,7 +51,7 @@ def fleet(mode: str = "single-node-writer", *, attaches: bool = True) -> Machine
 
 
 def take(machine: Machine, id: str, mode: int = WRITE, path: str = "") -> tuple[int, str]:
-    outcome = machine.do(UseVolume("default", "v", id, mode, "", path))
+    outcome = machine.do(ClaimVolumeV3("default", "v", id, mode, "", path))
     return outcome.status, outcome.text
 
 
@@ -75,7 +76,7 @@ def call(machine: Machine) -> Operation:
 
 def end(machine: Machine, code: str = "OK", **context: str) -> tuple[int, str]:
     one = call(machine)
-    outcome = machine.do(SettleAttempt(one.id, one.attempt, code, "words", context))
+    outcome = machine.do(ReportOutcomeV2(one.id, one.attempt, code, "words", context))
     return outcome.status, outcome.text
 
 

@@ -15,14 +15,15 @@ from volstore.core.claims.allocation_commands import _move_plugins, contradictio
 from volstore.core.claims.commands import ClaimKey, DetachVolume, SweepClaims, check_detach
 from volstore.core.claims.counts import ClaimCounts
 from volstore.core.claims.holders import is_alive
+from volstore.core.claims.rows import Claim
 from volstore.core.commands import DECLARATIONS, Command
 from volstore.core.legacy.commands import ClaimVolume, PutAllocations
-from volstore.core.model import Claim, Volume
 from volstore.core.nodes import commands as nodes
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery, claimants, claimed_nodes
+from volstore.core.volumes.rows import Volume
 
 NODES = tuple(f"n{number}" for number in range(6))
 IDS = tuple(f"a{number}" for number in range(60))

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from tests.core.claimable import held
 from tests.core.legacy.machine import Machine, claimable, release, take
 from tests.core.machine import allocation
+from volstore.core.claims.rows import RELEASE, WRITE, Allocation
 from volstore.core.legacy.commands import PutAllocations
-from volstore.core.model import RELEASE, WRITE, Allocation
 
 
 def test_a_release_forgets_the_claim_and_may_be_repeated() -> None:

@@ -10,8 +10,8 @@ from volstore.core.history.reading import Forgotten, as_of, changes_of
 from volstore.core.legacy.commands import (
     PutAclToken,
 )
-from volstore.core.model import DatedPlugin, Plugin, dates
-from volstore.core.volumes.commands import DeregisterVolume, MergeVolumes
+from volstore.core.nodes.rows import DatedPlugin, Plugin, plugin_dates
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2
 
 
 def test_the_latest_controller_fingerprint_decides_and_node_fingerprints_do_not() -> None:
@@ -26,19 +26,19 @@ def test_the_latest_controller_fingerprint_decides_and_node_fingerprints_do_not(
 def test_a_plugin_has_dates_from_the_level_on_that_keeps_them() -> None:
     machine = machine_with_plugin()
     old = next(iter(machine.state.plugins()))
-    assert (type(old), dates(old)) == (Plugin, (0, 0))
-    machine.done(MergeVolumes((volume(),)))
+    assert (type(old), plugin_dates(old)) == (Plugin, (0, 0))
+    machine.done(RegisterVolumesV2((volume(),)))
     machine.report("late", node_plugins=next(machine.state.nodes()).node_plugins)
     moved = machine.plugin(old.id)
     assert isinstance(moved, DatedPlugin)
-    assert dates(moved) == (0, machine.clock)
+    assert plugin_dates(moved) == (0, machine.clock)
     later = machine.clock
     machine.report("late", node_plugins={})
-    assert dates(machine.plugin(old.id))[1] > later
+    assert plugin_dates(machine.plugin(old.id))[1] > later
 
 
 def merged(machine: Machine, *ids: str, **fields: object) -> None:
-    machine.done(MergeVolumes(tuple(volume(id, **fields) for id in ids)))
+    machine.done(RegisterVolumesV2(tuple(volume(id, **fields) for id in ids)))
 
 
 def test_history_begins_with_the_first_command_of_level_three() -> None:

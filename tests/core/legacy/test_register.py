@@ -6,7 +6,7 @@ import pytest
 
 from tests.core.legacy.machine import machine_with_plugin
 from tests.core.machine import claim, fingerprint, volume
-from volstore.core.model import Capability, Volume
+from volstore.core.volumes.rows import Capability, Volume
 
 WRITER = Capability("single-node-writer", "block-device")
 READER = Capability("multi-node-reader-only", "file-system")

@@ -11,7 +11,8 @@ from tests.core.machine import allocation, fingerprint, node, volume
 from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
 from volstore.core.backups.commands import BeginRestore, RestorePiece
 from volstore.core.backups.restored import set_up_waits
-from volstore.core.claims.commands import ReleaseClaim, UseVolume
+from volstore.core.claims.commands import ClaimVolumeV3, ReleaseClaim
+from volstore.core.claims.rows import WRITE
 from volstore.core.legacy.commands import (
     FenceNode,
     PutAllocations,
@@ -20,9 +21,11 @@ from volstore.core.legacy.commands import (
     ReplaceState,
     ReportAttachments,
 )
-from volstore.core.model import WRITE, Capability, Namespace, NodeInfo, Volume
+from volstore.core.namespaces.rows import Namespace
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.volumes.commands import MergeVolumes
+from volstore.core.nodes.rows import NodeInfo
+from volstore.core.volumes.commands import RegisterVolumesV2
+from volstore.core.volumes.rows import Capability, Volume
 
 MANAGED, PLAIN = ("m1", "m2"), ("n1", "n2")
 WRITER = Capability("single-node-writer", "file-system")
@@ -43,7 +46,7 @@ def fleet(*volumes: Volume) -> Machine:
     for id in PLAIN:
         machine.done(PutNode(node(id)))
     machine.state.put_namespace(Namespace(name="other", create_index=1, modify_index=1))
-    machine.done(MergeVolumes(volumes))
+    machine.done(RegisterVolumesV2(volumes))
     for job in ("web", "db"):
         for id in (*MANAGED, *PLAIN):
             machine.done(PutAllocations((allocation(f"{job}-{id}", node_id=id, job_id=job),)))
@@ -52,7 +55,7 @@ def fleet(*volumes: Volume) -> Machine:
 
 def use(machine: Machine, id: str, by: str, mode: int = WRITE, access: str = "", path: str = "") -> str:
     """The refusal's words, "" for a claim that was taken."""
-    outcome = machine.do(UseVolume("default", id, by, mode, path=path, access_mode=access))
+    outcome = machine.do(ClaimVolumeV3("default", id, by, mode, path=path, access_mode=access))
     assert outcome.status in (200, 400, 409), outcome
     return outcome.text
 

@@ -8,8 +8,8 @@ import pytest
 
 from tests.core.answers import node_instances
 from tests.core.machine import Machine, controller, fingerprint, machine_with_plugin, node, put_node, volume
-from volstore.core.model import ControllerInfo, Fingerprint, Plugin
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.nodes.rows import ControllerInfo, Fingerprint, Plugin
 
 SECRET = hashlib.sha256(b"secret").digest()
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.core.machine import Machine, machine_with_plugin
-from volstore.core.model import dates
+from volstore.core.nodes.rows import plugin_dates
 
 
 def test_a_new_plugins_dates_survive_a_snapshot() -> None:
@@ -11,8 +11,8 @@ def test_a_new_plugins_dates_survive_a_snapshot() -> None:
     machine.state.level = 3
     machine.report("n1", node_plugins=next(machine_with_plugin().state.nodes()).node_plugins)
     (made,) = machine.state.plugins()
-    assert dates(made) == (machine.clock, machine.clock)
+    assert plugin_dates(made) == (machine.clock, machine.clock)
     machine.report("n2", node_plugins=next(machine_with_plugin().state.nodes()).node_plugins)
     (moved,) = machine.state.plugins()
-    assert dates(moved) == (dates(made)[0], machine.clock)
-    assert dates(next(iter(machine.restored().state.plugins()))) == dates(moved)
+    assert plugin_dates(moved) == (plugin_dates(made)[0], machine.clock)
+    assert plugin_dates(next(iter(machine.restored().state.plugins()))) == plugin_dates(moved)

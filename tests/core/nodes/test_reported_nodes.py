@@ -5,9 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tests.core.machine import Machine, controller, fingerprint, node, put_node
-from volstore.core.model import NodeInfo
-from volstore.core.nodes.commands import DescribeNode
-from volstore.core.nodes.rows import ControllerFlags, ReportedNode, SeenVolume, full, reported
+from volstore.core.nodes.commands import ReportNodeV2
+from volstore.core.nodes.rows import ControllerFlags, NodeInfo, ReportedNode, SeenVolume, full, reported
 
 
 def wide(id: str = "n1") -> ReportedNode:
@@ -27,7 +26,7 @@ def wide(id: str = "n1") -> ReportedNode:
 def test_a_report_survives_a_snapshot_beside_nodes_of_earlier_levels() -> None:
     machine = Machine()
     machine.done(put_node(node("old")))
-    machine.done(DescribeNode(wide()))
+    machine.done(ReportNodeV2(wide()))
     restored = machine.restored()
     assert restored.fsm.digest() == machine.fsm.digest()
     for id in ("old", "n1"):
@@ -40,8 +39,8 @@ def test_a_report_survives_a_snapshot_beside_nodes_of_earlier_levels() -> None:
 
 def test_a_report_does_not_unsay_what_operators_said() -> None:
     machine = Machine()
-    machine.done(DescribeNode(wide()))
+    machine.done(ReportNodeV2(wide()))
     row = reported(machine.node("n1"))
     machine.state.put_node(replace(row, ineligible=True))
-    machine.done(DescribeNode(wide()))
+    machine.done(ReportNodeV2(wide()))
     assert reported(machine.node("n1")).ineligible

@@ -5,8 +5,8 @@ from __future__ import annotations
 import gc
 
 from volstore.core.legacy.commands import RegisterVolumes
-from volstore.core.model import Volume
 from volstore.core.store.frozen import Frozen
+from volstore.core.volumes.rows import Volume
 
 
 def kinds(base: type[Frozen]) -> set[type[Frozen]]:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.msgpack import decode, encode
 
-from volstore.core.model import DatedVolume, Topology
 from volstore.core.store.interning import LONGEST, MOST, first_seen, shared
+from volstore.core.volumes.rows import DatedVolume, Topology
 
 
 def test_equal_values_become_one_object_unless_their_order_differs() -> None:

@@ -13,21 +13,20 @@ from tests.core.machine import allocation, controller, fingerprint, node, volume
 from tests.core.store.test_snapshot import filled
 from volstore.core.acl.commands import (
     BootstrapAcl,
-    GrantAclToken,
     OfferSession,
     OpenSession,
     PutAclPolicy,
     PutAclRole,
+    PutAclTokenV2,
     PutJobPolicy,
     RoleName,
 )
 from volstore.core.acl.methods import PutAuthMethod, PutBindingRule
-from volstore.core.acl.namespaces import StoreNamespace
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import JobAcl, MethodConfig
 from volstore.core.backups.commands import BeginRestore, RestorePiece
-from volstore.core.claims.allocation_commands import StoreAllocations
-from volstore.core.claims.commands import ClaimKey, FreeClaims, ReleaseClaim, TakeClaim, UseVolume
+from volstore.core.claims.allocation_commands import PutAllocationsV3
+from volstore.core.claims.commands import ClaimKey, ClaimVolumeV2, ClaimVolumeV3, ReleaseClaim, SweepClaimsV2
 from volstore.core.cluster_commands import AdoptLevel, NoteLeader
 from volstore.core.codec import Stamped, UnknownCommand, encode
 from volstore.core.commands import DECLARATIONS, level_of
@@ -40,20 +39,20 @@ from volstore.core.legacy.commands import (
     DrainNode,
     FenceNode,
     PutAllocations,
+    PutAllocationsV2,
     PutManagedNode,
     PutNode,
     RegisterVolumes,
     ReplaceState,
-    ReportAllocations,
     ReportNode,
 )
-from volstore.core.model import NodeInfo
+from volstore.core.namespaces.commands import PutNamespaceV2
 from volstore.core.nodes.commands import DeleteNode, PutNodePool, SetEligibility, UpdateDrain
-from volstore.core.nodes.rows import Drain, FullFingerprint, NodePool, ReportedNode
+from volstore.core.nodes.rows import Drain, FullFingerprint, NodeInfo, NodePool, ReportedNode
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL, Known, lacking, too_old
 from volstore.core.store.snapshot import MAGIC
-from volstore.core.volumes.commands import MergeVolumes
+from volstore.core.volumes.commands import RegisterVolumesV2
 
 OLD = Known("s1", {"version": "0.1.0", "level": "8"})
 NEW = Known("s2", {"version": "0.2.0", "level": "9"})
@@ -90,11 +89,11 @@ SECOND_LEVEL = {
     "FenceNode": "node_id on reason force",
     "PutManagedNode": "node",
     "ReleaseClaim": "namespace id allocation_id state node_id force",
-    "ReportAllocations": "allocations",
+    "PutAllocationsV2": "allocations",
     "ReportAttachments": "node_id boot_id work_index volumes unexpected",
     "ReportOutcome": "id attempt code message publish_context",
     "SweepNode": "id if_modify_index down_for running",
-    "TakeClaim": "namespace id allocation_id mode node_id path",
+    "ClaimVolumeV2": "namespace id allocation_id mode node_id path",
 }
 THIRD_LEVEL = {
     "DeleteAclRole": "id",
@@ -104,12 +103,12 @@ THIRD_LEVEL = {
     "DeleteHostVolume": "id force if_modify_index",
     "DeleteNodePool": "name",
     "EndDrain": "id",
-    "FreeClaims": "claims",
-    "GrantAclToken": (
+    "SweepClaimsV2": "claims",
+    "PutAclTokenV2": (
         "accessor_id secret_hash name kind policies roles global_ ttl expiration_time lasts node_id sealed"
     ),
     "LogIn": "method method_index rules subject accessor_id secret_hash name policies roles management",
-    "MergeVolumes": "volumes",
+    "RegisterVolumesV2": "volumes",
     "OfferSession": "accessor_id secret_hash",
     "OpenSession": "one_time_hash accessor_id secret_hash lasts",
     "PutAclRole": "id name description policies new",
@@ -121,11 +120,11 @@ THIRD_LEVEL = {
     "ReportHostVolume": "node_id id path capacity removed error",
     "ReportNode": "node manages",
     "SetEligibility": "id eligible",
-    "SettleAttempt": "id attempt code message publish_context",
-    "StoreAllocations": "allocations",
-    "StoreNamespace": "name description meta capabilities node_pools vault consul",
+    "ReportOutcomeV2": "id attempt code message publish_context",
+    "PutAllocationsV3": "allocations",
+    "PutNamespaceV2": "name description meta capabilities node_pools vault consul",
     "UpdateDrain": "id drain eligible meta",
-    "UseVolume": "namespace id allocation_id mode node_id path access_mode attachment_mode",
+    "ClaimVolumeV3": "namespace id allocation_id mode node_id path access_mode attachment_mode",
 }
 FOURTH_LEVEL = {
     "BoundHistory": "bounds",
@@ -134,7 +133,7 @@ FOURTH_LEVEL = {
 }
 FIFTH_LEVEL = {
     "ReplaceRegistry": "id",
-    "UpdateVolumes": "volumes",
+    "RegisterVolumesV3": "volumes",
 }
 
 
@@ -187,10 +186,10 @@ def of_level_two() -> Machine:
     machine.done(PutManagedNode(node("m1", node_plugins={"p": seen}, controller_plugins={"p": controller()})))
     machine.register(volume("v", secrets={"k": "s"}), volume("w", access_mode="multi-node-multi-writer"))
     machine.done(PutAllocations((allocation("a1", node_id="m1"), allocation("a2", node_id="m1"))))
-    machine.done(TakeClaim("default", "v", "a1", 1, path="/srv/x"))
-    machine.done(TakeClaim("default", "w", "a2", 0))
+    machine.done(ClaimVolumeV2("default", "v", "a1", 1, path="/srv/x"))
+    machine.done(ClaimVolumeV2("default", "w", "a2", 0))
     machine.done(ReleaseClaim("default", "v", "a1", 3, force=True))
-    machine.done(ReportAllocations((allocation("a2", node_id="m1", client_status="complete"),)))
+    machine.done(PutAllocationsV2((allocation("a2", node_id="m1", client_status="complete"),)))
     machine.done(DrainNode("m1", True))
     machine.done(FenceNode("m1", True, "off", force=True))
     machine.pass_(60)
@@ -209,13 +208,13 @@ def of_level_three() -> Machine:
     machine.done(
         ReportNode(ReportedNode(id="m2", name="m2", status="ready", node_plugins=seen, node_pool="fast"), True)
     )
-    machine.done(StoreNamespace("prod", "d", {"k": "v"}))
-    machine.done(MergeVolumes((volume("x", external_id="x"), volume("y", external_id="y", namespace="prod"))))
-    machine.done(StoreAllocations((allocation("a3", node_id="m2"), allocation("a4", node_id="m2"))))
-    machine.done(UseVolume("default", "x", "a3", 1, path="/srv/y"))
-    machine.done(UseVolume("default", "x", "a4", 0))
-    machine.done(MergeVolumes((volume("x", external_id="x", secrets={"k": "new"}),)))
-    machine.done(FreeClaims((ClaimKey("default", "x", "a4", "m2"),)))
+    machine.done(PutNamespaceV2("prod", "d", {"k": "v"}))
+    machine.done(RegisterVolumesV2((volume("x", external_id="x"), volume("y", external_id="y", namespace="prod"))))
+    machine.done(PutAllocationsV3((allocation("a3", node_id="m2"), allocation("a4", node_id="m2"))))
+    machine.done(ClaimVolumeV3("default", "x", "a3", 1, path="/srv/y"))
+    machine.done(ClaimVolumeV3("default", "x", "a4", 0))
+    machine.done(RegisterVolumesV2((volume("x", external_id="x", secrets={"k": "new"}),)))
+    machine.done(SweepClaimsV2((ClaimKey("default", "x", "a4", "m2"),)))
     machine.done(SetEligibility("m2", False))
     machine.done(UpdateDrain("m2", Drain(deadline=hour, started_at=1), meta={"why": "d"}))
     machine.done(
@@ -224,7 +223,7 @@ def of_level_three() -> Machine:
     machine.done(BootstrapAcl("boss", b"1" * 32, 0))
     machine.done(PutAclPolicy("p", "d", POLICY, parse_policy(POLICY)))
     machine.done(PutAclRole("r", "role", "d", ("p",), new=True))
-    machine.done(GrantAclToken("t", b"2" * 32, "n", "client", (), (RoleName("r"),), ttl=hour))
+    machine.done(PutAclTokenV2("t", b"2" * 32, "n", "client", (), (RoleName("r"),), ttl=hour))
     machine.done(PutAuthMethod("m", "JWT", "local", hour, MethodConfig(), b"key"))
     machine.done(PutBindingRule("b", "d", "m", "", "role", "role", new=True))
     machine.done(OfferSession("t", b"3" * 32))

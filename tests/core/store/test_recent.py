@@ -6,10 +6,12 @@ import random
 
 import pytest
 
-from volstore.core.model import Allocation, Plugin, Volume
+from volstore.core.claims.rows import Allocation
+from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
 from volstore.core.store import recent
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Volume
 
 
 def answers(state: State, index: int) -> list[bool]:

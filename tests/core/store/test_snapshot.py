@@ -9,9 +9,9 @@ import pytest
 
 from tests.core.answers import node_instances
 from tests.core.machine import SECOND, Machine, claim, machine_with_plugin, put_volumes, volume
+from volstore.core.claims.rows import Allocation
 from volstore.core.fsm import Fsm
 from volstore.core.log_format import Idempotency
-from volstore.core.model import Allocation
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL

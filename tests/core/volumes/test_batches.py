@@ -11,10 +11,11 @@ from tests.core.machine import fingerprint, machine_with_plugin, volume
 from volstore.core.acl.rows import Caller
 from volstore.core.commands import DECLARATIONS
 from volstore.core.history.changes import _TOLD, REQUEST
-from volstore.core.model import DatedVolume, Namespace, Volume
+from volstore.core.namespaces.rows import Namespace
 from volstore.core.state import State
-from volstore.core.volumes.commands import MergeVolumes
+from volstore.core.volumes.commands import RegisterVolumesV2
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import DatedVolume, Volume
 
 BATCH = tuple(
     volume(f"v{7 * n % 24}", namespace=("default", "b")[n % 2], plugin_id="ppq"[n % 3], external_id="x" * (n % 5))
@@ -30,14 +31,14 @@ def one_by_one(state: State, volumes: Sequence[Volume]) -> None:
 def seen_after_the_batch(caller: Caller | None) -> list[object]:
     machine = machine_with_plugin()
     machine.report("n2", node_plugins={"q": fingerprint()})
-    machine.done(MergeVolumes((volume("v10a", external_id="x"),)))
+    machine.done(RegisterVolumesV2((volume("v10a", external_id="x"),)))
     state = machine.state
     state.put_namespace(Namespace(name="b"))
     state.advance(machine.clock)
     state.recorder.begin(caller, REQUEST)
     notes = state.note_volumes(100)
     with state.earlier_volumes() as earlier:
-        assert DECLARATIONS[MergeVolumes].apply(state, MergeVolumes(BATCH)) is None
+        assert DECLARATIONS[RegisterVolumesV2].apply(state, RegisterVolumesV2(BATCH)) is None
     queries = [VolumeQuery(namespace, plugin_id=plugin) for namespace in (None, "b") for plugin in ("", "p", "q")]
     return [
         b"".join(state.capture().chunks()),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import Machine, claim, machine_with_plugin, volume
-from volstore.core.model import Allocation
+from volstore.core.claims.rows import Allocation
 from volstore.core.volumes.commands import DeregisterVolume
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.core.model import Claim, Key, Volume
+from volstore.core.claims.rows import Claim
 from volstore.core.volumes.queries import VolumeIndex
+from volstore.core.volumes.rows import Key, Volume
 
 IDS, DISKS, PLUGINS = ("a", "b", "c", "d"), ("", "x", "y"), ("p", "q")
 CLAIM = {"alloc": Claim(allocation_id="alloc", node_id="node", mode=0)}

@@ -7,8 +7,9 @@ from itertools import islice
 import pytest
 
 from tests.core.machine import Machine, claim, fingerprint, machine_with_plugin, volume
-from volstore.core.model import Key, Namespace
+from volstore.core.namespaces.rows import Namespace
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Key
 
 
 def prepared() -> Machine:

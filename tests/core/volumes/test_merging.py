@@ -14,11 +14,12 @@ from tests.core.machine import (
     put_node,
     volume,
 )
-from volstore.core.claims.allocation_commands import StoreAllocationsV2
-from volstore.core.claims.commands import ReleaseClaim, UseVolume
+from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.claims.commands import ClaimVolumeV3, ReleaseClaim
+from volstore.core.claims.rows import WRITE
 from volstore.core.legacy.commands import RegisterVolumes
-from volstore.core.model import WRITE, Capability, DatedVolume, MountOptions, Topology, TopologyRequest, Volume, dates
-from volstore.core.volumes.commands import MergeVolumes, UpdateVolumes, check_merge, size
+from volstore.core.volumes.commands import RegisterVolumesV2, RegisterVolumesV3, check_merge, size
+from volstore.core.volumes.rows import Capability, DatedVolume, MountOptions, Topology, TopologyRequest, Volume, dates
 
 WRITER = Capability("single-node-writer", "file-system")
 READER = Capability("multi-node-reader-only", "file-system")
@@ -56,7 +57,7 @@ def but(given: Volume, **changes: object) -> Volume:
 
 
 def merge(machine: Machine, *given: Volume) -> tuple[int, str]:
-    outcome = machine.do(MergeVolumes(given))
+    outcome = machine.do(RegisterVolumesV2(given))
     return outcome.status, outcome.text
 
 
@@ -65,8 +66,8 @@ def registered(*, used: bool = False) -> Machine:
     machine = machine_with_plugin()
     assert merge(machine, FULL) == (200, "")
     if used:
-        machine.done(StoreAllocationsV2((allocation(),)))
-        machine.done(UseVolume("default", "v", "a1", WRITE))
+        machine.done(PutAllocationsV4((allocation(),)))
+        machine.done(ClaimVolumeV3("default", "v", "a1", WRITE))
     return machine
 
 
@@ -289,7 +290,7 @@ def test_the_mode_that_init_writes_is_read_as_reader_only() -> None:
 @pytest.mark.parametrize("mode", ["single-node-single-writer", "single-node-multi-writer"])
 def test_modes_of_csi_1_5_are_taken(mode: str) -> None:
     machine = machine_with_plugin()
-    assert machine.do(MergeVolumes((volume(access_mode=mode),))).status == 200
+    assert machine.do(RegisterVolumesV2((volume(access_mode=mode),))).status == 200
     assert machine.volume("v").requested_capabilities == (Capability(mode, "file-system"),)
 
 
@@ -311,7 +312,7 @@ def test_every_refusal_but_a_missing_plugin_tells_terraform_to_give_up() -> None
         (but(FULL, requested_topologies=None),),
         (but(FULL, requested_capacity_max=10**9, requested_capacity_min=0),),
     ):
-        refusal = check_merge(machine.state, MergeVolumes(given))
+        refusal = check_merge(machine.state, RegisterVolumesV2(given))
         assert refusal is not None
         words = ("validation:", "already exist", "cannot be updated", "missing volume definition")
         assert any(word in refusal.text for word in words), refusal
@@ -338,10 +339,10 @@ def test_sizes_are_told_as_people_read_them(number: int, text: str) -> None:
 def test_an_update_keeps_secrets_that_it_does_not_give() -> None:
     machine = registered()
     quiet = but(FULL, secrets={}, context={"share": "b"})
-    machine.done(UpdateVolumes((quiet, but(FULL, id="w", secrets={}))))
+    machine.done(RegisterVolumesV3((quiet, but(FULL, id="w", secrets={}))))
     row, new = machine.volume("v"), machine.volume("w")
     assert (row.secrets, row.context) == ({"password": "old"}, {"share": "b"})
     assert new.secrets == {}
-    machine.done(UpdateVolumes((but(FULL, secrets={"password": "new"}),)))
+    machine.done(RegisterVolumesV3((but(FULL, secrets={"password": "new"}),)))
     assert machine.volume("v").secrets == {"password": "new"}
-    assert machine.do(UpdateVolumes((but(quiet, name="other"),))).status == 409
+    assert machine.do(RegisterVolumesV3((but(quiet, name="other"),))).status == 409

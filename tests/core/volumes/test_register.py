@@ -6,8 +6,8 @@ import pytest
 
 from tests.core.machine import Machine, claim, machine_with_plugin, put_volumes, volume
 from volstore.core.legacy.commands import check_register, form_refusal
-from volstore.core.model import Capability, MountOptions, Topology, Volume
 from volstore.core.volumes.commands import DeregisterVolume
+from volstore.core.volumes.rows import Capability, MountOptions, Topology, Volume
 
 ACCESS = (
     "one of: single-node-reader-only, single-node-writer, multi-node-reader-only, multi-node-single-writer, "

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from tests.http.conftest import Api, volume
 from volstore.api.nodes.body import read_node
 from volstore.api.volumes.body import read_volumes
-from volstore.core.model import Topology
 from volstore.core.store.errors import ApiError
+from volstore.core.volumes.rows import Topology
 
 PATH = "/v1/volume/csi/v"
 

@@ -12,7 +12,7 @@ from volstore.api.claims.allocation_body import MANY
 from volstore.api.claims.endpoints import REQUEST
 from volstore.api.nodes.body import REPORT
 from volstore.api.volumes.body import REGISTER, read_volumes
-from volstore.core.model import MountOptions
+from volstore.core.volumes.rows import MountOptions
 from volstore.http.json.reader import InvalidBody, read_batch, read_json
 from volstore.http.json.schema import Schema
 

@@ -14,10 +14,11 @@ from tests.process.agents import until
 from volstore.api.common import paging, views
 from volstore.api.events import lines
 from volstore.api.volumes.views import nobody, volume_view
+from volstore.core.claims.rows import READ, Allocation, Claim
 from volstore.core.events import VolumeChanged
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.model import READ, Allocation, Claim, Topology, Volume
 from volstore.core.volumes import queries
+from volstore.core.volumes.rows import Topology, Volume
 from volstore.http.watch.waiters import ByPrefixes
 from volstore.server.leader import duties
 

@@ -10,12 +10,14 @@ import pytest
 
 from volstore.api.volumes.watch import VolumeTopic, VolumeWatch
 from volstore.core.acl.tables import POLICY, TOKEN
+from volstore.core.claims.rows import Allocation, Claim
 from volstore.core.events import Event, NodeChanged, PluginChanged, VolumeChanged
-from volstore.core.model import Allocation, Claim, Node, Plugin, Volume
+from volstore.core.nodes.rows import Node, Plugin
 from volstore.core.store import tombstones
 from volstore.core.store.errors import Overloaded
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Volume
 from volstore.http.watch.waiters import ListTopic, RowTopic, Topic, Watch
 
 CLAIM = Claim(allocation_id="a", node_id="n1", mode=0)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from tests.node.simulation.computers import ATTACHING, PATHS, SECRET, Computer
 from volstore.core.attachments.rows import Attachment
-from volstore.core.model import READ
+from volstore.core.claims.rows import READ
 from volstore.node.reconcile.paths import VolumeKey
 
 if TYPE_CHECKING:

@@ -21,30 +21,30 @@ from tests.node.simulation.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.core.attachments.commands import (
     CancelOperation,
-    CloseAttempt,
-    FenceHost,
-    FenceHostV2,
-    FinishAttempt,
-    ReportHost,
+    FenceNodeV2,
+    FenceNodeV3,
+    ReportAttachmentsV2,
+    ReportOutcomeV4,
+    ReportOutcomeV5,
 )
 from volstore.core.attachments.operations import LEASE
 from volstore.core.backups.commands import (
     BeginRestore,
-    ConfirmHosts,
+    ConfirmNodes,
     NoteRecoveryV2,
     RestoreBackup,
-    RestoreElsewhere,
+    RestoreBackupV2,
+    RestoreForeignBackup,
     RestorePiece,
-    RestoreState,
 )
 from volstore.core.claims.allocation_commands import DeleteAllocation
-from volstore.core.claims.commands import ClaimKey, FreeClaims, ReleaseClaim, UseVolume, UseVolumeV2
+from volstore.core.claims.commands import ClaimKey, ClaimVolumeV3, ClaimVolumeV4, ReleaseClaim, SweepClaimsV2
 from volstore.core.claims.holders import claims
+from volstore.core.claims.rows import READ, UNPUBLISHING, WRITE
 from volstore.core.cluster_commands import AdvanceTime
-from volstore.core.commands import Command, level_of, older_form
+from volstore.core.commands import Command, fall_back_of, level_of
 from volstore.core.legacy.commands import (
     DrainNode,
-    EndAttempt,
     FenceNode,
     PutAllocations,
     PutManagedNode,
@@ -52,15 +52,17 @@ from volstore.core.legacy.commands import (
     ReplaceState,
     ReportAttachments,
     ReportNode,
+    ReportOutcomeV3,
 )
 from volstore.core.log_format import Outcome
-from volstore.core.model import READ, UNPUBLISHING, WRITE, Capability, Node, NodeInfo, Volume
-from volstore.core.nodes.commands import DescribeNode, SetNodeStatus
+from volstore.core.nodes.commands import ReportNodeV2, SetNodeStatus
+from volstore.core.nodes.rows import Node, NodeInfo
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.logtime import MAX_STEP
-from volstore.core.volumes.commands import MergeVolumes, PutVolumes
+from volstore.core.volumes.commands import RegisterVolumesV2, RegisterVolumesV4
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Capability, Volume
 from volstore.node.reconcile import reconciler
 from volstore.node.reconcile.paths import VolumeKey
 
@@ -102,21 +104,21 @@ class Fate(NamedTuple):
 def _as_released(command: Command) -> Command | None:
     """The command that a server of an earlier level proposed. Named seeds tell their stories only with those."""
     match command:
-        case FenceHostV2() | FinishAttempt():
-            return older_form(command)
-        case FenceHost():
+        case FenceNodeV3() | ReportOutcomeV5():
+            return fall_back_of(command)
+        case FenceNodeV2():
             return FenceNode(*astuple(command))
-        case ReportHost():
+        case ReportAttachmentsV2():
             return ReportAttachments(*astuple(command))
-        case CloseAttempt():
-            return EndAttempt(*astuple(command))
-        case DescribeNode():
+        case ReportOutcomeV4():
+            return ReportOutcomeV3(*astuple(command))
+        case ReportNodeV2():
             return ReportNode(command.node, command.manages)
-        case RestoreElsewhere():
+        case RestoreForeignBackup():
             return RestoreBackup(command.id, command.keep_access)
         case RestoreBackup():
             return ReplaceRegistry(command.id) if command.keep_access else ReplaceState(command.id)
-    return older_form(command)
+    return fall_back_of(command)
 
 
 class World:
@@ -179,7 +181,7 @@ class World:
             command = older
         outcome = self._machine.do(command)
         self.state.take_events()  # nobody else does, and they grow
-        if not isinstance(command, PutVolumes | MergeVolumes | RestorePiece):
+        if not isinstance(command, RegisterVolumesV4 | RegisterVolumesV2 | RestorePiece):
             self.rules.no_secret(msgspec.json.encode(command), "a command")
         if self._show is not None and not isinstance(command, AdvanceTime):
             self.note("log", f"{outcome.index} {command!r:.300} {outcome.status} {outcome.text[:200]}")
@@ -275,7 +277,7 @@ class World:
             if self.state.allocation(claim.allocation_id) is None and claim.state != UNPUBLISHING
         ]
         if gone:
-            self.do(FreeClaims(tuple(gone)))
+            self.do(SweepClaimsV2(tuple(gone)))
         self.later(5.0, self._hear)
 
     def _told(self, computer: Computer) -> Node:
@@ -298,7 +300,7 @@ class World:
             self._hear()
             self._measure()
             self.do(
-                PutVolumes(
+                RegisterVolumesV4(
                     tuple(
                         volume(
                             id,
@@ -350,13 +352,13 @@ class World:
         leaving = [(one, claim) for one in self.volumes() for claim in one.past_claims.values()]
         if self.level >= 9 and leaving and draw.random() < 0.3:
             one, claim = draw.choice(leaving)
-            self.do(UseVolumeV2("default", one.id, claim.allocation_id, draw.choice((READ, WRITE)), resume=True))
+            self.do(ClaimVolumeV4("default", one.id, claim.allocation_id, draw.choice((READ, WRITE)), resume=True))
             return
         self._count += 1
         id = f"a{self._count}"
         self.do(PutAllocations((allocation(id, node_id=draw.choice(NAMES)),)))
         for _ in range(draw.choice((1, 1, 2))):
-            self.do(UseVolume("default", draw.choice(list(VOLUMES)), id, draw.choice((READ, WRITE, WRITE))))
+            self.do(ClaimVolumeV3("default", draw.choice(list(VOLUMES)), id, draw.choice((READ, WRITE, WRITE))))
 
     def _harm(self) -> None:
         draw = self.draw
@@ -404,7 +406,7 @@ class World:
             return
         backup, self._backup = self._backup, None
         self.note("", "restored")
-        last = RestoreState("r")
+        last = RestoreBackupV2("r")
         if self._loses:
             self._machine.fsm.restore([backup])
             self.later(self.draw.choice((0.1, 30.0)), self._confirm)
@@ -412,14 +414,14 @@ class World:
             if self.draw.random() < 0.5:
                 self._adopt()
                 return
-            last = RestoreState("r", foreign=True)
+            last = RestoreBackupV2("r", foreign=True)
         self.do(BeginRestore("r", len(backup), sha256(backup).digest()))
         self.do(RestorePiece("r", 1, backup))
         self.do(last)
         self._adopt()
 
     def _confirm(self) -> None:
-        self.do(ConfirmHosts())
+        self.do(ConfirmNodes())
 
     def _adopt(self) -> None:
         """As `Mounting.adopt`, for every host that can be asked."""
@@ -434,7 +436,7 @@ class World:
                     continue
                 allocation_id = one.allocation_id or f"staged-{key.external_id}-{computer.name}"
                 self.do(PutAllocations((allocation(allocation_id, node_id=computer.name),)))
-                if self.do(UseVolume("default", id, allocation_id, WRITE)).status != 200:
+                if self.do(ClaimVolumeV3("default", id, allocation_id, WRITE)).status != 200:
                     self._give_up(key, computer.name)
                 elif not one.allocation_id:
                     self.do(ReleaseClaim("default", id, allocation_id, 3))
@@ -473,7 +475,7 @@ class World:
         if known is not None and known.status == "down":
             computer.isolated = True
             self.note(computer.name, "isolated and fenced")
-            self.do(FenceHostV2(computer.name, True, "silent"))
+            self.do(FenceNodeV3(computer.name, True, "silent"))
             # The fence ends its calls, so it stays away until it can't begin one of them any more.
             self.later(LEASE / SECOND if self.level >= 9 else 60.0, lambda: self._unfence(computer))
             if self.level >= 9:
@@ -483,9 +485,9 @@ class World:
         """As soon as the registry lets the host back, the storage does too."""
         host = self.state.attachments.host(computer.name)
         if host is not None and self._loses and not host.fenced and computer.isolated:
-            self.do(FenceHostV2(computer.name, True, "again, as the guide says", force=True))
+            self.do(FenceNodeV3(computer.name, True, "again, as the guide says", force=True))
             host = self.state.attachments.host(computer.name)
-        if host is not None and host.fenced and self.do(FenceHostV2(computer.name, False)).status != 200:
+        if host is not None and host.fenced and self.do(FenceNodeV3(computer.name, False)).status != 200:
             self.later(60.0, lambda: self._unfence(computer))
             return
         self.note(computer.name, "back")

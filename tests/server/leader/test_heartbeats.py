@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from volstore.core.model import Node
+from volstore.core.nodes.rows import Node
 from volstore.server.leader.heartbeats import FAILOVER_PATIENCE, TICK, Heartbeats, HeartbeatSettings
 
 SETTINGS = HeartbeatSettings(min_ttl=10.0, grace=10.0, most_per_second=50.0)

@@ -24,9 +24,9 @@ from volstore.core.acl.commands import (
     SECRET_IN_USE,
     BootstrapAcl,
     DeleteAclToken,
-    GrantAclToken,
     OfferSession,
     OpenSession,
+    PutAclTokenV2,
     bootstrap_refusal,
     grant_refusal,
     session_refusal,
@@ -172,7 +172,7 @@ async def _change_token(call: Call) -> Reply:
     return done.reply(_made(call, done.command.accessor_id, done.index), index_only=True)
 
 
-def _token_command(call: Call, body: TokenBody) -> GrantAclToken:
+def _token_command(call: Call, body: TokenBody) -> PutAclTokenV2:
     if body.ttl > LONGEST_TTL:
         raise InvalidBody("ExpirationTTL: at most 100 years")
     new = not body.accessor_id
@@ -192,7 +192,7 @@ def _token_command(call: Call, body: TokenBody) -> GrantAclToken:
     accessor_id = str(uuid.uuid4()) if new else body.accessor_id
     secret_hash = draw(call) if new else hash_secret(body.secret) if body.secret else b""
     secrets = call.service.settings.token_secrets
-    command = GrantAclToken(
+    command = PutAclTokenV2(
         accessor_id=accessor_id,
         secret_hash=secret_hash,
         name=body.name,

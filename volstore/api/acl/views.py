@@ -16,7 +16,7 @@ from volstore.core.acl.policy import Beside, PolicyError, read_policy
 from volstore.core.acl.rights import AREAS, NamedRule
 from volstore.core.acl.rows import AclPolicy, AclRole, AclToken, GrantedToken, JobPolicy
 from volstore.core.acl.tables import Access
-from volstore.core.model import Choice, FullNamespace, Namespace, TaskRules
+from volstore.core.namespaces.rows import Choice, FullNamespace, Namespace, TaskRules
 from volstore.core.store.rows import RowChanged
 
 # The API's views of policies, roles and tokens, with Nomad's fields.

@@ -33,7 +33,7 @@ from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
 from volstore.api.volumes.watch import work_of
 from volstore.core.acl.callers import Rights
-from volstore.core.attachments.commands import CancelOperation, FenceHostV2, FinishAttempt, ReportHost
+from volstore.core.attachments.commands import CancelOperation, FenceNodeV3, ReportAttachmentsV2, ReportOutcomeV5
 from volstore.core.attachments.reports import TARGET_STATES, says_nothing_new
 from volstore.core.attachments.rows import (
     ASSIGNED,
@@ -47,10 +47,10 @@ from volstore.core.attachments.rows import (
     UnexpectedMount,
     VolumeState,
 )
-from volstore.core.backups.commands import ConfirmHosts
+from volstore.core.backups.commands import ConfirmNodes
 from volstore.core.backups.restored import call_waits, waits
+from volstore.core.claims.rows import READ
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.model import READ
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.store.logtime import MAX_STEP
@@ -361,12 +361,12 @@ def _host(call: Call) -> Query:
 
 
 async def _report(call: Call) -> Reply:
-    report: ReportHost = at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
+    report: ReportAttachmentsV2 = at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
     done = await commit(call, replace(report, node_id=call.path_id(_MISSING)), _only_news)
     return done.reply(Json(encode(ReportedView(index=done.index))))
 
 
-def _read_report(text: bytes) -> Generator[None, None, ReportHost]:
+def _read_report(text: bytes) -> Generator[None, None, ReportAttachmentsV2]:
     """The report without its node. Raises ApiError."""
     body = yield from _REPORT.in_steps(text, BODY_WEIGHT)
     if len(body.attachments) > MOST_VOLUMES or len(body.unexpected) > MOST_VOLUMES:
@@ -392,7 +392,7 @@ def _read_report(text: bytes) -> Generator[None, None, ReportHost]:
             UnexpectedMount(*map(_id, (mount.path, mount.plugin_id, mount.external_id, mount.allocation_id)))
         )
         yield
-    return ReportHost("", _id(body.boot_id), body.work_index, tuple(volumes), tuple(unexpected))
+    return ReportAttachmentsV2("", _id(body.boot_id), body.work_index, tuple(volumes), tuple(unexpected))
 
 
 def _id(text: str) -> str:
@@ -401,7 +401,7 @@ def _id(text: str) -> str:
     return text
 
 
-async def _only_news(call: Call, command: ReportHost) -> ReportHost | Unchanged:
+async def _only_news(call: Call, command: ReportAttachmentsV2) -> ReportAttachmentsV2 | Unchanged:
     """A report that says nothing new needs no entry of the log."""
     registry = call.service.registry
     if not says_nothing_new(registry.state, command):
@@ -417,7 +417,7 @@ async def _outcome(call: Call) -> Reply:
         raise ApiError(400, "validation: Result.publish_context: expected an object of strings")
     if sum(len(key) + len(value) for key, value in context.items()) > PUBLISH_CONTEXT_BYTES:
         raise ApiError(400, f"validation: Result.publish_context has more than {PUBLISH_CONTEXT_BYTES} bytes")
-    command = FinishAttempt(
+    command = ReportOutcomeV5(
         call.path_id("missing operation ID"),
         body.attempt,
         body.code[:64],
@@ -431,17 +431,17 @@ async def _outcome(call: Call) -> Reply:
 
 async def _fence(call: Call) -> Reply:
     body = _FENCE.of(call.body or b"{}")
-    done = await commit(call, FenceHostV2(call.path_id(_MISSING), True, body.reason, body.force))
+    done = await commit(call, FenceNodeV3(call.path_id(_MISSING), True, body.reason, body.force))
     return done.reply()
 
 
 async def _unfence(call: Call) -> Reply:
-    done = await commit(call, FenceHostV2(call.path_id(_MISSING), False))
+    done = await commit(call, FenceNodeV3(call.path_id(_MISSING), False))
     return done.reply()
 
 
 async def _confirm(call: Call) -> Reply:
-    done = await commit(call, ConfirmHosts())
+    done = await commit(call, ConfirmNodes())
     return done.reply()
 
 

@@ -22,7 +22,7 @@ from volstore.core.attachments.problems import (
 )
 from volstore.core.attachments.rows import STATES
 from volstore.core.events import Event, NodeChanged
-from volstore.core.model import Fingerprint, Node
+from volstore.core.nodes.rows import Fingerprint, Node
 from volstore.core.state import State
 from volstore.core.wording import for_people
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from volstore.api.common.schemas import IDENTIFIER, NAME, TimeSchema
-from volstore.core.model import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
+from volstore.core.claims.rows import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
 from volstore.http.json.reader import DEEPEST, PIECE_WEIGHT, read_json, weight_at_most
 from volstore.http.json.schema import (
     INT64_MIN,

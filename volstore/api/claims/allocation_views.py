@@ -9,7 +9,8 @@ from collections.abc import Callable
 from operator import methodcaller
 from typing import Any
 
-from volstore.core.model import DEFAULT_NAMESPACE, Allocation
+from volstore.core.claims.rows import Allocation
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.formats.filter.schema import (
     DYNAMIC,
     INT64,

@@ -22,14 +22,14 @@ from volstore.core.acl.commands import name_errors
 from volstore.core.claims.allocation_commands import (
     MOST_REFUSED,
     DeleteAllocation,
-    StoreAllocations,
-    StoreAllocationsV2,
+    PutAllocationsV3,
+    PutAllocationsV4,
+    allocation_quota_refusal,
     allocation_refusal,
-    allocation_room_refusal,
     refused_parts_of,
     too_much_claimed,
 )
-from volstore.core.model import Allocation
+from volstore.core.claims.rows import Allocation
 from volstore.core.rules import Refusal, quoted, refused_parts
 from volstore.core.state import State
 from volstore.core.store import tombstones
@@ -60,7 +60,7 @@ _AT_ONCE = 16
 """Allocations compared with their stored rows in one slice. Each may have 256 KiB."""
 
 
-async def _fitting(left_out: LeftOut, call: Call, command: StoreAllocations) -> StoreAllocations:
+async def _fitting(left_out: LeftOut, call: Call, command: PutAllocationsV3) -> PutAllocationsV3:
     """Leave out the allocations that exceed their namespace's quota, or that of one command. Raises ApiError 413 if
     none is left."""
     with call.in_slices():
@@ -73,22 +73,22 @@ async def _fitting(left_out: LeftOut, call: Call, command: StoreAllocations) -> 
     return _without(command, refused, left_out)
 
 
-def _without(command: StoreAllocations, refused: dict[str, Refusal], left_out: LeftOut) -> StoreAllocations:
+def _without(command: PutAllocationsV3, refused: dict[str, Refusal], left_out: LeftOut) -> PutAllocationsV3:
     left_out.extend((id, refusal.text) for id, refusal in refused.items())
     return replace(command, allocations=tuple(one for one in command.allocations if one.id not in refused))
 
 
-async def _refused_for_quota(call: Call, command: StoreAllocations) -> dict[str, Refusal]:
+async def _refused_for_quota(call: Call, command: PutAllocationsV3) -> dict[str, Refusal]:
     refused, compared, most_bytes = {}, 0, call.service.settings.namespace_bytes
     for one in command.allocations:
         state = call.service.registry.state
-        if refusal := allocation_room_refusal(most_bytes, state, one):
+        if refusal := allocation_quota_refusal(most_bytes, state, one):
             refused[one.id] = refusal
         compared += state.allocation_sizes.of(one.namespace) >= most_bytes
         if compared == _AT_ONCE:
             compared = 0
             await next_slice()
-    others = StoreAllocations(tuple(one for one in command.allocations if one.id not in refused))
+    others = PutAllocationsV3(tuple(one for one in command.allocations if one.id not in refused))
     return refused | too_much_claimed(call.service.registry.state, others)
 
 
@@ -216,17 +216,17 @@ async def _put_many(call: Call) -> Reply:
     return done.reply(_reported(call, stored, [*left_out, *refused.items()]))
 
 
-def _storing(call: Call, allocations: tuple[Allocation, ...]) -> StoreAllocations:
+def _storing(call: Call, allocations: tuple[Allocation, ...]) -> PutAllocationsV3:
     """Callers with a quota need namespaces that exist: each new name would give them another one."""
     state = call.service.registry.state
     unknown = sorted(name for name in {one.namespace for one in allocations} if state.namespace(name) is None)
     if not unknown or any(map(name_errors, unknown)) or (call.caller.restricted and has_quota(call)):
-        return StoreAllocations(allocations)
+        return PutAllocationsV3(allocations)
     call.remarks.append(f"namespace {quoted(unknown[0])} doesn't exist: its allocations can claim no volume yet")
-    return StoreAllocationsV2(allocations)
+    return PutAllocationsV4(allocations)
 
 
-async def _put_in_pieces(call: Call, command: StoreAllocations, left_out: LeftOut) -> Reply:
+async def _put_in_pieces(call: Call, command: PutAllocationsV3, left_out: LeftOut) -> Reply:
     pieces = await Pieces.begin(call, command)
     sound, stored = {one.id: one for one in command.allocations}, []
     with call.in_slices():
@@ -243,12 +243,12 @@ async def _put_in_pieces(call: Call, command: StoreAllocations, left_out: LeftOu
     return pieces.reply(_reported(call, stored, left_out))
 
 
-def _is_short(command: StoreAllocations) -> bool:
+def _is_short(command: PutAllocationsV3) -> bool:
     """Whether the command's outcome can hold the refusals of all its allocations."""
     return len(command.allocations) <= MOST_REFUSED
 
 
-async def _sifted(left_out: LeftOut, call: Call, command: StoreAllocations) -> StoreAllocations:
+async def _sifted(left_out: LeftOut, call: Call, command: PutAllocationsV3) -> PutAllocationsV3:
     """Leave out the allocations that the state refuses, if they are too many for an outcome and others remain."""
     if _is_short(command):
         return command
@@ -288,7 +288,7 @@ def _placed(call: Call, allocation: Allocation) -> Allocation:
     return replace(allocation, namespace=namespace)
 
 
-def _refused(call: Call, done: Committed[StoreAllocations], *, check: bool) -> dict[str, str]:
+def _refused(call: Call, done: Committed[PutAllocationsV3], *, check: bool) -> dict[str, str]:
     """The refusals by ID. `check`: some may have been left out before the log. A repeated request gets the first one's
     outcome, which doesn't name these."""
     command, refused, state = done.command, refused_parts(done.outcome), call.service.registry.state

@@ -24,18 +24,18 @@ from volstore.core.attachments.rows import ATTACHED, Attachment
 from volstore.core.backups.restored import waits
 from volstore.core.claims.access_modes import is_used_as_stored
 from volstore.core.claims.commands import (
+    ClaimVolumeV3,
+    ClaimVolumeV4,
     DetachVolume,
     ReleaseClaim,
-    UseVolume,
-    UseVolumeV2,
     check_use,
     foreseen_refusal,
     is_held,
     nothing_to_detach,
 )
+from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN
 from volstore.core.commands import Command, may
 from volstore.core.log_format import Outcome
-from volstore.core.model import READ, READY_TO_FREE, RELEASE, TAKEN
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -61,7 +61,7 @@ LOOK_SECONDS = 1.0
 """Seconds between two looks while a claim waits for other nodes after a restore: their reports don't wake it."""
 
 
-def attachment_of(state: State, command: UseVolume) -> Attachment | None:
+def attachment_of(state: State, command: ClaimVolumeV3) -> Attachment | None:
     """None on a node without a node agent. Raises ApiError 409 if the claim isn't held."""
     volume = state.volume(command.namespace, command.id)
     if volume is None or not is_held(volume, command):
@@ -70,7 +70,7 @@ def attachment_of(state: State, command: UseVolume) -> Attachment | None:
     return state.attachments.get((volume.plugin_id, volume.external_id, claim.node_id))
 
 
-async def _until_attached(call: Call, command: UseVolume) -> None:
+async def _until_attached(call: Call, command: ClaimVolumeV3) -> None:
     """Raises ApiError: 503 when the time is over, 403 if the caller has lost its right to the answer's secrets."""
     registry, loop, caller = call.service.registry, asyncio.get_running_loop(), call.caller
     until = loop.time() + (call.query.wait if caller.may_wait(registry.state) else 0)
@@ -114,7 +114,7 @@ class ModeSchema:
 
 class ClaimRequest(Struct, frozen=True):
     """`mode` is None if it wasn't given. `access_mode` and `attachment_mode`: the requested modes of use. `share` and
-    `resume` are those of UseVolumeV2."""
+    `resume` are those of ClaimVolumeV4."""
 
     allocation_id: str = ""
     node_id: str = ""
@@ -159,7 +159,7 @@ async def _claim(call: Call) -> Reply:
         asked = read_json(call.body, REQUEST)
         command = _claim_or_release(call, asked)
         done = await _commit_repeatable(call, command, _foreseen, partial(_released_already, asked))
-        if blocks and isinstance(command, UseVolume):
+        if blocks and isinstance(command, ClaimVolumeV3):
             await _until_attached(call, command)
     return done.reply(_claimed(call, command))
 
@@ -192,7 +192,7 @@ async def _commit_repeatable(
         return Committed(command, Outcome(refused.index))
 
 
-def _claim_or_release(call: Call, asked: ClaimRequest) -> UseVolumeV2 | ReleaseClaim:
+def _claim_or_release(call: Call, asked: ClaimRequest) -> ClaimVolumeV4 | ReleaseClaim:
     if asked.mode is None:
         raise ApiError(400, f"validation: missing claim mode, one of: {', '.join(MODES)}")
     namespace, id, state = call.query.namespace, call.path_id(MISSING_ID), asked.state
@@ -215,12 +215,12 @@ def _claim_or_release(call: Call, asked: ClaimRequest) -> UseVolumeV2 | ReleaseC
         asked.attachment_mode,
     )
     known = call.service.registry.state
-    return UseVolumeV2(*fields, asked.share, asked.resume, is_used_as_stored(known, known.volume(namespace, id)))
+    return ClaimVolumeV4(*fields, asked.share, asked.resume, is_used_as_stored(known, known.volume(namespace, id)))
 
 
 def _foreseen(state: State, command: Command) -> Refusal | None:
     """A claim `as_stored` is checked in full: its older form checks less."""
-    if not (isinstance(command, UseVolumeV2) and command.as_stored):
+    if not (isinstance(command, ClaimVolumeV4) and command.as_stored):
         return foreseen_refusal(state, command)
     used = check_use(state, command)
     return used if isinstance(used, Refusal) else None
@@ -242,7 +242,7 @@ def _begins_any(short: str, ids: Iterable[str]) -> bool:
     return any(id.startswith(short) and id != short for id in ids)
 
 
-def _claimed(call: Call, command: UseVolume | ReleaseClaim) -> Json:
+def _claimed(call: Call, command: ClaimVolumeV3 | ReleaseClaim) -> Json:
     """The volume as in reads. If the allocation holds the claim now (also after a repeated request), it includes
     everything needed to mount it: the right to claim includes mounting."""
     state = call.service.registry.state
@@ -260,9 +260,9 @@ def _claimed(call: Call, command: UseVolume | ReleaseClaim) -> Json:
         plugin,
         command.allocation_id,
         sees,
-        held=isinstance(command, UseVolume) and is_held(volume, command),
+        held=isinstance(command, ClaimVolumeV3) and is_held(volume, command),
     )
-    if call.query.given("wait") and isinstance(command, UseVolume):
+    if call.query.given("wait") and isinstance(command, ClaimVolumeV3):
         row = attachment_of(state, command)
         view.publish_context = {} if row is None else row.publish_context
     return Json(encode(view))

@@ -12,7 +12,7 @@ from msgspec import UNSET
 
 from volstore.api.claims.allocation_views import stub_of
 from volstore.api.common.views import View, encode_into
-from volstore.core.model import Allocation
+from volstore.core.claims.rows import Allocation
 from volstore.core.state import State
 from volstore.http.json.replies import Json, Reply
 from volstore.http.limits.scheduler import next_slice

@@ -6,7 +6,7 @@ import re
 from datetime import datetime
 from typing import Any
 
-from volstore.core.model import Capability, MountOptions, Topology, TopologyRequest
+from volstore.core.volumes.rows import Capability, MountOptions, Topology, TopologyRequest
 from volstore.http.json.schema import ListOf, MapOf, Nullable, Object, SchemaError, Text, expected, printable
 
 LONGEST_ID = 256

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from volstore.core.claims import counts
 from volstore.core.events import Event, HostChanged, PluginChanged, VolumeChanged
-from volstore.core.model import Plugin
+from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
 from volstore.core.store.errors import Overloaded
 from volstore.http.watch.waiters import Deadlines, Waiter, wake

@@ -28,9 +28,10 @@ from volstore.core.events import (
     Restored,
     VolumeChanged,
 )
-from volstore.core.model import Plugin, Volume
+from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
+from volstore.core.volumes.rows import Volume
 
 SLICE_BYTES = 128 * 1024
 """Bytes of one entry that are rendered in one turn of the loop. One event may exceed them."""

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from volstore.common.text import shortened
+from volstore.core.claims.rows import CONTROLLER_DETACHED, NODE_DETACHED, READY_TO_FREE, UNPUBLISHING, Claim
 from volstore.core.events import PluginChanged, VolumeChanged
 from volstore.core.history.changes import (
     ALLOCATION_ENDED,
@@ -30,16 +31,8 @@ from volstore.core.history.changes import (
     Who,
     values,
 )
-from volstore.core.model import (
-    CONTROLLER_DETACHED,
-    NODE_DETACHED,
-    READY_TO_FREE,
-    UNPUBLISHING,
-    Claim,
-    Plugin,
-    Volume,
-)
-from volstore.core.volumes.commands import REDACTED
+from volstore.core.nodes.rows import Plugin
+from volstore.core.volumes.rows import REDACTED, Volume
 
 SHOWN = 3
 """The most allocations or fields named in a text."""

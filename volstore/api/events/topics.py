@@ -11,9 +11,9 @@ from volstore.common.topics import TOPICS
 from volstore.core.acl.callers import READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.events import NodeChanged, PluginChanged, VolumeChanged
-from volstore.core.model import Volume
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
+from volstore.core.volumes.rows import Volume
 from volstore.http.auth.rights import EVERY, READ_VOLUME
 from volstore.http.json.schema import printable
 

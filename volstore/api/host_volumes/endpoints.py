@@ -36,6 +36,7 @@ from volstore.core.acl.callers import (
     Rights,
     sees_allocation,
 )
+from volstore.core.claims.rows import Allocation
 from volstore.core.host_volumes.commands import (
     DeleteHostVolume,
     PutHostVolume,
@@ -45,11 +46,11 @@ from volstore.core.host_volumes.commands import (
 )
 from volstore.core.host_volumes.placement import MOST_CONSTRAINTS, constraint_flaw, place
 from volstore.core.host_volumes.rows import DEFAULT_PLUGIN, Constraint, HostVolume
-from volstore.core.model import Allocation, Capability
 from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import RowChanged
+from volstore.core.volumes.rows import Capability
 from volstore.core.wording import for_people
 from volstore.formats.filter.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW, BadPattern, compile_pattern
 from volstore.http.auth.caller import Denied

@@ -11,8 +11,15 @@ from typing import Any
 
 from volstore.api.claims.allocation_body import Checked, GoTimeSchema
 from volstore.api.common.schemas import IDENTIFIER, LONGEST_NAME, NAME, TOPOLOGY, TimeSchema
-from volstore.core.model import NODE_STATUSES
-from volstore.core.nodes.rows import DEFAULT_POOL, ControllerFlags, FullFingerprint, NodeFlags, ReportedNode, SeenVolume
+from volstore.core.nodes.rows import (
+    DEFAULT_POOL,
+    NODE_STATUSES,
+    ControllerFlags,
+    FullFingerprint,
+    NodeFlags,
+    ReportedNode,
+    SeenVolume,
+)
 from volstore.http.json.reader import read_json
 from volstore.http.json.schema import (
     REQUESTS,

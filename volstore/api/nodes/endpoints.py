@@ -32,18 +32,18 @@ from volstore.api.nodes.views import (
     node_view,
 )
 from volstore.core.acl.callers import Rights, may_control, may_join, sees_allocation
+from volstore.core.claims.rows import Allocation
 from volstore.core.events import NodeChanged
-from volstore.core.model import Allocation, Node
 from volstore.core.nodes.commands import (
     DeleteNode,
-    DescribeNode,
     EndDrain,
+    ReportNodeV2,
     SetEligibility,
     SetNodeStatus,
     UpdateDrainV2,
     not_allowed,
 )
-from volstore.core.nodes.rows import Drain, reported
+from volstore.core.nodes.rows import Drain, Node, reported
 from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError, NoLeader
@@ -178,11 +178,11 @@ async def _put(call: Call) -> Reply:
     if not report.says:
         raise ApiError(400, f"validation: the body says nothing of node {printable(path_id)}: give it a Name, at least")
     call.caller.shows(call.service.registry.state, node.secret_hash)
-    done = await commit(call, DescribeNode(replace(node, id=path_id), report.manages), _vouched)
+    done = await commit(call, ReportNodeV2(replace(node, id=path_id), report.manages), _vouched)
     return done.reply(_reported(call, done.index))
 
 
-async def _vouched(call: Call, command: DescribeNode) -> DescribeNode:
+async def _vouched(call: Call, command: ReportNodeV2) -> ReportNodeV2:
     """The report, in which the controllers that this node may not have are unhealthy (core.acl.check). So they get no
     calls."""
     await call.barrier()

@@ -16,8 +16,9 @@ from volstore.api.common.views import View
 from volstore.api.nodes.views import FingerprintView, fingerprint_view
 from volstore.core.acl.callers import READ_JOB
 from volstore.core.acl.rights import Acl
-from volstore.core.model import Allocation, Fingerprint, Node, Plugin, dates, shows_controller
+from volstore.core.claims.rows import Allocation
 from volstore.core.nodes.instances import effective
+from volstore.core.nodes.rows import Fingerprint, Node, Plugin, plugin_dates, shows_controller
 from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.http.auth.rights import Need
@@ -120,7 +121,7 @@ def _views(instances: _Instances) -> Iterator[dict[str, Any]]:
 def _without_instances(
     plugin: Plugin, controllers: _Instances, nodes: _Instances, by_id: dict[str, Allocation]
 ) -> PluginView:
-    created, modified = dates(plugin)
+    created, modified = plugin_dates(plugin)
     return PluginView(
         allocations=None,
         controller_jobs=_jobs(controllers, by_id),

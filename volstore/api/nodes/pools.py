@@ -19,9 +19,8 @@ from volstore.api.common.views import View
 from volstore.api.nodes.body import TEXTS
 from volstore.api.nodes.endpoints import READS_NODES, list_nodes
 from volstore.api.nodes.views import NodeItem
-from volstore.core.model import Node
 from volstore.core.nodes.commands import DeleteNodePool, PutNodePool
-from volstore.core.nodes.rows import ALL_NODES, NodePool
+from volstore.core.nodes.rows import ALL_NODES, Node, NodePool
 from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError

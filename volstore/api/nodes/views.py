@@ -15,8 +15,8 @@ from msgspec import UNSET, UnsetType
 from volstore.api.acl.views import go_time
 from volstore.api.common.filters import schema_of
 from volstore.api.common.views import ZERO_TIME, View
-from volstore.core.model import Fingerprint, Node, Topology
-from volstore.core.nodes.rows import Drain, LastDrain, ReportedNode, SeenVolume, full, reported
+from volstore.core.nodes.rows import Drain, Fingerprint, LastDrain, Node, ReportedNode, SeenVolume, full, reported
+from volstore.core.volumes.rows import Topology
 from volstore.formats.filter.schema import (
     Getter,
     Record,

@@ -20,10 +20,10 @@ from volstore.api.common.schemas import (
     TOPOLOGY_REQUEST,
 )
 from volstore.api.volumes.views import AttachedVolumeView, ClaimedVolumeView, VolumeItem
-from volstore.core.model import KEPT_EMPTY, READER_AS_INIT_WRITES, READER_ONLY, Volume, is_top_level
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import reads_as_init_writes
+from volstore.core.volumes.rows import KEPT_EMPTY, READER_AS_INIT_WRITES, READER_ONLY, Volume, is_top_level
 from volstore.http.json.reader import InvalidBody, in_one_turn, read_json
 from volstore.http.json.schema import (
     REQUESTS,
@@ -43,7 +43,7 @@ from volstore.http.json.typed import Typed
 
 class WithEmpty(Volume, frozen=True):
     """A volume that was given with empty lists or maps, which mean something else than absent ones. `empty`: their
-    names, as in PutVolumes."""
+    names, as in RegisterVolumesV4."""
 
     empty: tuple[str, ...] = ()
 

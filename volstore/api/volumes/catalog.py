@@ -16,9 +16,9 @@ from itertools import islice
 from operator import attrgetter
 from typing import Any, TypeVar
 
-from volstore.core.model import Key, Volume
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Key, Volume
 from volstore.core.volumes.tables import ChangedRows
 from volstore.http.limits.scheduler import next_slice
 

@@ -16,11 +16,12 @@ from volstore.api.common.paging import SORTED, in_order
 from volstore.api.common.views import View
 from volstore.api.volumes.views import VolumeItem
 from volstore.core.claims.counts import size
-from volstore.core.model import Key, Plugin, Volume
+from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Key, Volume
 from volstore.http.limits.scheduler import next_slice
 
 COMPARED = 10_000

@@ -34,18 +34,18 @@ from volstore.api.volumes.views import (
 from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, sees_allocation
 from volstore.core.attachments.claiming import listed_refusal
-from volstore.core.model import Key, Volume
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import (
     DeregisterVolume,
-    PutVolumes,
+    RegisterVolumesV4,
     check_merge,
     merge_form_refusal,
     rewriting_refusal,
 )
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Key, Volume
 from volstore.http.auth.caller import Denied, HttpCaller
 from volstore.http.auth.rights import (
     EVERY,
@@ -202,10 +202,10 @@ async def _register(call: Call) -> Reply:
     return done.reply(answer.json(done.index))
 
 
-_NOT_TOO_LARGE: Prepare[PutVolumes] = unless(rewriting_refusal)
+_NOT_TOO_LARGE: Prepare[RegisterVolumesV4] = unless(rewriting_refusal)
 
 
-def _put_volumes(call: Call) -> PutVolumes:
+def _put_volumes(call: Call) -> RegisterVolumesV4:
     """Each volume is in the namespace that it names, as in Nomad since 1.3, otherwise in the request's."""
     volumes = read_volumes(call.body) if call.batch is None else call.batch
     if len(volumes) == 1 and call.ids:
@@ -216,10 +216,10 @@ def _put_volumes(call: Call) -> PutVolumes:
     if empty:
         placed = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in placed])
     if_exists = 412 if call.only_if_absent else 409 if call.service.settings.strict_register else 0
-    return PutVolumes(placed, call.query.flag("keep_secrets"), if_exists, empty)
+    return RegisterVolumesV4(placed, call.query.flag("keep_secrets"), if_exists, empty)
 
 
-async def _register_in_pieces(call: Call, command: PutVolumes) -> Reply:
+async def _register_in_pieces(call: Call, command: RegisterVolumesV4) -> Reply:
     """Check all volumes before any is written. Only a failure or another request can stop it halfway."""
     pieces = await Pieces.begin(call, command)
     registry, seen, commands, is_repeated = call.service.registry, set[Key](), [], repeats(call)
@@ -274,7 +274,7 @@ class _Registered:
         self._views: list[bytes] = []
         self._texts: list[tuple[str, str]] = []
 
-    def add(self, command: PutVolumes) -> None:
+    def add(self, command: RegisterVolumesV4) -> None:
         """Add the volumes of a command that was just applied."""
         state, rights, texts = self._call.service.registry.state, _rights(self._call), self._texts
         sees: Sees = nobody if rights is None else partial(sees_allocation, state, rights)

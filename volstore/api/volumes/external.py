@@ -12,10 +12,10 @@ from itertools import chain, islice
 from volstore.api.common.parameters import PLUGIN_ID
 from volstore.api.common.views import View, encode
 from volstore.core.acl.rights import Acl
-from volstore.core.model import Key, Volume
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Key, Volume
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
 from volstore.http.json.parameters import NAMESPACE, NEXT_TOKEN, PER_PAGE, READS

@@ -30,10 +30,11 @@ from volstore.api.volumes.views import (
     topology_request_view,
     volume_item,
 )
-from volstore.core.model import Key, Plugin, Volume, dates, shown_modes, shows_controller
+from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Key, Volume, dates, shown_modes
 from volstore.formats.filter.schema import (
     STRING,
     Getter,

@@ -15,10 +15,11 @@ from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.history.reading import own_changes
 from volstore.core.history.table import RESTORES
-from volstore.core.model import NOTHING, Volume, dates, given_empty, is_top_level, registered_modes
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.core.volumes.commands import PutVolumes
+from volstore.core.store.frozen import NOTHING
+from volstore.core.volumes.commands import RegisterVolumesV4
+from volstore.core.volumes.rows import Volume, dates, given_empty, is_top_level, registered_modes
 from volstore.http.auth.caller import permission_denied
 from volstore.http.json.parameters import NAMESPACE
 from volstore.http.json.replies import Json, Reply
@@ -107,7 +108,7 @@ async def _last_row(admin: ClusterAdmin, state: State, namespace: str, id: str) 
     raise ApiError(404, "volume not found: this cluster's history has no removed volume with this ID in this namespace")
 
 
-def _registering(row: Volume) -> PutVolumes:
+def _registering(row: Volume) -> RegisterVolumesV4:
     """The register that gives this row, in the form in which it was given."""
     given = replace(
         Volume(*astuple(row)[: len(Volume.__struct_fields__)]),
@@ -123,7 +124,7 @@ def _registering(row: Volume) -> PutVolumes:
     if is_top_level(row) and not (others and modes == (first.access_mode, first.attachment_mode)):
         access_mode, attachment_mode = modes
         given = replace(given, access_mode=access_mode, attachment_mode=attachment_mode, requested_capabilities=())
-    return PutVolumes((given,), if_exists=_EXISTS, empty={(row.namespace, row.id): given_empty(row)})
+    return RegisterVolumesV4((given,), if_exists=_EXISTS, empty={(row.namespace, row.id): given_empty(row)})
 
 
 def _check_caller(call: Call, row: Volume) -> None:

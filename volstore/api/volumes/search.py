@@ -20,10 +20,11 @@ from volstore.api.common.parameters import NODE_ID, PLUGIN_ID
 from volstore.api.common.views import View, encode
 from volstore.api.volumes.catalog import Block, Turn, VolumeCatalog, in_blocks, searched_text
 from volstore.api.volumes.lists import Page, rows_of_one_moment
-from volstore.core.model import Capability, Plugin, Volume, dates, shown_modes, shows_controller
+from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
+from volstore.core.volumes.rows import Capability, Volume, dates, shown_modes
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
 from volstore.http.json.parameters import BLOCKING, NAMESPACE, NUMBER, PER_PAGE, REVERSE, Parameter, Parameters

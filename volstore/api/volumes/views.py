@@ -25,14 +25,16 @@ from volstore.api.common.paging import in_order, itself, picked
 from volstore.api.common.views import ZERO_TIME, View, encode
 from volstore.api.nodes.views import TopologyView, topology_view
 from volstore.core.acl.callers import READ_JOB, Rights, sees_allocation
-from volstore.core.model import (
+from volstore.core.claims.rows import Allocation, Claim
+from volstore.core.nodes.rows import Plugin, shows_controller
+from volstore.core.state import State
+from volstore.core.store.interning import remembering
+from volstore.core.volumes.rows import (
     KEPT_EMPTY,
-    Allocation,
+    REDACTED,
     Capability,
-    Claim,
     Key,
     MountOptions,
-    Plugin,
     Topology,
     TopologyRequest,
     Volume,
@@ -40,11 +42,7 @@ from volstore.core.model import (
     given_empty,
     is_top_level,
     shown_modes,
-    shows_controller,
 )
-from volstore.core.state import State
-from volstore.core.store.interning import remembering
-from volstore.core.volumes.commands import REDACTED
 
 
 class CapabilityView(View):

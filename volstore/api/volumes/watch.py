@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from volstore.core.events import Event, HostChanged, PluginChanged, Restored, VolumeChanged
-from volstore.core.model import Volume
 from volstore.core.state import State
 from volstore.core.store.tombstones import PLUGIN
 from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
+from volstore.core.volumes.rows import Volume
 from volstore.http.limits.rate import WakeUps
 from volstore.http.watch.waiters import (
     MAX_WAITERS,

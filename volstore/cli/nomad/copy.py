@@ -21,7 +21,7 @@ from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.cli.volumes.bulk import Outcome, batches, deregister, register
 from volstore.cli.volumes.definitions import SAME, Change, Key, change, each, listed, read_volume
 from volstore.client import BadAnswer, ClientError, HttpError, SyncClient, Unreachable, segment
-from volstore.core.volumes.commands import REDACTED
+from volstore.core.volumes.rows import REDACTED
 from volstore.formats.hcl.volume_file import definition
 
 # Reads nodes, volumes and claims of a running Nomad, in volstore's form. Fields that Nomad hides are left out.

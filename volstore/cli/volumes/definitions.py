@@ -12,8 +12,7 @@ from typing import Any, TypeVar
 from volstore.cli.common.output import Failed
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import shortened
-from volstore.core.model import READER_AS_INIT_WRITES, READER_ONLY, Topology, Volume, registered_modes
-from volstore.core.volumes.commands import REDACTED
+from volstore.core.volumes.rows import READER_AS_INIT_WRITES, READER_ONLY, REDACTED, Topology, Volume, registered_modes
 from volstore.formats.hcl.volume_file import FILE_NAMES, definition
 
 _PAGE = "1000"

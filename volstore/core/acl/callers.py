@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from volstore.core.acl.rights import MANAGEMENT, Acl
 from volstore.core.acl.rows import AclToken, Caller, GrantedToken
-from volstore.core.model import Allocation
+from volstore.core.claims.rows import Allocation
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 

@@ -21,7 +21,7 @@ from volstore.core.acl.rows import (
     JobPolicy,
     OneTimeToken,
 )
-from volstore.core.model import Node
+from volstore.core.nodes.rows import Node
 from volstore.core.store.logtime import Timers
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Ordered, Stored, Table, grown

@@ -10,9 +10,10 @@ from msgspec.structs import replace
 from volstore.core.attachments.operations import attaches, settle
 from volstore.core.attachments.rows import ATTACHED, ATTACHING, DETACHING, Attachment, AttachmentKey, Host, HostClaim
 from volstore.core.attachments.unanswered_attach import comes_back
-from volstore.core.model import SINGLE_NODE_MODES, WRITE, Allocation, MountOptions, Topology, Volume
+from volstore.core.claims.rows import WRITE, Allocation
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
+from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Topology, Volume
 
 _ONE_WRITER = "multi-node-single-writer"
 _WRONG_PART = "the path {} must have no .., nothing unprintable, and at most 1024 bytes"

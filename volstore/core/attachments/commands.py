@@ -14,11 +14,11 @@ from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 
 
-class ReportHost(NodeReport, Command, frozen=True, tag="report-host"):
+class ReportAttachmentsV2(NodeReport, Command, frozen=True, tag="report-host"):
     """Take a node agent's report (reports.py). A fenced node's unlisted volumes are revoked (unlisted.py)."""
 
 
-def _report(state: State, command: ReportHost) -> Refusal | None:
+def _report(state: State, command: ReportAttachmentsV2) -> Refusal | None:
     refusal = reports.take_report(state, command)
     if refusal is None:
         unlisted.revoke(state, command.node_id)
@@ -29,13 +29,13 @@ def may_report_attachments(state: State, rights: Rights, command: NodeReport) ->
     return is_node_of_all(state, rights, {command.node_id})
 
 
-def _report_cost(state: State, command: ReportHost, most: int) -> int:
+def _report_cost(state: State, command: ReportAttachmentsV2, most: int) -> int:
     rows = sum(1 + len(row.claims) for row in state.attachments.on_node(command.node_id))
     return (rows + len(command.volumes) + len(command.unexpected)) * LOOKED_AT
 
 
 Declaration(
-    ReportHost,
+    ReportAttachmentsV2,
     apply=_report,
     level=7,
     may=may_report_attachments,
@@ -48,7 +48,7 @@ Declaration(
 )
 
 
-class CloseAttempt(AttemptResult, Command, frozen=True, tag="close-attempt"):
+class ReportOutcomeV4(AttemptResult, Command, frozen=True, tag="close-attempt"):
     """Take the result of an operation's attempt (operations.py). `unanswered`: the driver gave no result and may still
     execute the call."""
 
@@ -58,13 +58,13 @@ class CloseAttempt(AttemptResult, Command, frozen=True, tag="close-attempt"):
         return f"{type(self).__name__}({self.id}, {self.attempt}, {self.code}, unanswered={self.unanswered})"
 
 
-class FinishAttempt(CloseAttempt, frozen=True, tag="finish-attempt"):
-    """As CloseAttempt, but NOT_FOUND doesn't end a detach, and a call that is UNIMPLEMENTED is repeated only after a
+class ReportOutcomeV5(ReportOutcomeV4, frozen=True, tag="finish-attempt"):
+    """As ReportOutcomeV4, but NOT_FOUND doesn't end a detach, and a call that is UNIMPLEMENTED is repeated only after a
     node with the plugin's controller has reported again."""
 
 
-def _end_attempt(state: State, command: CloseAttempt) -> Refusal | None:
-    strict = isinstance(command, FinishAttempt)
+def _end_attempt(state: State, command: ReportOutcomeV4) -> Refusal | None:
+    strict = isinstance(command, ReportOutcomeV5)
     return operations.take_outcome(state, command, unanswered=command.unanswered, strict=strict)
 
 
@@ -82,7 +82,7 @@ def lags_a_second(command: AttemptResult, lag: int) -> bool:
 
 
 Declaration(
-    CloseAttempt,
+    ReportOutcomeV4,
     apply=_end_attempt,
     level=7,
     may=may_report_outcome,
@@ -94,7 +94,7 @@ Declaration(
     fall_back=None,
 )
 Declaration(
-    FinishAttempt,
+    ReportOutcomeV5,
     apply=_end_attempt,
     level=9,
     may=may_report_outcome,
@@ -103,11 +103,11 @@ Declaration(
     quota=None,
     names=lambda command: [command.id],
     fresh_time=lags_a_second,
-    fall_back=lambda it: CloseAttempt(it.id, it.attempt, it.code, it.message, it.publish_context, it.unanswered),
+    fall_back=lambda it: ReportOutcomeV4(it.id, it.attempt, it.code, it.message, it.publish_context, it.unanswered),
 )
 
 
-class FenceHost(Command, frozen=True, tag="fence-host"):
+class FenceNodeV2(Command, frozen=True, tag="fence-host"):
     """Declare that a node is off (`on`), or that it may have volumes again. `force`: even while its agent reports. The
     fence also takes the volumes that the registry doesn't list there (unlisted.py)."""
 
@@ -117,11 +117,11 @@ class FenceHost(Command, frozen=True, tag="fence-host"):
     force: bool = False
 
 
-class FenceHostV2(FenceHost, frozen=True, tag="fence-host-v2"):
-    """As FenceHost, and it also ends the controller calls that the node was making."""
+class FenceNodeV3(FenceNodeV2, frozen=True, tag="fence-host-v2"):
+    """As FenceNodeV2, and it also ends the controller calls that the node was making."""
 
 
-def _fence(state: State, command: FenceHost) -> Refusal | None:
+def _fence(state: State, command: FenceNodeV2) -> Refusal | None:
     host = state.attachments.host(command.node_id)
     if not command.on and host is not None and host.fenced and host.reported_index < state.attachments.restored_at:
         return Refusal(
@@ -134,7 +134,7 @@ def _fence(state: State, command: FenceHost) -> Refusal | None:
     return refusal
 
 
-def _fence_and_end_attempts(state: State, command: FenceHostV2) -> Refusal | None:
+def _fence_and_end_attempts(state: State, command: FenceNodeV3) -> Refusal | None:
     refusal = _fence(state, command)
     if refusal is None and command.on:
         operations.end_attempts(state, command.node_id)
@@ -142,7 +142,7 @@ def _fence_and_end_attempts(state: State, command: FenceHostV2) -> Refusal | Non
 
 
 Declaration(
-    FenceHost,
+    FenceNodeV2,
     apply=_fence,
     level=7,
     may=management_only,
@@ -154,7 +154,7 @@ Declaration(
     fall_back=None,
 )
 Declaration(
-    FenceHostV2,
+    FenceNodeV3,
     apply=_fence_and_end_attempts,
     level=9,
     may=management_only,
@@ -163,7 +163,7 @@ Declaration(
     quota=None,
     names=lambda command: [command.node_id],
     fresh_time=None,
-    fall_back=lambda command: FenceHost(command.node_id, command.on, command.reason, command.force),
+    fall_back=lambda command: FenceNodeV2(command.node_id, command.on, command.reason, command.force),
 )
 
 

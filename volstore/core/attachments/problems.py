@@ -9,8 +9,10 @@ from volstore.common.text import command_line, shortened
 from volstore.core.attachments.rows import ATTACH, ATTACHING, DETACHING, LEAVING, Attachment, HostClaim, Operation
 from volstore.core.backups.restored import silence, unchecked, waits
 from volstore.core.claims.holders import claims_of
-from volstore.core.model import DEFAULT_NAMESPACE, Key, Plugin, Volume
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
+from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import fence_advice, for_people, node_name
 
 FAILURES = 3

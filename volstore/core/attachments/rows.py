@@ -1,13 +1,13 @@
 """The rows about volumes on nodes with an agent: attachments, operations, hosts.
 
-As all rows, these are msgpack arrays of their fields (model.py says what that means for changes).
+As all rows, these are msgpack arrays of their fields (frozen.py says what that means for changes).
 """
 
 from __future__ import annotations
 
 from msgspec import field
 
-from volstore.core.model import WRITE
+from volstore.core.claims.rows import WRITE
 from volstore.core.store.frozen import Frozen
 
 ATTACHING, ATTACHED, LEAVING, DETACHING = "attaching", "attached", "leaving", "detaching"

@@ -10,10 +10,11 @@ from __future__ import annotations
 from volstore.core.attachments.claiming import words
 from volstore.core.attachments.rows import DETACHING, LEAVING, Attachment
 from volstore.core.backups.restored import cause, silent_host, unchecked
+from volstore.core.claims.rows import WRITE, Allocation
 from volstore.core.claims.rules import other_node_refusal, writers_refusal
-from volstore.core.model import SINGLE_NODE_MODES, WRITE, Allocation, MountOptions, Volume
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Volume
 
 _ONE_WRITER = "multi-node-single-writer"
 _FENCED = 7

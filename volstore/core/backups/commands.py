@@ -142,15 +142,15 @@ class RestoreBackup(Restoring, frozen=True, tag="restore-backup"):
     keep_access: bool = False
 
 
-class RestoreElsewhere(RestoreBackup, frozen=True, tag="restore-elsewhere"):
-    """As RestoreBackup, for another cluster's backup (backups/recovery.py). `hosts_checked`: as ConfirmHosts."""
+class RestoreForeignBackup(RestoreBackup, frozen=True, tag="restore-elsewhere"):
+    """As RestoreBackup, for another cluster's backup (backups/recovery.py). `hosts_checked`: as ConfirmNodes."""
 
     hosts_checked: bool = False
 
 
-class RestoreState(RestoreBackup, frozen=True, tag="restore-state"):
-    """As RestoreBackup, or as RestoreElsewhere if the backup is `foreign`. The cluster keeps its origin (logtime.py),
-    and after a foreign backup the index always leaps: clients may hold indexes of the lost cluster."""
+class RestoreBackupV2(RestoreBackup, frozen=True, tag="restore-state"):
+    """As RestoreBackup, or as RestoreForeignBackup if the backup is `foreign`. The cluster keeps its origin
+    (logtime.py), and after a foreign backup the index always leaps: clients may hold indexes of the lost cluster."""
 
     foreign: bool = False
     hosts_checked: bool = False
@@ -193,16 +193,16 @@ def _restore_backup(
     return refusal
 
 
-def _restore_state(state: State, command: RestoreState) -> Refusal | None:
+def _restore_state(state: State, command: RestoreBackupV2) -> Refusal | None:
     refusal = _restore_backup(state, command, foreign=command.foreign, checked=command.hosts_checked, leaps=True)
     if state.successor is not None:
         state.successor.timers.keep_origin(state.timers)
     return refusal
 
 
-def _restore_at_level_8(command: RestoreState) -> Command:
+def _restore_at_level_8(command: RestoreBackupV2) -> Command:
     if command.foreign:
-        return RestoreElsewhere(command.id, command.keep_access, command.hosts_checked)
+        return RestoreForeignBackup(command.id, command.keep_access, command.hosts_checked)
     return RestoreBackup(command.id, command.keep_access)
 
 
@@ -219,7 +219,7 @@ Declaration(
     fall_back=None,
 )
 Declaration(
-    RestoreElsewhere,
+    RestoreForeignBackup,
     apply=lambda state, command: _restore_backup(state, command, foreign=True, checked=command.hosts_checked),
     level=8,
     may=management_only,
@@ -231,7 +231,7 @@ Declaration(
     fall_back=None,
 )
 Declaration(
-    RestoreState,
+    RestoreBackupV2,
     apply=_restore_state,
     level=9,
     may=management_only,
@@ -269,12 +269,12 @@ Declaration(
 )
 
 
-class ConfirmHosts(Command, frozen=True, tag="confirm-hosts"):
+class ConfirmNodes(Command, frozen=True, tag="confirm-hosts"):
     """The operator vouches that each node with an agent is off or known here."""
 
 
 Declaration(
-    ConfirmHosts,
+    ConfirmNodes,
     apply=lambda state, command: recovery.confirm(state),
     level=8,
     may=management_only,

@@ -13,9 +13,10 @@ from typing import NamedTuple
 
 from volstore.common.text import command_line
 from volstore.core.attachments.rows import ATTACHED, DETACH, Attachment, Operation
-from volstore.core.model import Key, Node, dates
+from volstore.core.nodes.rows import Node
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Key, dates
 from volstore.core.wording import for_people
 
 _COMPARED = 100

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from volstore.core.attachments import claiming, sharing
 from volstore.core.claims.counts import size
 from volstore.core.claims.holders import claims_of, holders
+from volstore.core.claims.rows import READ, RELEASE, WRITE
 from volstore.core.claims.rules import (
     READER_ONLY_MODES,
     ClaimRequest,
@@ -27,19 +28,9 @@ from volstore.core.claims.rules import (
     writers_refusal,
 )
 from volstore.core.history.reading import modes_before_use
-from volstore.core.model import (
-    ACCESS_MODES_TODAY,
-    ATTACHMENT_MODES,
-    READ,
-    RELEASE,
-    WRITE,
-    Capability,
-    StatedVolume,
-    Volume,
-    stated,
-)
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
+from volstore.core.volumes.rows import ACCESS_MODES_TODAY, ATTACHMENT_MODES, Capability, StatedVolume, Volume, stated
 
 _MANY_READERS = "multi-node-reader-only"
 _BY_WRITERS = (

@@ -12,34 +12,35 @@ from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all
 from volstore.core.claims import counts
 from volstore.core.claims.changes import ClaimChanges
 from volstore.core.claims.holders import claims_of, holders
+from volstore.core.claims.rows import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.history.changes import ALLOCATION_ENDED, REQUEST
 from volstore.core.host_volumes import commands as host_volumes
 from volstore.core.host_volumes.tables import volume_ids
-from volstore.core.model import CLIENT_STATUSES, DESIRED_STATUSES, Allocation, Key
 from volstore.core.nodes.plugins import put_plugin
 from volstore.core.quota import LEAST_REWRITTEN, LOOKED_AT, SMALL_STUB_BYTES, namespace_full, volume_cost
 from volstore.core.rules import Refusal, id_refusal, partly, quoted
 from volstore.core.state import State
 from volstore.core.store.tables import AT_MOST_LATER
+from volstore.core.volumes.rows import Key
 
 MOST_REFUSED = 50
 """The most allocations of one report that can be refused while the others are stored. With more, the whole report is
 refused: outcomes are remembered, so they must stay small."""
 
 
-class StoreAllocations(Command, frozen=True, tag="store-allocations"):
+class PutAllocationsV3(Command, frozen=True, tag="store-allocations"):
     """Store `allocations` as reported (computed fields empty). One that is malformed or contradicts its claims doesn't
     refuse the others."""
 
     allocations: tuple[Allocation, ...]
 
 
-class StoreAllocationsV2(StoreAllocations, frozen=True, tag="store-allocations-v2"):
-    """As StoreAllocations, also in namespaces that don't exist."""
+class PutAllocationsV4(PutAllocationsV3, frozen=True, tag="store-allocations-v2"):
+    """As PutAllocationsV3, also in namespaces that don't exist."""
 
 
-def check_store(state: State, command: StoreAllocations) -> Refusal | dict[str, Refusal]:
+def check_store(state: State, command: PutAllocationsV3) -> Refusal | dict[str, Refusal]:
     """The refusal of the whole report, or else `refused_parts_of`."""
     refusal = _ids_refusal(command)
     if refusal is not None:
@@ -51,9 +52,9 @@ def check_store(state: State, command: StoreAllocations) -> Refusal | dict[str, 
     return first._replace(text=f"{first.text}; {more} more are refused, and none was stored") if more else first
 
 
-def refused_parts_of(state: State, command: StoreAllocations) -> dict[str, Refusal]:
+def refused_parts_of(state: State, command: PutAllocationsV3) -> dict[str, Refusal]:
     """The refusals of malformed or contradicting allocations, by ID, in the command's order."""
-    refused, anywhere = {}, isinstance(command, StoreAllocationsV2)
+    refused, anywhere = {}, isinstance(command, PutAllocationsV4)
     for allocation in command.allocations:
         form = allocation_refusal(allocation) or (None if anywhere else _namespace_refusal(state, allocation))
         refusal = contradiction_refusal(state, allocation) if form is None else Refusal(400, form)
@@ -62,7 +63,7 @@ def refused_parts_of(state: State, command: StoreAllocations) -> dict[str, Refus
     return refused
 
 
-def _ids_refusal(command: StoreAllocations) -> Refusal | None:
+def _ids_refusal(command: PutAllocationsV3) -> Refusal | None:
     """Each allocation needs an ID, and each ID may come once: refusals are reported by ID."""
     if not command.allocations:
         return Refusal(400, "validation: missing allocation definition")
@@ -128,7 +129,7 @@ def _namespace_refusal(state: State, allocation: Allocation) -> str | None:
     )
 
 
-def _store_allocations(state: State, command: StoreAllocations) -> Refusal | None:
+def _store_allocations(state: State, command: PutAllocationsV3) -> Refusal | None:
     refused = check_store(state, command)
     if isinstance(refused, Refusal):
         return refused
@@ -220,12 +221,12 @@ def _allocations_cost(state: State, ids: list[str], most: int) -> int:
     return claims + plugins * LEAST_REWRITTEN + len(ids) * LEAST_REWRITTEN // 2
 
 
-def _store_quota(state: State, command: StoreAllocations, most_bytes: int) -> Refusal | None:
-    refusals = (allocation_room_refusal(most_bytes, state, one) for one in command.allocations)
+def _store_quota(state: State, command: PutAllocationsV3, most_bytes: int) -> Refusal | None:
+    refusals = (allocation_quota_refusal(most_bytes, state, one) for one in command.allocations)
     return next(filter(None, refusals), None) or next(iter(too_much_claimed(state, command).values()), None)
 
 
-def too_much_claimed(state: State, command: StoreAllocations) -> dict[str, Refusal]:
+def too_much_claimed(state: State, command: PutAllocationsV3) -> dict[str, Refusal]:
     """The allocations to leave out, so that the volumes of the others hold at most REWRITTEN_BYTES.
 
     Those that end now come first, and the first of them passes with any volumes. So a repeated report ends them all,
@@ -258,7 +259,7 @@ def too_much_claimed(state: State, command: StoreAllocations) -> dict[str, Refus
     )
 
 
-def allocation_room_refusal(most_bytes: int, state: State, given: Allocation) -> Refusal | None:
+def allocation_quota_refusal(most_bytes: int, state: State, given: Allocation) -> Refusal | None:
     old = state.allocation(given.id)
     if state.host_volumes.claim_sizes.of(given.namespace) >= most_bytes and _may_claim_more(old, given):
         return namespace_full(given.namespace, "task groups' claims", most_bytes)
@@ -281,7 +282,7 @@ def _may_claim_more(old: Allocation | None, given: Allocation) -> bool:
 
 
 Declaration(
-    StoreAllocations,
+    PutAllocationsV3,
     apply=_store_allocations,
     level=3,
     may=lambda state, rights, command: may_report_allocations(state, rights, command.allocations),
@@ -293,7 +294,7 @@ Declaration(
     fall_back=None,
 )
 Declaration(
-    StoreAllocationsV2,
+    PutAllocationsV4,
     apply=_store_allocations,
     level=9,
     may=lambda state, rights, command: may_report_allocations(state, rights, command.allocations),
@@ -302,7 +303,7 @@ Declaration(
     quota=_store_quota,
     names=lambda command: [in_namespace(one.namespace, one.id) for one in command.allocations],
     fresh_time=None,
-    fall_back=lambda command: StoreAllocations(command.allocations),
+    fall_back=lambda command: PutAllocationsV3(command.allocations),
 )
 
 

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from itertools import islice
 
-from volstore.core.model import Allocation
+from volstore.core.claims.rows import Allocation
 from volstore.core.store import recent
 from volstore.core.store.rows import Note, RowChanged, Rows
 from volstore.core.store.tables import Ordered, Sizes, with_prefix

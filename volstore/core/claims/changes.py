@@ -12,9 +12,11 @@ from volstore.core.attachments import claiming
 from volstore.core.attachments.rows import AttachmentKey
 from volstore.core.claims.access_modes import in_mode, with_own_modes
 from volstore.core.claims.holders import claims_of, claims_on
+from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, UNPUBLISHING, Claim
 from volstore.core.claims.rules import ClaimRequest, already_claimed
-from volstore.core.model import NOTHING, READ, READY_TO_FREE, RELEASE, UNPUBLISHING, Capability, Claim, Key, Volume
 from volstore.core.state import State
+from volstore.core.store.frozen import NOTHING
+from volstore.core.volumes.rows import Capability, Key, Volume
 
 
 class ClaimChanges:

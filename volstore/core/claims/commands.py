@@ -7,20 +7,21 @@ from volstore.core.acl.callers import Rights, is_node_of_all, may_mount
 from volstore.core.claims.access_modes import check_modes
 from volstore.core.claims.changes import ClaimChanges, carry_out, free_node
 from volstore.core.claims.holders import claims_of, claims_on, holders, is_alive
+from volstore.core.claims.rows import READ, RELEASE, TAKEN
 from volstore.core.claims.rules import ClaimRequest, check_claim, claim_form_refusal, unknown_allocation
 from volstore.core.commands import Command, Declaration, in_namespace, management_only
 from volstore.core.history.changes import DETACHED, REQUEST, SWEPT
-from volstore.core.model import READ, RELEASE, TAKEN, Capability, Volume
 from volstore.core.quota import LEAST_REWRITTEN, WITH_CLAIMS, namespace_full, volume_cost
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.store.frozen import Frozen
+from volstore.core.volumes.rows import Capability, Volume
 
 # Taking a claim.
 
 
-class TakeClaim(Command, frozen=True, tag="take-claim"):
-    """Claim a volume for an allocation of its own namespace. `mode` as in model.Claim: read or write. `node_id` empty:
+class ClaimVolumeV2(Command, frozen=True, tag="take-claim"):
+    """Claim a volume for an allocation of its own namespace. `mode` as in Claim: read or write. `node_id` empty:
     the allocation's. `path`: where the node's agent also mounts it, besides its own target."""
 
     namespace: str
@@ -31,8 +32,9 @@ class TakeClaim(Command, frozen=True, tag="take-claim"):
     path: str = ""
 
 
-class UseVolume(Command, frozen=True, tag="use-volume"):
-    """As TakeClaim, with a mode of use (access_modes.py). Empty `access_mode` and `attachment_mode`: any that fits."""
+class ClaimVolumeV3(Command, frozen=True, tag="use-volume"):
+    """As ClaimVolumeV2, with a mode of use (access_modes.py). Empty `access_mode` and `attachment_mode`: any that
+    fits."""
 
     namespace: str
     id: str
@@ -44,9 +46,9 @@ class UseVolume(Command, frozen=True, tag="use-volume"):
     attachment_mode: str = ""
 
 
-class UseVolumeV2(UseVolume, frozen=True, tag="use-volume-v2"):
-    """As UseVolume. `share`: a reader without an access mode prefers the one for readers on many nodes. `resume`: take
-    back the release of a claim that the node's agent still holds.
+class ClaimVolumeV4(ClaimVolumeV3, frozen=True, tag="use-volume-v2"):
+    """As ClaimVolumeV3. `share`: a reader without an access mode prefers the one for readers on many nodes. `resume`:
+    take back the release of a claim that the node's agent still holds.
 
     A volume with modes of its own is used in these alone. `as_stored`: the proposer saw such a volume. That only
     chooses the command of an earlier level (its fall-back).
@@ -57,11 +59,11 @@ class UseVolumeV2(UseVolume, frozen=True, tag="use-volume-v2"):
     as_stored: bool = False
 
 
-def taking(command: TakeClaim | UseVolume) -> ClaimRequest:
+def taking(command: ClaimVolumeV2 | ClaimVolumeV3) -> ClaimRequest:
     return ClaimRequest(command.namespace, command.id, command.allocation_id, command.mode, TAKEN, command.node_id)
 
 
-def check_take(state: State, command: TakeClaim) -> Refusal | None:
+def check_take(state: State, command: ClaimVolumeV2) -> Refusal | None:
     """As check_claim, but the allocation must be in the volume's namespace: the caller's rights are for that one."""
     asked = taking(command)
     if command.mode == RELEASE:
@@ -74,37 +76,39 @@ def check_take(state: State, command: TakeClaim) -> Refusal | None:
     return refusal or check_claim(state, asked, command.path)
 
 
-def _take_claim(state: State, command: TakeClaim) -> Refusal | None:
+def _take_claim(state: State, command: ClaimVolumeV2) -> Refusal | None:
     refusal = check_take(state, command)
     if refusal is None:
         carry_out(state, taking(command), path=command.path)
     return refusal
 
 
-def check_use(state: State, command: UseVolume) -> Capability | Refusal:
+def check_use(state: State, command: ClaimVolumeV3) -> Capability | Refusal:
     """The volume's mode of use with this claim, or the refusal."""
-    share, resume = (command.share, command.resume) if isinstance(command, UseVolumeV2) else (False, False)
-    wanted, keeps_modes = Capability(command.access_mode, command.attachment_mode), isinstance(command, UseVolumeV2)
+    share, resume = (command.share, command.resume) if isinstance(command, ClaimVolumeV4) else (False, False)
+    wanted, keeps_modes = Capability(command.access_mode, command.attachment_mode), isinstance(command, ClaimVolumeV4)
     return check_modes(
         state, taking(command), wanted, command.path, keeps_modes=keeps_modes, share=share, resume=resume
     )
 
 
-def _use_volume(state: State, command: UseVolume) -> Refusal | None:
+def _use_volume(state: State, command: ClaimVolumeV3) -> Refusal | None:
     used = check_use(state, command)
     if isinstance(used, Refusal):
         return used
-    carry_out(state, taking(command), path=command.path, used=used, keeps_modes=isinstance(command, UseVolumeV2))
+    carry_out(state, taking(command), path=command.path, used=used, keeps_modes=isinstance(command, ClaimVolumeV4))
     return None
 
 
-def may_claim(state: State, rights: Rights, command: ClaimRequest | TakeClaim | UseVolume | ReleaseClaim) -> bool:
+def may_claim(
+    state: State, rights: Rights, command: ClaimRequest | ClaimVolumeV2 | ClaimVolumeV3 | ReleaseClaim
+) -> bool:
     if may_mount(rights, command.namespace):
         return True
     return is_node_of_all(state, rights, _nodes_of_claim(state, command))
 
 
-def _nodes_of_claim(state: State, command: ClaimRequest | TakeClaim | UseVolume | ReleaseClaim) -> set[str]:
+def _nodes_of_claim(state: State, command: ClaimRequest | ClaimVolumeV2 | ClaimVolumeV3 | ReleaseClaim) -> set[str]:
     """All nodes that the command concerns: a node's secret must be valid for each of them."""
     found = {command.node_id} if command.node_id else set()
     allocation = state.allocation(command.allocation_id)
@@ -116,13 +120,13 @@ def _nodes_of_claim(state: State, command: ClaimRequest | TakeClaim | UseVolume 
     return found
 
 
-def _claim_cost(state: State, command: UseVolume | ReleaseClaim, most: int) -> int:
+def _claim_cost(state: State, command: ClaimVolumeV3 | ReleaseClaim, most: int) -> int:
     """A crowd claims one volume in turn, and its row is encoded once for all of them."""
     is_cheap = state.volume_waits_for_encoding(command.namespace, command.id)
     return LEAST_REWRITTEN if is_cheap else volume_cost(state, command.namespace, command.id)
 
 
-def _claim_quota(state: State, command: UseVolume, most_bytes: int) -> Refusal | None:
+def _claim_quota(state: State, command: ClaimVolumeV3, most_bytes: int) -> Refusal | None:
     most_bytes *= WITH_CLAIMS
     if state.volume_sizes.of(command.namespace) >= most_bytes:
         refusal = namespace_full(command.namespace, "volumes and claims", most_bytes)
@@ -136,26 +140,26 @@ def _claim_quota(state: State, command: UseVolume, most_bytes: int) -> Refusal |
     return None if row is None or is_held(row, command) else refusal
 
 
-def is_held(volume: Volume, command: UseVolume) -> bool:
+def is_held(volume: Volume, command: ClaimVolumeV3) -> bool:
     """Whether the claim is taken, and not one that is being released."""
     held = volume.read_claims if command.mode == READ else volume.write_claims
     claim = held.get(command.allocation_id)
     return claim is not None and claim.state == TAKEN
 
 
-def _claim_names(command: TakeClaim | UseVolume | ReleaseClaim) -> list[str]:
+def _claim_names(command: ClaimVolumeV2 | ClaimVolumeV3 | ReleaseClaim) -> list[str]:
     return [in_namespace(command.namespace, id) for id in (command.id, command.allocation_id) if id]
 
 
-def _use_at_level_8(command: UseVolumeV2) -> Command:
+def _use_at_level_8(command: ClaimVolumeV4) -> Command:
     claim = command.namespace, command.id, command.allocation_id, command.mode, command.node_id, command.path
     if command.as_stored:
-        return TakeClaim(*claim)  # it leaves the row's modes as they are
-    return UseVolume(*claim, command.access_mode, command.attachment_mode)
+        return ClaimVolumeV2(*claim)  # it leaves the row's modes as they are
+    return ClaimVolumeV3(*claim, command.access_mode, command.attachment_mode)
 
 
 Declaration(
-    TakeClaim,
+    ClaimVolumeV2,
     apply=_take_claim,
     level=2,
     may=may_claim,
@@ -167,7 +171,7 @@ Declaration(
     fall_back=None,
 )
 Declaration(
-    UseVolume,
+    ClaimVolumeV3,
     apply=_use_volume,
     level=3,
     may=may_claim,
@@ -179,7 +183,7 @@ Declaration(
     fall_back=None,
 )
 Declaration(
-    UseVolumeV2,
+    ClaimVolumeV4,
     apply=_use_volume,
     level=9,
     may=may_claim,
@@ -195,7 +199,7 @@ Declaration(
 
 
 class ReleaseClaim(Command, frozen=True, tag="release-claim"):
-    """Release a claim, or record the progress of its unmounting (`state` as in model.Claim). `node_id` empty: the
+    """Release a claim, or record the progress of its unmounting (`state` as in Claim). `node_id` empty: the
     claim's. `force`: the node's agent unmounts it even without the plugin."""
 
     namespace: str
@@ -231,7 +235,7 @@ def foreseen_refusal(state: State, command: Command) -> Refusal | None:
     """The refusal of a claim or release that the rules of level 2 would certainly refuse. Checked when the request
     arrives, since a member of level 1 would accept it.
     """
-    if not isinstance(command, UseVolume | ReleaseClaim):
+    if not isinstance(command, ClaimVolumeV3 | ReleaseClaim):
         return None
     volume = state.volume(command.namespace, command.id)
     if volume is None:
@@ -383,13 +387,13 @@ Declaration(
 )
 
 
-class FreeClaims(Command, frozen=True, tag="free-claims"):
+class SweepClaimsV2(Command, frozen=True, tag="free-claims"):
     """As SweepClaims, and also claims whose allocation is gone while their node exists."""
 
     claims: tuple[ClaimKey, ...]
 
 
-def _free_claims(state: State, command: FreeClaims) -> Refusal | None:
+def _free_claims(state: State, command: SweepClaimsV2) -> Refusal | None:
     """Check each claim again, as in _sweep_claims."""
     changes = ClaimChanges(state)
     for key in command.claims:
@@ -408,7 +412,7 @@ def _free_claims(state: State, command: FreeClaims) -> Refusal | None:
 
 
 Declaration(
-    FreeClaims,
+    SweepClaimsV2,
     apply=_free_claims,
     level=3,
     may=management_only,

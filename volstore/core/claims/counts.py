@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from volstore.core.model import Claim, Volume
+from volstore.core.claims.rows import Claim
+from volstore.core.volumes.rows import Volume
 
 MANY = 64
 """Above this number of claims a volume's counts are kept, and its row is encoded only when the bytes are needed."""

@@ -10,8 +10,10 @@ from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 
 from volstore.common.text import shortened
-from volstore.core.model import DEFAULT_NAMESPACE, UNPUBLISHING, Claim, Volume
+from volstore.core.claims.rows import UNPUBLISHING, Claim
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
 
 SHOWN = 3
 """The most holders named in a text: outcomes are remembered, so they must stay small."""

@@ -4,20 +4,12 @@ from __future__ import annotations
 
 from volstore.core.attachments import claiming
 from volstore.core.claims.holders import claims_of, claims_on, holders
-from volstore.core.model import (
-    READ,
-    READY_TO_FREE,
-    RELEASE,
-    SINGLE_NODE_MODES,
-    TAKEN,
-    WRITE,
-    Allocation,
-    Plugin,
-    Volume,
-)
+from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN, WRITE, Allocation
+from volstore.core.nodes.rows import Plugin
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store.frozen import Frozen
+from volstore.core.volumes.rows import SINGLE_NODE_MODES, Volume
 
 SINGLE_WRITER = "single-node-single-writer"
 READER_ONLY_MODES = ("single-node-reader-only", "multi-node-reader-only")

@@ -15,8 +15,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import astuple, replace
 
-from volstore.core.model import NOTHING, Claim, DatedVolume, StatedVolume, Volume, dated
-from volstore.core.store.frozen import Frozen
+from volstore.core.claims.rows import Claim
+from volstore.core.store.frozen import NOTHING, Frozen
+from volstore.core.volumes.rows import DatedVolume, StatedVolume, Volume, dated
 
 MOST_BYTES = 8 * 1024
 MOST_CLAIMS = 32

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from volstore.core.history.changes import CanNotUndo, Change, undone, values
 from volstore.core.history.table import BEGINNING, PLUGINS, RESTORES
-from volstore.core.model import Capability, DatedVolume, Key, Volume, dates
 from volstore.core.state import State
+from volstore.core.volumes.rows import Capability, DatedVolume, Key, Volume, dates
 
 _by_index = attrgetter("index")
 _SHORTEST_LIFE = 3

@@ -30,7 +30,8 @@ from volstore.core.history.changes import (
     difference,
 )
 from volstore.core.history.table import PLUGINS, RESTORES, Histories, HistoryBounds
-from volstore.core.model import Plugin, Volume
+from volstore.core.nodes.rows import Plugin
+from volstore.core.volumes.rows import Volume
 
 if TYPE_CHECKING:
     from volstore.core.state import State

@@ -19,9 +19,9 @@ from struct import error as StructError
 import msgspec
 
 from volstore.core.history.changes import Change, decode
-from volstore.core.model import Key
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.tables import Table
+from volstore.core.volumes.rows import Key
 
 # The bounds of histories, and the table that stores them once an operator has set them.
 

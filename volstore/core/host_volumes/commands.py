@@ -16,6 +16,7 @@ from volstore.core.acl.callers import (
     is_node_of_all,
 )
 from volstore.core.attachments.claiming import path_error
+from volstore.core.claims.rows import Allocation
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
 from volstore.core.host_volumes.rows import (
@@ -28,11 +29,11 @@ from volstore.core.host_volumes.rows import (
     HostVolume,
 )
 from volstore.core.host_volumes.tables import volume_ids
-from volstore.core.model import ATTACHMENT_MODES, Allocation, Node
-from volstore.core.nodes.rows import ReportedNode, reported
+from volstore.core.nodes.rows import Node, ReportedNode, reported
 from volstore.core.quota import any_grows, namespace_full
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
+from volstore.core.volumes.rows import ATTACHMENT_MODES
 
 MOST_ON_NODE = 1000
 """The most host volumes of one node, also in its report."""

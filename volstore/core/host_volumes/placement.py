@@ -10,8 +10,7 @@ import re
 from collections.abc import Callable, Generator
 
 from volstore.core.host_volumes.rows import Constraint, HostVolume
-from volstore.core.model import Node
-from volstore.core.nodes.rows import ReportedNode, reported
+from volstore.core.nodes.rows import Node, ReportedNode, reported
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from msgspec import field
 
-from volstore.core.model import DEFAULT_NAMESPACE, Capability
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import DEFAULT_POOL
 from volstore.core.store.frozen import Frozen
+from volstore.core.volumes.rows import Capability
 
 PENDING, READY, UNAVAILABLE = "pending", "ready", "unavailable"
 """The node hasn't reported the volume yet; has it; no longer has it."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from volstore.core.claims.rows import Allocation
 from volstore.core.host_volumes.rows import GroupClaim, HostVolume
-from volstore.core.model import Allocation
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Sizes, Stored
 from volstore.core.store.tombstones import GROUP_CLAIM, HOST_VOLUME, Tombstones

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, is_node_of_all
 from volstore.core.acl.commands import EXPIRED_REMOVED_AT_ONCE, LATEST_DATE, LONGEST_TOKEN_NAME, errors_refusal
-from volstore.core.acl.namespaces import put_namespace
 from volstore.core.acl.rows import CLIENT_TYPE, MANAGEMENT_TYPE, TOKEN_TYPES, AclToken
 from volstore.core.attachments import fences, operations, reports
 from volstore.core.attachments.commands import lags_a_second, may_report_attachments, may_report_outcome
@@ -27,15 +26,18 @@ from volstore.core.claims.allocation_commands import (
 from volstore.core.claims.changes import carry_out
 from volstore.core.claims.commands import may_claim
 from volstore.core.claims.holders import holders
+from volstore.core.claims.rows import Allocation
 from volstore.core.claims.rules import ClaimRequest, check_claim
 from volstore.core.commands import C, Command, Declaration, management_only
 from volstore.core.history.changes import ALLOCATION_ENDED, NODE_DRAINED, NODE_FENCED, NODE_REPORTED, REQUEST
-from volstore.core.model import ACCESS_MODES, NOTHING, Allocation, Node, Volume
+from volstore.core.namespaces.commands import put_namespace
 from volstore.core.nodes.commands import manage, may_report_node, put_node, report_node
-from volstore.core.nodes.rows import ReportedNode
+from volstore.core.nodes.rows import Node, ReportedNode
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
+from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.commands import bytes_refusal, modes_and_capabilities, shape_refusal
+from volstore.core.volumes.rows import ACCESS_MODES, Volume
 
 
 def _retire(
@@ -231,13 +233,13 @@ class PutAllocations(Command, frozen=True, tag="put-allocations"):
     allocations: tuple[Allocation, ...]
 
 
-class ReportAllocations(Command, frozen=True, tag="report-allocations"):
+class PutAllocationsV2(Command, frozen=True, tag="report-allocations"):
     """As PutAllocations; a node's secret reports only those that were placed on that node before."""
 
     allocations: tuple[Allocation, ...]
 
 
-def _put_allocations(state: State, command: PutAllocations | ReportAllocations) -> Refusal | None:
+def _put_allocations(state: State, command: PutAllocations | PutAllocationsV2) -> Refusal | None:
     contradictions = (contradiction_refusal(state, allocation) for allocation in command.allocations)
     refusal = _forms_refusal(command) or next(filter(None, contradictions), None)
     if refusal is None:
@@ -245,7 +247,7 @@ def _put_allocations(state: State, command: PutAllocations | ReportAllocations) 
     return refusal
 
 
-def _forms_refusal(command: PutAllocations | ReportAllocations) -> Refusal | None:
+def _forms_refusal(command: PutAllocations | PutAllocationsV2) -> Refusal | None:
     if not command.allocations:
         return Refusal(400, "validation: missing allocation definition")
     seen: set[str] = set()
@@ -270,7 +272,7 @@ def _may_put_allocations(state: State, rights: Rights, command: PutAllocations) 
 
 _retire(PutAllocations, _put_allocations, level=1, may=_may_put_allocations, cause=ALLOCATION_ENDED)
 _retire(
-    ReportAllocations,
+    PutAllocationsV2,
     _put_allocations,
     level=2,
     may=lambda state, rights, command: may_report_allocations(state, rights, command.allocations),
@@ -333,30 +335,30 @@ class ReportOutcome(AttemptResult, Command, frozen=True, tag="report-outcome"):
     """Take the result of an operation's attempt. One that arrives twice confirms a detach in doubt."""
 
 
-class SettleAttempt(AttemptResult, Command, frozen=True, tag="settle-attempt"):
+class ReportOutcomeV2(AttemptResult, Command, frozen=True, tag="settle-attempt"):
     """As ReportOutcome, but a result that arrives twice counts once."""
 
 
-class EndAttempt(AttemptResult, Command, frozen=True, tag="end-attempt"):
-    """As SettleAttempt. `unanswered`: the driver gave no result and may still execute the call."""
+class ReportOutcomeV3(AttemptResult, Command, frozen=True, tag="end-attempt"):
+    """As ReportOutcomeV2. `unanswered`: the driver gave no result and may still execute the call."""
 
     unanswered: bool = False
 
 
-def _report_outcome(state: State, command: ReportOutcome | SettleAttempt) -> Refusal | None:
-    once = isinstance(command, SettleAttempt)
+def _report_outcome(state: State, command: ReportOutcome | ReportOutcomeV2) -> Refusal | None:
+    once = isinstance(command, ReportOutcomeV2)
     return operations.take_outcome(
         state, command, unanswered=True, strict=False, counts_once=once, watches=False, asks_own_node=False
     )
 
 
-def _end_attempt(state: State, command: EndAttempt) -> Refusal | None:
+def _end_attempt(state: State, command: ReportOutcomeV3) -> Refusal | None:
     return operations.take_outcome(state, command, unanswered=command.unanswered, strict=False, asks_own_node=False)
 
 
 _retire(ReportOutcome, _report_outcome, level=2, may=may_report_outcome, cause=NODE_REPORTED, fresh_time=lags_a_second)
-_retire(SettleAttempt, _report_outcome, level=3, may=may_report_outcome, cause=REQUEST, fresh_time=lags_a_second)
-_retire(EndAttempt, _end_attempt, level=6, may=may_report_outcome, cause=REQUEST, fresh_time=lags_a_second)
+_retire(ReportOutcomeV2, _report_outcome, level=3, may=may_report_outcome, cause=REQUEST, fresh_time=lags_a_second)
+_retire(ReportOutcomeV3, _end_attempt, level=6, may=may_report_outcome, cause=REQUEST, fresh_time=lags_a_second)
 
 # Backups.
 

@@ -21,10 +21,21 @@ from volstore.core.claims.holders import running_on
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import NODE_DRAINED, NODE_GONE, REQUEST, SWEPT
 from volstore.core.host_volumes import commands as host_volumes
-from volstore.core.model import NODE_STATUSES, Fingerprint, Node, Plugin
 from volstore.core.nodes.instances import provider_of, requires_controller
 from volstore.core.nodes.plugins import Agreed, follow_node
-from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, Drain, LastDrain, NodePool, ReportedNode, reported
+from volstore.core.nodes.rows import (
+    BUILT_IN_POOLS,
+    DEFAULT_POOL,
+    NODE_STATUSES,
+    Drain,
+    Fingerprint,
+    LastDrain,
+    Node,
+    NodePool,
+    Plugin,
+    ReportedNode,
+    reported,
+)
 from volstore.core.quota import LEAST_REWRITTEN, LOOKED_AT
 from volstore.core.rules import Refusal, id_refusal, quoted
 from volstore.core.state import State
@@ -41,7 +52,7 @@ _POOL_NAME = re.compile(r"[a-zA-Z0-9_-]{1,128}")
 # A node's report.
 
 
-class DescribeNode(Command, frozen=True, tag="describe-node"):
+class ReportNodeV2(Command, frozen=True, tag="describe-node"):
     """Replace a node's earlier report by `node` (computed fields empty). `manages`: its agent manages its volumes from
     now on, until the node is deleted. `trusted`: the node may decide whether its plugins need a controller."""
 
@@ -232,7 +243,7 @@ def may_report_node(state: State, rights: Rights, node: Node) -> bool:
     return known.secret_hash in (rights.node_secret_hash, node.secret_hash)
 
 
-def _report_cost(state: State, command: DescribeNode, most: int) -> int:
+def _report_cost(state: State, command: ReportNodeV2, most: int) -> int:
     node = command.node
     others = _plugins(node) * LEAST_REWRITTEN + state.host_volumes.count_on(node.id) * LOOKED_AT
     return _node_cost(state, node.id) + others
@@ -248,7 +259,7 @@ def _plugins(node: Node) -> int:
 
 
 Declaration(
-    DescribeNode,
+    ReportNodeV2,
     apply=lambda state, command: report_node(state, command.node, manages=command.manages, trusted=command.trusted),
     level=7,
     may=lambda state, rights, command: may_report_node(state, rights, command.node),
@@ -327,7 +338,7 @@ def check_delete_node(state: State, command: DeleteNode) -> Refusal | None:
     return Refusal(404, "node not found") if node is None else _changed_meanwhile(node, command.if_modify_index)
 
 
-def departure_refusal(state: State, node_id: str) -> Refusal | None:
+def removal_refusal(state: State, node_id: str) -> Refusal | None:
     """The refusal of a node's removal while it has volumes: they would count as free."""
     rows = state.attachments.on_node(node_id)
     if rows:
@@ -343,7 +354,7 @@ def departure_refusal(state: State, node_id: str) -> Refusal | None:
 
 def _delete_node(state: State, command: DeleteNode) -> Refusal | None:
     old = state.node(command.id)
-    refusal = check_delete_node(state, command) or departure_refusal(state, command.id)
+    refusal = check_delete_node(state, command) or removal_refusal(state, command.id)
     if refusal is not None or old is None:
         return refusal
     state.attachments.remove_host(command.id)

@@ -7,7 +7,7 @@ from collections.abc import Hashable, Iterable, Mapping
 
 import msgspec
 
-from volstore.core.model import Fingerprint, Node
+from volstore.core.nodes.rows import Fingerprint, Node
 
 
 def effective(node: Node, fingerprint: Fingerprint) -> Fingerprint:

@@ -1,4 +1,4 @@
-"""The rows of nodes as of level 3. Rows of earlier levels keep their bytes (levels.py)."""
+"""The rows of nodes, plugins and node pools. The plain forms are those of level 1; later levels extend them."""
 
 from __future__ import annotations
 
@@ -7,11 +7,116 @@ from typing import Any
 import msgspec
 from msgspec import field
 
-from volstore.core.model import ControllerInfo, Fingerprint, Node, NodeInfo
 from volstore.core.store.frozen import Frozen
+from volstore.core.volumes.rows import Topology
 
+NODE_STATUSES = ("initializing", "ready", "down")
 DEFAULT_POOL, ALL_NODES = "default", "all"
 """The built-in node pools: the one for nodes that name none, and the one of all nodes."""
+
+
+class NodeInfo(Frozen, frozen=True):
+    id: str = ""
+    max_volumes: int = 0
+    accessible_topology: Topology | None = None
+    requires_node_stage_volume: bool = False
+
+
+class ControllerInfo(Frozen, frozen=True):
+    supports_read_only_attach: bool = False
+    supports_attach_detach: bool = False
+    supports_list_volumes: bool = False
+    supports_list_volumes_attached_nodes: bool = False
+
+
+class Fingerprint(Frozen, frozen=True, kw_only=True):
+    """A node's report of a plugin instance (Nomad's CSIInfo). `update_time` is stored as given (RFC 3339)."""
+
+    plugin_id: str = ""
+    alloc_id: str = ""
+    healthy: bool = False
+    health_description: str = ""
+    update_time: str = ""
+    provider: str = ""
+    provider_version: str = ""
+    requires_controller_plugin: bool = False
+    requires_topologies: bool = False
+    controller_info: ControllerInfo | None = None
+    node_info: NodeInfo | None = None
+
+
+class Node(Frozen, frozen=True, kw_only=True):
+    """A client node. `secret_hash` is the SHA-256 of its SecretID. The secret itself is in no command and no table.
+
+    `status_updated_at`: a date, seconds since 1970.
+    """
+
+    id: str
+    name: str = ""
+    datacenter: str = ""
+    node_class: str = ""
+    secret_hash: bytes = b""
+    status: str = "ready"
+    controller_plugins: dict[str, Fingerprint] = field(default_factory=dict)
+    node_plugins: dict[str, Fingerprint] = field(default_factory=dict)
+    create_index: int = 0
+    modify_index: int = 0
+    status_updated_at: int = 0
+
+    def __repr__(self) -> str:
+        return f"Node({self.id}, {self.status})"
+
+
+class Plugin(Frozen, frozen=True, kw_only=True):
+    """A plugin, derived from its instances. `apply` keeps the row up to date, so that reads and claims are cheap.
+
+    A row without instances (`present` false) stays while volumes refer to it: they still show its last provider and
+    version, and its `touch_index` wakes their blocking queries. The API doesn't show such a row as a plugin.
+    """
+
+    id: str
+    provider: str = ""
+    version: str = ""
+    controller_required: bool = False
+    controllers_healthy: int = 0
+    controllers_expected: int = 0
+    nodes_healthy: int = 0
+    nodes_expected: int = 0
+    create_index: int = 0
+    modify_index: int = 0
+    touch_index: int = 0
+
+    @property
+    def present(self) -> bool:
+        return bool(self.controllers_expected or self.nodes_expected)
+
+    @property
+    def schedulable(self) -> bool:
+        return self.nodes_healthy > 0 and (not self.controller_required or self.controllers_healthy > 0)
+
+
+class DatedPlugin(Plugin, frozen=True, kw_only=True):
+    """A plugin as of level 3, with dates like those of DatedVolume."""
+
+    create_time: int = 0
+    modify_time: int = 0
+
+
+class ControlledPlugin(DatedPlugin, frozen=True, kw_only=True):
+    """A plugin as of level 9 with a controller that attaches nothing, so that no mount needs it."""
+
+    has_controller: bool = True
+
+
+def shows_controller(plugin: Plugin) -> bool:
+    """The API's ControllerRequired. As in today's Nomad, it is true for any controller."""
+    has_one = plugin.controller_required or (isinstance(plugin, ControlledPlugin) and plugin.has_controller)
+    return has_one and plugin.present
+
+
+def plugin_dates(plugin: Plugin) -> tuple[int, int]:
+    """The plugin's creation date, and the date of its last change."""
+    return (plugin.create_time, plugin.modify_time) if isinstance(plugin, DatedPlugin) else (0, 0)
 
 
 class ControllerFlags(ControllerInfo, frozen=True):
@@ -100,14 +205,6 @@ class NodePool(Frozen, frozen=True, kw_only=True):
     modify_index: int = 0
 
 
-BUILT_IN_POOLS = {
-    ALL_NODES: NodePool(
-        name=ALL_NODES, description="Node pool with all nodes in the cluster.", create_index=1, modify_index=1
-    ),
-    DEFAULT_POOL: NodePool(name=DEFAULT_POOL, description="Default node pool.", create_index=1, modify_index=1),
-}
-
-
 def reported(node: Node) -> ReportedNode:
     """The node as a ReportedNode. Fields unknown to earlier levels are empty."""
     if isinstance(node, ReportedNode):
@@ -133,3 +230,11 @@ def full(seen: Fingerprint) -> FullFingerprint:
             "node_info": None if node is None else NodeFlags(*msgspec.structs.astuple(node)),
         }
     )
+
+
+BUILT_IN_POOLS = {
+    ALL_NODES: NodePool(
+        name=ALL_NODES, description="Node pool with all nodes in the cluster.", create_index=1, modify_index=1
+    ),
+    DEFAULT_POOL: NodePool(name=DEFAULT_POOL, description="Default node pool.", create_index=1, modify_index=1),
+}

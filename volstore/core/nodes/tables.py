@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from volstore.core.events import NodeChanged
-from volstore.core.model import Node
 from volstore.core.nodes.instances import Instances
-from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, NodePool, ReportedNode
+from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, Node, NodePool, ReportedNode
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Ordered, grown, with_prefix
 from volstore.core.store.tombstones import NODE, POOL, Tombstones

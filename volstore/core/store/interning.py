@@ -13,7 +13,8 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from volstore.core.model import NOTHING, Volume
+from volstore.core.store.frozen import NOTHING
+from volstore.core.volumes.rows import Volume
 
 T = TypeVar("T")
 R = TypeVar("R")

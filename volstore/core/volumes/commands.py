@@ -24,18 +24,24 @@ from volstore.core.claims.access_modes import own_modes
 from volstore.core.claims.holders import claims, holders, is_alive
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
-from volstore.core.model import (
+from volstore.core.nodes.plugins import release_plugin
+from volstore.core.nodes.rows import Plugin
+from volstore.core.quota import LEAST_REWRITTEN, any_grows, namespace_full, volume_cost
+from volstore.core.rules import Refusal, id_refusal, quoted, short
+from volstore.core.state import State
+from volstore.core.store.frozen import NOTHING
+from volstore.core.store.interning import remembering
+from volstore.core.volumes.rows import (
     ACCESS_MODES_TODAY,
     ATTACHMENT_MODES,
     KEPT_EMPTY,
-    NOTHING,
     READER_AS_INIT_WRITES,
     READER_ONLY,
+    REDACTED,
     Capability,
     DatedVolume,
     Key,
     MountOptions,
-    Plugin,
     StatedVolume,
     Topology,
     TopologyRequest,
@@ -45,14 +51,7 @@ from volstore.core.model import (
     shown_modes,
     stated,
 )
-from volstore.core.nodes.plugins import release_plugin
-from volstore.core.quota import LEAST_REWRITTEN, any_grows, namespace_full, volume_cost
-from volstore.core.rules import Refusal, id_refusal, quoted, short
-from volstore.core.state import State
-from volstore.core.store.interning import remembering
 
-REDACTED = "[REDACTED]"
-"""Shown by reads instead of the mount flags."""
 RETAKEN = ("name", "clone_id", "snapshot_id", "parameters", "topologies", "requested_topologies")
 """Fields that change only in an unused volume that is given with top-level modes."""
 CLEARED = ("context", "parameters", "topologies")
@@ -65,22 +64,22 @@ _Kind = tuple[str, tuple[Capability, ...], TopologyRequest | None, dict[str, str
 # Registering: the commands. Their rules and the rows that they make follow below.
 
 
-class MergeVolumes(Command, frozen=True, tag="merge-volumes"):
+class RegisterVolumesV2(Command, frozen=True, tag="merge-volumes"):
     """Register all of `volumes` (unchecked, computed fields empty), each in its own namespace, or none. An existing
     volume keeps the fields that aren't given."""
 
     volumes: tuple[Volume, ...]
 
 
-class UpdateVolumes(Command, frozen=True, tag="update-volumes"):
-    """As MergeVolumes, but an existing volume keeps its secrets if none are given."""
+class RegisterVolumesV3(Command, frozen=True, tag="update-volumes"):
+    """As RegisterVolumesV2, but an existing volume keeps its secrets if none are given."""
 
     volumes: tuple[Volume, ...]
 
 
-class PutVolumes(MergeVolumes, frozen=True, tag="put-volumes"):
-    """As MergeVolumes, or as UpdateVolumes with `keep_secrets`. A volume that is given with top-level modes shows them,
-    and while it is unused it takes every field that is given.
+class RegisterVolumesV4(RegisterVolumesV2, frozen=True, tag="put-volumes"):
+    """As RegisterVolumesV2, or as RegisterVolumesV3 with `keep_secrets`. A volume that is given with top-level modes
+    shows them, and while it is unused it takes every field that is given.
 
     `if_exists`: the status that refuses an existing ID; 0: the volume is updated. `empty`: the names of the maps and
     lists that were given as empty ones, by namespace and ID.
@@ -91,7 +90,7 @@ class PutVolumes(MergeVolumes, frozen=True, tag="put-volumes"):
     empty: dict[Key, tuple[str, ...]] = field(default_factory=dict)
 
 
-def _merge_volumes(state: State, command: MergeVolumes) -> Refusal | None:
+def _merge_volumes(state: State, command: RegisterVolumesV2) -> Refusal | None:
     refusal = check_merge(state, command)
     if refusal is not None:
         return refusal
@@ -107,30 +106,30 @@ def _merge_volumes(state: State, command: MergeVolumes) -> Refusal | None:
     return None
 
 
-def _update_volumes(state: State, command: UpdateVolumes) -> Refusal | None:
+def _update_volumes(state: State, command: RegisterVolumesV3) -> Refusal | None:
     def keeping(given: Volume) -> Volume:
         existing = state.volume(given.namespace, given.id)
         return given if given.secrets or existing is None else replace(given, secrets=existing.secrets)
 
-    return _merge_volumes(state, MergeVolumes(tuple(keeping(volume) for volume in command.volumes)))
+    return _merge_volumes(state, RegisterVolumesV2(tuple(keeping(volume) for volume in command.volumes)))
 
 
-def _may_register(state: State, rights: Rights, command: MergeVolumes | UpdateVolumes) -> bool:
+def _may_register(state: State, rights: Rights, command: RegisterVolumesV2 | RegisterVolumesV3) -> bool:
     namespaces = {volume.namespace for volume in command.volumes}
     return rights.acl.allows_area("plugin", "read") and all(
         rights.acl.allows(WRITE_VOLUME, namespace) for namespace in namespaces
     )
 
 
-def _may_update(state: State, rights: Rights, command: UpdateVolumes) -> bool:
+def _may_update(state: State, rights: Rights, command: RegisterVolumesV3) -> bool:
     """Sending secrets to another place needs the right to see them."""
     return _may_register(state, rights, command) and all(
         may_mount(rights, volume.namespace) for volume in command.volumes if moves_kept_secrets(state, volume)
     )
 
 
-def _may_put(state: State, rights: Rights, command: PutVolumes) -> bool:
-    """As for UpdateVolumes, if it keeps secrets."""
+def _may_put(state: State, rights: Rights, command: RegisterVolumesV4) -> bool:
+    """As for RegisterVolumesV3, if it keeps secrets."""
     return _may_register(state, rights, command) and all(
         may_mount(rights, volume.namespace)
         for volume in (command.volumes if command.keep_secrets else ())
@@ -138,12 +137,12 @@ def _may_put(state: State, rights: Rights, command: PutVolumes) -> bool:
     )
 
 
-def _register_cost(state: State, command: MergeVolumes | UpdateVolumes, most: int) -> int:
+def _register_cost(state: State, command: RegisterVolumesV2 | RegisterVolumesV3, most: int) -> int:
     stored = sum([volume_cost(state, volume.namespace, volume.id) for volume in command.volumes])
     return min(stored, most) + (len(command.volumes) - 1) * LEAST_REWRITTEN
 
 
-def _register_quota(state: State, command: MergeVolumes | UpdateVolumes, most_bytes: int) -> Refusal | None:
+def _register_quota(state: State, command: RegisterVolumesV2 | RegisterVolumesV3, most_bytes: int) -> Refusal | None:
     for volume in command.volumes:
         if state.volume_sizes.of(volume.namespace) >= most_bytes and _volume_grows(state, volume):
             return namespace_full(volume.namespace, "volumes", most_bytes)
@@ -162,7 +161,7 @@ def _volume_grows(state: State, given: Volume) -> bool:
 
 def rewriting_refusal(state: State, command: Command) -> Refusal | None:
     """The refusal of a batch that names more than REWRITTEN_BYTES, whoever sends it."""
-    if not isinstance(command, (MergeVolumes, UpdateVolumes)) or len(command.volumes) == 1:
+    if not isinstance(command, (RegisterVolumesV2, RegisterVolumesV3)) or len(command.volumes) == 1:
         return None
     stored = sum([volume_cost(state, volume.namespace, volume.id) for volume in command.volumes])
     if stored <= quota.REWRITTEN_BYTES:
@@ -174,18 +173,18 @@ def rewriting_refusal(state: State, command: Command) -> Refusal | None:
     )
 
 
-def _volume_names(command: MergeVolumes | UpdateVolumes) -> list[str]:
+def _volume_names(command: RegisterVolumesV2 | RegisterVolumesV3) -> list[str]:
     return [in_namespace(volume.namespace, volume.id) for volume in command.volumes]
 
 
-def _register_at_level_8(command: PutVolumes) -> Command | None:
+def _register_at_level_8(command: RegisterVolumesV4) -> Command | None:
     if command.if_exists:
         return None
-    return UpdateVolumes(command.volumes) if command.keep_secrets else MergeVolumes(command.volumes)
+    return RegisterVolumesV3(command.volumes) if command.keep_secrets else RegisterVolumesV2(command.volumes)
 
 
 Declaration(
-    MergeVolumes,
+    RegisterVolumesV2,
     apply=_merge_volumes,
     level=3,
     may=_may_register,
@@ -197,7 +196,7 @@ Declaration(
     fall_back=None,
 )
 Declaration(
-    UpdateVolumes,
+    RegisterVolumesV3,
     apply=_update_volumes,
     level=5,
     may=_may_update,
@@ -209,7 +208,7 @@ Declaration(
     fall_back=None,
 )
 Declaration(
-    PutVolumes,
+    RegisterVolumesV4,
     apply=_merge_volumes,
     level=9,
     may=_may_put,
@@ -340,14 +339,14 @@ def _capability(access_mode: str, attachment_mode: str) -> tuple[Capability, ...
 # Registering: the rules against the state, and the new rows.
 
 
-def check_merge(state: State, command: MergeVolumes) -> Refusal | None:
+def check_merge(state: State, command: RegisterVolumesV2) -> Refusal | None:
     """Check first each volume's form and plugin, then each volume against the existing one. Returns the first
     refusal."""
     if not command.volumes:
         return Refusal(400, "missing volume definition")
     seen: set[Key] = set()
     plugin_id = namespace = None  # the last ones that were found
-    put = command if isinstance(command, PutVolumes) else None
+    put = command if isinstance(command, RegisterVolumesV4) else None
     for volume in command.volumes:
         form = merge_form_refusal(volume, as_nomad=put is None)
         if form is not None:
@@ -397,7 +396,7 @@ def has_top_level_modes(existing: Volume | None, given: Volume) -> bool:
     )
 
 
-def _prepared(existing: Volume, given: Volume, command: PutVolumes) -> tuple[Volume, Volume]:
+def _prepared(existing: Volume, given: Volume, command: RegisterVolumesV4) -> tuple[Volume, Volume]:
     """Both volumes, so that today's Nomad's rules have the effect of level 9 on them."""
     if command.keep_secrets and not given.secrets:
         given = replace(given, secrets=existing.secrets)
@@ -531,16 +530,16 @@ def _options(existing: Volume, given: Volume) -> MountOptions | None:
     return options
 
 
-def _put(state: State, given: Volume, command: MergeVolumes) -> DatedVolume:
+def _put(state: State, given: Volume, command: RegisterVolumesV2) -> DatedVolume:
     existing = state.volume(given.namespace, given.id)
     row = _row(state, existing, given, command)
     state.put_volume(row, None if existing is None else ())
     return row
 
 
-def _row(state: State, existing: Volume | None, given: Volume, command: MergeVolumes) -> DatedVolume:
+def _row(state: State, existing: Volume | None, given: Volume, command: RegisterVolumesV2) -> DatedVolume:
     """The row of a valid volume."""
-    if not isinstance(command, PutVolumes):
+    if not isinstance(command, RegisterVolumesV4):
         row = _new(state, given) if existing is None else _merged(state, existing, _plain(given))
         return stated(row, False, None, ()) if isinstance(row, StatedVolume) else row
     empty = command.empty.get((given.namespace, given.id), ())

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from itertools import islice
 
-from volstore.core.model import NOTHING, Key, Volume
+from volstore.core.store.frozen import NOTHING
 from volstore.core.store.tables import Ordered
+from volstore.core.volumes.rows import Key, Volume
 
 
 class Disks:

@@ -9,9 +9,9 @@ from dataclasses import dataclass, replace
 from itertools import chain, groupby, islice, repeat, takewhile
 
 from volstore.core.claims.counts import MANY, ClaimCounts, size
-from volstore.core.model import Key, Volume
 from volstore.core.store.tables import Ordered, with_prefix
 from volstore.core.volumes.disks import Disks
+from volstore.core.volumes.rows import Key, Volume
 
 MERGED = 100
 """The most nodes or plugins whose volumes are merged into one list. Each slice of it begins the merge again."""

@@ -8,13 +8,14 @@ from dataclasses import replace
 from itertools import islice
 
 from volstore.core.claims.counts import MANY, ClaimCounts, size
-from volstore.core.model import DatedVolume, Key, Plugin, StatedVolume, Volume
+from volstore.core.nodes.rows import Plugin
 from volstore.core.nodes.tables import Draining
 from volstore.core.store import recent, tombstones
 from volstore.core.store.interning import shared
 from volstore.core.store.tables import Sizes, Table, grown
 from volstore.core.store.tombstones import Tombstone, Tombstones
 from volstore.core.volumes.queries import VolumeIndex, VolumeQuery
+from volstore.core.volumes.rows import DatedVolume, Key, StatedVolume, Volume
 
 _decode = grown(Volume, DatedVolume, StatedVolume)
 

@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl
 from msgspec import Struct, field
 
 from volstore.common.units import parse_duration
-from volstore.core.model import DEFAULT_NAMESPACE
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.store.errors import ApiError
 from volstore.formats.filter.literals import Unconvertible, parse_bool
 from volstore.http.json.schema import printable

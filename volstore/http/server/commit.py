@@ -12,7 +12,7 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from volstore.core.commands import Command, effort_of, may, named_in, room_refusal
+from volstore.core.commands import Command, cost_of, may, named_in, quota_refusal
 from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.quota import REWRITTEN_BYTES
 from volstore.core.rules import Refusal
@@ -91,7 +91,7 @@ def unless(check: Callable[[State, C], Refusal | None]) -> Prepare[C]:
 
 
 def _all_within_quota(call: Call, command: C) -> Awaitable[C | Unchanged]:
-    prepare: Prepare[C] = unless(partial(room_refusal, call.service.settings.namespace_bytes))
+    prepare: Prepare[C] = unless(partial(quota_refusal, call.service.settings.namespace_bytes))
     return prepare(call, command)
 
 
@@ -216,7 +216,7 @@ async def _enter_lane(call: Call, command: Command) -> Callable[[], None]:
     try:
         return await call.service.lanes.enter(
             call.caller.name(registry.state),
-            lambda: len(call.body) + effort_of(registry.state, command, REWRITTEN_BYTES),
+            lambda: len(call.body) + cost_of(registry.state, command, REWRITTEN_BYTES),
             call.service.settings.deadline,
         )
     except Overloaded:

@@ -16,24 +16,25 @@ import structlog
 from msgspec import Struct
 
 from volstore.core.backups.unlisted import may_have_more
-from volstore.core.claims.commands import ClaimKey, FreeClaims, SweepClaims
+from volstore.core.claims.commands import ClaimKey, SweepClaims, SweepClaimsV2
 from volstore.core.claims.holders import claims_of, is_alive
+from volstore.core.claims.rows import UNPUBLISHING
 from volstore.core.cluster_commands import NoteLeader
 from volstore.core.commands import Command
 from volstore.core.events import Event, NodeChanged, Restored
 from volstore.core.host_volumes.commands import DeleteHostVolume
-from volstore.core.model import UNPUBLISHING, Key, Volume
 from volstore.core.nodes.commands import (
     EndDrain,
     SetNodeStatus,
     SweepNode,
     check_sweep_node,
-    departure_refusal,
     drained,
+    removal_refusal,
 )
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader, Overloaded
 from volstore.core.store.tables import Ordered
+from volstore.core.volumes.rows import Key, Volume
 from volstore.http.limits.table import SLICE
 from volstore.http.server.registry import Heard, Registry
 from volstore.server.leader.heartbeats import TICK, Heartbeats
@@ -60,7 +61,7 @@ def steps(state: State, node_gc_threshold: float, *, running: bool) -> Iterator[
     yield from _never_made(state)
     yield from _nodes_down_for_long(state, round(node_gc_threshold * 1e9), running)
     yield from _in_parts(_orphaned(state), SweepClaims)
-    yield from _in_parts(_left(state), FreeClaims)
+    yield from _in_parts(_left(state), SweepClaimsV2)
 
 
 def _drained(state: State) -> Iterator[Command | None]:
@@ -76,7 +77,7 @@ def _never_made(state: State) -> Iterator[Command | None]:
         yield DeleteHostVolume(volume.id, True, volume.modify_index) if failed else None
 
 
-def _in_parts(keys: Iterator[ClaimKey | None], command: type[SweepClaims | FreeClaims]) -> Iterator[Command | None]:
+def _in_parts(keys: Iterator[ClaimKey | None], command: type[SweepClaims | SweepClaimsV2]) -> Iterator[Command | None]:
     part: list[ClaimKey] = []
     for key in keys:
         if key is None:
@@ -94,7 +95,7 @@ def _nodes_down_for_long(state: State, down_for: int, running: bool) -> Iterator
     """Removing a node removes its plugin instances and claims too. It is refused if the node reported meanwhile."""
     for node in list(state.nodes()):
         yield None
-        if node.status == "down" and departure_refusal(state, node.id) is None and not may_have_more(state, node.id):
+        if node.status == "down" and removal_refusal(state, node.id) is None and not may_have_more(state, node.id):
             command = SweepNode(node.id, node.modify_index, down_for, running)
             if check_sweep_node(state, command) is None:
                 yield command

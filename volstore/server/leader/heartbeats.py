@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 
 from msgspec import Struct
 
-from volstore.core.model import Node
+from volstore.core.nodes.rows import Node
 
 TICK = 0.25
 """Seconds between two checks of the timer wheel, and the width of its buckets."""

@@ -7,13 +7,13 @@ from msgspec import field
 from volstore.core.acl.commands import description_errors, errors_refusal, name_errors
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import REQUEST
-from volstore.core.model import DEFAULT_NAMESPACE, Choice, FullNamespace, Namespace, TaskRules
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, Choice, FullNamespace, Namespace, TaskRules
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
 
 
-class StoreNamespace(Command, frozen=True, tag="store-namespace"):
+class PutNamespaceV2(Command, frozen=True, tag="store-namespace"):
     """Make or replace a namespace."""
 
     name: str
@@ -45,7 +45,7 @@ def put_namespace(state: State, name: str, description: str) -> Refusal | None:
     return None
 
 
-def _store_namespace(state: State, command: StoreNamespace) -> Refusal | None:
+def _store_namespace(state: State, command: PutNamespaceV2) -> Refusal | None:
     refusal = put_namespace(state, command.name, command.description)
     row = state.namespace(command.name)
     if refusal is not None or row is None:
@@ -67,7 +67,7 @@ def _store_namespace(state: State, command: StoreNamespace) -> Refusal | None:
 
 
 Declaration(
-    StoreNamespace,
+    PutNamespaceV2,
     apply=_store_namespace,
     level=3,
     may=management_only,

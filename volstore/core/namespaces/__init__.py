@@ -1,0 +1,1 @@
+"""Namespaces, which keep tenants' volumes and allocations apart."""
