@@ -98,7 +98,7 @@ def _node(id: str) -> tuple[Answer, Moved]:
 def _nodes(prefix: str) -> tuple[Answer, Moved]:
     return (
         lambda state: sorted(
-            (node for node in state._nodes.table if node.id.startswith(prefix)), key=lambda node: node.id.encode()
+            (node for node in state.node_rows if node.id.startswith(prefix)), key=lambda node: node.id.encode()
         ),
         lambda state, index: state.node_rows.list_moved_since(prefix, index),
     )
@@ -113,7 +113,7 @@ def _allocations(prefix: str, namespace: str | None) -> tuple[Answer, Moved]:
         lambda state: sorted(
             (
                 allocation
-                for allocation in state._allocations.table
+                for allocation in state.allocation_rows
                 if allocation.id.startswith(prefix) and namespace in (None, allocation.namespace)
             ),
             key=lambda allocation: allocation.id.encode(),

@@ -101,7 +101,7 @@ def check_plugins(state: State) -> None:
 
 def instances(state: State, id: str, *, controllers: bool) -> list[tuple[str, Fingerprint]]:
     found = []
-    for node in sorted(state._nodes.table, key=lambda node: node.id):
+    for node in sorted(state.node_rows, key=lambda node: node.id):
         fingerprint = (node.controller_plugins if controllers else node.node_plugins).get(id)
         if fingerprint is not None:
             healthy = fingerprint.healthy and node.status != "down"
