@@ -21,7 +21,7 @@ from volstore.core.claims.allocation_commands import PutAllocationsV4
 from volstore.core.claims.rows import READ, Allocation
 from volstore.core.legacy.commands import ClaimVolume
 from volstore.core.nodes.rows import Node
-from volstore.core.store.idempotency import TOO_MANY_OF_ONE
+from volstore.core.store.outcomes import TOO_MANY_OF_ONE
 from volstore.core.volumes.rows import MountOptions
 from volstore.core.volumes.rows import Volume as Row
 from volstore.http.server.declaration import Write
@@ -319,7 +319,7 @@ async def test_the_anonymous_keep_no_keys(api: Api) -> None:
 
 
 async def test_nobody_takes_all_the_keys(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in ("volstore.core.store.idempotency", "volstore.core.fsm"):
+    for module in ("volstore.core.store.outcomes", "volstore.core.fsm"):
         monkeypatch.setattr(f"{module}.CAPACITY", 12)
 
     async def kept(secret: str, count: int) -> int:

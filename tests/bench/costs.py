@@ -44,8 +44,8 @@ from tests.http.registry import InProcessRegistry
 from tests.http.routes import API
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.routes import api_server
-from volstore.core.log_format import Outcome
 from volstore.core.nodes.rows import Fingerprint, Node
+from volstore.core.store.outcomes import Outcome
 from volstore.http.auth.caller import hash_secret
 from volstore.http.json.reader import PIECE_BYTES, weight_at_most
 from volstore.http.server.declaration import Endpoint

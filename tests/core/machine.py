@@ -11,11 +11,11 @@ from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
-from volstore.core.log_format import Idempotency, Outcome, decode_outcome
 from volstore.core.nodes.commands import ReportNodeV2, UpdateDrainV2
 from volstore.core.nodes.rows import ControllerInfo, Drain, Fingerprint, Node, Plugin, reported
 from volstore.core.state import State
 from volstore.core.store.logtime import MAX_STEP
+from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.volumes.commands import RegisterVolumesV4
 from volstore.core.volumes.rows import Volume
 

@@ -13,8 +13,8 @@ from volstore.core.claims.commands import DetachVolume
 from volstore.core.codec import Stamped
 from volstore.core.commands import Command
 from volstore.core.legacy.commands import ClaimVolume, PutAllocations, PutNode, RegisterVolumes
-from volstore.core.log_format import Idempotency
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.store.outcomes import Idempotency
 from volstore.core.volumes.commands import DeregisterVolume
 
 STEPS = 2000

@@ -30,7 +30,6 @@ from volstore.core.legacy.commands import (
     RegisterVolumes,
     ReportNode,
 )
-from volstore.core.log_format import Idempotency
 from volstore.core.namespaces.rows import Namespace
 from volstore.core.nodes.commands import (
     DeleteNode,
@@ -44,6 +43,7 @@ from volstore.core.nodes.commands import (
     UpdateDrain,
 )
 from volstore.core.nodes.rows import Drain, NodePool, SeenVolume, reported
+from volstore.core.store.outcomes import Idempotency
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2, RegisterVolumesV3
 from volstore.core.volumes.rows import Capability, MountOptions, Topology, TopologyRequest
 

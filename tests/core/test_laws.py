@@ -20,11 +20,12 @@ from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped
 from volstore.core.fsm import Fsm
 from volstore.core.history.table import Histories
-from volstore.core.log_format import decode_outcome
 from volstore.core.nodes.rows import Fingerprint
 from volstore.core.state import State
-from volstore.core.store import idempotency, tombstones
+from volstore.core.store import outcomes as idempotency
+from volstore.core.store import tombstones
 from volstore.core.store.logtime import MAX_STEP
+from volstore.core.store.outcomes import decode_outcome
 from volstore.core.store.tables import Table
 
 pytestmark = pytest.mark.timeout(600)  # time to shrink a failing sequence to the shortest that fails

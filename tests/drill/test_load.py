@@ -18,7 +18,7 @@ import pytest
 
 from tests.drill.histories import ANY, KEPT, LINEARIZABLE, ORDER
 from tests.process.agents import Agent, agents, until
-from volstore.core.store.idempotency import CAPACITY, KEPT_FOR
+from volstore.core.store.outcomes import CAPACITY, KEPT_FOR
 from volstore.drill.checks.final_state import read_finals
 from volstore.drill.checks.outage import outages
 from volstore.drill.checks.promises import judge

@@ -12,10 +12,10 @@ from volstore.api.volumes.watch import VolumeWatch
 from volstore.core.acl.rows import Caller
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command, known_form
-from volstore.core.log_format import Idempotency, Outcome, decode_outcome
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader
 from volstore.core.store.levels import Known
+from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.http.server.registry import ClusterView, Contact, Heard, ServerView
 from volstore.http.watch.waiters import MAX_WAITERS, Watch
 from volstore.server.leader.duties import Leading, hear

@@ -8,7 +8,7 @@ import uuid
 
 from volstore.core.codec import Stamped, encode
 from volstore.core.fsm import Fsm
-from volstore.core.log_format import decode_outcome
+from volstore.core.store.outcomes import decode_outcome
 from volstore.server.sample import NODE_PREFIX, PLUGIN_ID, sample_nodes, try_next
 
 

@@ -16,14 +16,15 @@ from cluster.api import LogError, NoLeader
 from cluster.log import ReplicatedLog
 from tests.simulation.duties import NODE_GC_THRESHOLD
 from tests.simulation.server import Lost
-from volstore.core import log_format
 from volstore.core.claims.holders import running_on
 from volstore.core.codec import Stamped, decode
 from volstore.core.commands import Command
 from volstore.core.legacy.commands import PutAclToken, PutNode
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus, SweepNode
-from volstore.core.store import idempotency, logtime
+from volstore.core.store import logtime
+from volstore.core.store import outcomes as idempotency
 from volstore.core.store.errors import ApiError
+from volstore.core.store.outcomes import Outcome, decode_outcome
 from volstore.server.leader import timekeeping
 
 if TYPE_CHECKING:
@@ -95,7 +96,7 @@ class Clocks:
         log_time, measured = state.log_time, state.timers.measured
 
         def judge(result: bytes) -> None:
-            outcome, now, after = log_format.decode_outcome(result), self._world.scheduler.now, server.machine.fsm.state
+            outcome, now, after = decode_outcome(result), self._world.scheduler.now, server.machine.fsm.state
             if measured and not 0 <= after.log_time - log_time <= logtime.MAX_STEP:
                 self._world.violated("log time", f"it went from {log_time} to {after.log_time}")
             self._judge_key(stamped, outcome, now)
@@ -116,7 +117,7 @@ class Clocks:
             return (command.node.id,)
         return (command.id,) if isinstance(command, SetNodeStatus | DeleteNode | SweepNode) else ()
 
-    def _judge_key(self, stamped: Stamped, outcome: log_format.Outcome, now: float) -> None:
+    def _judge_key(self, stamped: Stamped, outcome: Outcome, now: float) -> None:
         key = stamped.idempotency
         if key is None:
             return
@@ -148,7 +149,7 @@ class Clocks:
         began, secret_hash = self._world.scheduler.now, name.encode()
         command = PutAclToken(name, secret_hash, name, "management", ttl=round(_TTL * 1e9))
 
-        async def work(log: ReplicatedLog) -> log_format.Outcome | None:
+        async def work(log: ReplicatedLog) -> Outcome | None:
             assert server.duties is not None
             return await server.duties.submit(command, asyncio.get_running_loop().time() + _DEADLINE)
 

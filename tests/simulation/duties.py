@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, cast
 from cluster.api import Applied, ReadMode
 from cluster.api import NoLeader as LogHasNoLeader
 from cluster.log import ReplicatedLog
-from volstore.core import log_format
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader
+from volstore.core.store.outcomes import Outcome, decode_outcome
 from volstore.http.server.registry import ClusterView, Registry
 from volstore.server.cluster_admin import _server_view
 from volstore.server.leader import duties as sweep
@@ -67,7 +67,7 @@ class Duties:
     def _failed(self, error: BaseException) -> None:
         self._server.world.violated("fail-stop", f"{self._server.name}: keeping time failed: {error!r}")
 
-    async def submit(self, command: Command, deadline: float) -> log_format.Outcome | None:
+    async def submit(self, command: Command, deadline: float) -> Outcome | None:
         """As `Agent.submit`; None when it isn't known to be applied."""
         await self._machine.clock.prepare(command, cast(Registry, self), deadline)
         self._number += 1
@@ -76,7 +76,7 @@ class Duties:
         encoded = encode(Stamped(self._server.wall() + serial, command))
         outcome = await self._log.propose(encoded, deadline)
         self._server.world.observer.answered(encoded, outcome)
-        return log_format.decode_outcome(outcome.result) if isinstance(outcome, Applied) else None
+        return decode_outcome(outcome.result) if isinstance(outcome, Applied) else None
 
     async def barrier(self, *, stale: bool, deadline: float) -> None:
         """As `Agent.barrier`."""

@@ -15,7 +15,7 @@ from cluster.api import Captured, StateMachine
 from tests.core.machine import allocation, controller, fingerprint, node, volume
 from volstore.api.events.buffer import EventBuffer
 from volstore.api.volumes.watch import VolumeWatch
-from volstore.core import commands, log_format
+from volstore.core import commands
 from volstore.core.attachments.commands import (
     FenceNodeV2,
     FenceNodeV3,
@@ -38,9 +38,9 @@ from volstore.core.legacy.commands import (
     ReportAttachments,
     ReportOutcome,
 )
-from volstore.core.log_format import Idempotency
 from volstore.core.nodes.commands import DeleteNode, ReportNodeV2, SetNodeStatus, UpdateDrainV2
 from volstore.core.nodes.rows import Drain, reported
+from volstore.core.store.outcomes import Idempotency, decode_outcome
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV4
 from volstore.core.volumes.rows import Volume
 from volstore.server.leader.timekeeping import LogClock
@@ -290,13 +290,13 @@ class RegistryFlavour:
         return None
 
     def output(self, input: tuple[object, ...], result: bytes) -> object:
-        outcome = log_format.decode_outcome(result)
+        outcome = decode_outcome(result)
         if outcome.status not in (200, 404):
             raise ValueError(f"{input} was refused: {outcome}")
         return outcome.status == 200
 
     def index(self, result: bytes) -> int:
-        return log_format.decode_outcome(result).index
+        return decode_outcome(result).index
 
     def read(self, machine: StateMachine, key: str) -> object:
         assert isinstance(machine, WatchedFsm)

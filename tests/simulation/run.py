@@ -20,7 +20,8 @@ from tests.simulation.slow import Laggards
 from tests.simulation.workload import Workload
 from tests.simulation.world import Settings, World
 from volstore.core import cluster_commands, state
-from volstore.core.store import idempotency, logtime
+from volstore.core.store import logtime
+from volstore.core.store import outcomes as idempotency
 from volstore.server.leader import timekeeping
 
 

@@ -28,9 +28,9 @@ import volstore.core.nodes.commands
 import volstore.core.volumes.commands  # noqa: F401
 from volstore.core.acl.rows import Caller
 from volstore.core.commands import DECLARATIONS, Command, level_of
-from volstore.core.log_format import Idempotency
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.levels import LEVEL
+from volstore.core.store.outcomes import Idempotency
 
 if TYPE_CHECKING:
     AnyCommand = Command

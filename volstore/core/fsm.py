@@ -9,18 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from volstore.core import codec, log_format
+from volstore.core import codec
 from volstore.core.acl.callers import PERMISSION_DENIED, TOKEN_NOT_FOUND, rights_of
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped
 from volstore.core.commands import DECLARATIONS, level_of, may
 from volstore.core.events import Event
-from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.nodes.commands import end_drains
 from volstore.core.rules import Refusal
 from volstore.core.state import State
-from volstore.core.store.idempotency import CAPACITY
 from volstore.core.store.levels import LEVEL
+from volstore.core.store.outcomes import CAPACITY, Idempotency, Outcome, encode_outcome
 from volstore.core.store.snapshot import Captured
 
 
@@ -40,7 +39,7 @@ class Fsm:
         outcome = apply(self.state, codec.decode(command))
         if self.state.successor is not None:
             self.state = self.state.successor
-        return log_format.encode_outcome(outcome)
+        return encode_outcome(outcome)
 
     def take_events(self) -> list[Event]:
         """The events since the last call, in order."""

@@ -12,7 +12,7 @@ import re
 from typing import NamedTuple
 
 from volstore.common.text import shortened
-from volstore.core.log_format import Outcome
+from volstore.core.store.outcomes import Outcome
 
 ID_BYTES = 256
 _SHOWN = 256

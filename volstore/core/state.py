@@ -13,19 +13,18 @@ from hashlib import blake2b
 from volstore.core.acl.tables import Access
 from volstore.core.attachments.tables import Attachments
 from volstore.core.backups.upload import Upload
-from volstore.core.claims.allocations import Allocations
 from volstore.core.claims.counts import Job
 from volstore.core.claims.rows import Allocation
+from volstore.core.claims.tables import Allocations
 from volstore.core.events import Event, PluginChanged, Restored, VolumeChanged
 from volstore.core.history.recorder import Recorder
 from volstore.core.host_volumes.tables import HostVolumes
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, FullNamespace, Namespace
-from volstore.core.nodes.instances import Instances
 from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, NodePool, Plugin
-from volstore.core.nodes.tables import Draining, Nodes
+from volstore.core.nodes.tables import Draining, Instances, Nodes
 from volstore.core.store import snapshot
-from volstore.core.store.idempotency import Outcomes
 from volstore.core.store.logtime import MAX_STEP, Timers
+from volstore.core.store.outcomes import Outcomes
 from volstore.core.store.rows import Rows
 from volstore.core.store.tables import Framed, Stored, Table, grown
 from volstore.core.store.tombstones import NAMESPACE, PLUGIN, Tombstones

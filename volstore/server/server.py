@@ -35,17 +35,17 @@ from volstore.backup.pruning import Owner
 from volstore.backup.sealed import BackupKeys
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.common.text import host_and_port
-from volstore.core import codec, log_format
+from volstore.core import codec
 from volstore.core.acl.rows import Caller
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.codec import Stamped
 from volstore.core.commands import DECLARATIONS, Command, known_form, level_of
 from volstore.core.events import Event
 from volstore.core.fsm import Fsm
-from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader, NotKnownToAll, Overloaded
 from volstore.core.store.levels import FLOOR, LEVEL, Known, lacking
+from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.http.auth.audit import AuditLog
 from volstore.http.server.registry import ClusterView, Contact, Heard
 from volstore.http.server.request_metrics import Histogram, sample_delays
@@ -314,7 +314,7 @@ class RunningServer:
         stamped = Stamped(time.time_ns(), command, idempotency, caller)
         outcome = await self.log.propose(codec.encode(stamped), deadline)
         if isinstance(outcome, Applied):
-            return log_format.decode_outcome(outcome.result)
+            return decode_outcome(outcome.result)
         if isinstance(outcome, NotApplied):
             if outcome.overloaded:
                 raise Overloaded(outcome.why)

@@ -84,7 +84,6 @@ from volstore.core.legacy.commands import (
     ReportOutcomeV2,
     ReportOutcomeV3,
 )
-from volstore.core.log_format import Idempotency, Outcome, decode_outcome
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespaceV2
 from volstore.core.nodes.commands import (
     DeleteNode,
@@ -99,6 +98,7 @@ from volstore.core.nodes.commands import (
     UpdateDrainV2,
 )
 from volstore.core.nodes.rows import Drain, NodePool, reported
+from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2, RegisterVolumesV3, RegisterVolumesV4
 from volstore.core.volumes.rows import MountOptions
 

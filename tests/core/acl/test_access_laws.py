@@ -37,9 +37,9 @@ from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
 from volstore.core.legacy.commands import ReplaceRegistry
-from volstore.core.log_format import decode_outcome
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespaceV2
 from volstore.core.nodes.commands import DeleteNode
+from volstore.core.store.outcomes import decode_outcome
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2
 
 TEXTS = (

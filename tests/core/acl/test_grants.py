@@ -27,9 +27,9 @@ from volstore.core.acl.methods import (
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import AclPolicy, AclToken, JobAcl, JobPolicy, MethodConfig
 from volstore.core.acl.tables import ONE_FAMILY
-from volstore.core.log_format import Outcome
 from volstore.core.namespaces.commands import PutNamespaceV2
 from volstore.core.namespaces.rows import FullNamespace
+from volstore.core.store.outcomes import Outcome
 
 HOUR = 3600 * 10**9
 

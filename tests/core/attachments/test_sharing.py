@@ -16,10 +16,10 @@ from volstore.core.backups.restored import set_up_waits
 from volstore.core.claims.allocation_commands import PutAllocationsV4
 from volstore.core.claims.commands import ClaimVolumeV3, ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.log_format import Idempotency
 from volstore.core.namespaces.rows import Namespace
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo
+from volstore.core.store.outcomes import Idempotency
 from volstore.core.volumes.commands import RegisterVolumesV2
 from volstore.core.volumes.rows import Capability, MountOptions, Volume
 

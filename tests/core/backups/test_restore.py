@@ -13,7 +13,7 @@ from volstore.core.backups import upload
 from volstore.core.backups.commands import AbandonRestore, BeginRestore, RestoreBackupV2, RestorePiece
 from volstore.core.events import Restored
 from volstore.core.fsm import Fsm
-from volstore.core.log_format import Outcome
+from volstore.core.store.outcomes import Outcome
 from volstore.core.store.snapshot import Reader
 
 

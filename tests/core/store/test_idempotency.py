@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import SECOND, Machine, machine_with_plugin, put_volumes, volume
-from volstore.core.log_format import Idempotency
-from volstore.core.store import idempotency
+from volstore.core.store import outcomes as idempotency
+from volstore.core.store.outcomes import Idempotency
 from volstore.core.volumes.commands import DeregisterVolume
 
 KEY = Idempotency("anonymous", "k", b"hash")

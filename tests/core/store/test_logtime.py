@@ -12,11 +12,10 @@ from tests.core.machine import SECOND, Machine, grant_token, node, put_node, put
 from volstore.api.acl.views import token_view
 from volstore.core.backups.commands import BeginRestore, RestoreBackupV2, RestorePiece
 from volstore.core.cluster_commands import AdvanceTime
-from volstore.core.log_format import Idempotency
 from volstore.core.nodes.commands import SetNodeStatus, SweepNode
-from volstore.core.store import idempotency
-from volstore.core.store.idempotency import Remembered
+from volstore.core.store import outcomes as idempotency
 from volstore.core.store.logtime import MAX_STEP, TICK_EVERY
+from volstore.core.store.outcomes import Idempotency, Remembered
 from volstore.server.leader import timekeeping
 from volstore.server.leader.timekeeping import LogClock, is_due
 

@@ -11,10 +11,10 @@ from tests.core.answers import node_instances
 from tests.core.machine import SECOND, Machine, claim, machine_with_plugin, put_volumes, volume
 from volstore.core.claims.rows import Allocation
 from volstore.core.fsm import Fsm
-from volstore.core.log_format import Idempotency
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
+from volstore.core.store.outcomes import Idempotency
 from volstore.core.store.snapshot import MAGIC, PIECE_BYTES, Header, Trailer
 from volstore.core.volumes.commands import DeregisterVolume
 

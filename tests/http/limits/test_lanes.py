@@ -12,8 +12,8 @@ import pytest
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
 from tests.process.agents import until
-from volstore.core.log_format import Outcome
 from volstore.core.store.errors import ApiError, NoLeader
+from volstore.core.store.outcomes import Outcome
 from volstore.http.auth.caller import hash_secret
 from volstore.http.limits.capacity import Lanes
 from volstore.http.limits.table import COST_IN_LOG, WRITTEN_A_SECOND

@@ -13,7 +13,7 @@ import msgspec
 from tests.node.simulation.computers import Computer
 from volstore.api.attachments import endpoints as node_agents
 from volstore.core.commands import Command
-from volstore.core.log_format import Outcome as Applied
+from volstore.core.store.outcomes import Outcome as Applied
 from volstore.http.json.replies import Reply
 from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
 

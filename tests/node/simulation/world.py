@@ -54,12 +54,12 @@ from volstore.core.legacy.commands import (
     ReportNode,
     ReportOutcomeV3,
 )
-from volstore.core.log_format import Outcome
 from volstore.core.nodes.commands import ReportNodeV2, SetNodeStatus
 from volstore.core.nodes.rows import Node, NodeInfo
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.logtime import MAX_STEP
+from volstore.core.store.outcomes import Outcome
 from volstore.core.volumes.commands import RegisterVolumesV2, RegisterVolumesV4
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Capability, Volume

@@ -15,9 +15,9 @@ from tests.process.agents import until
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsV4
 from volstore.core.cluster_commands import AdvanceTime, NoteLeader
 from volstore.core.commands import Command
-from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.nodes.commands import SetNodeStatus, SweepNode
 from volstore.core.store.errors import ApiError, NoLeader
+from volstore.core.store.outcomes import Idempotency, Outcome
 from volstore.server.leader import duties as leading
 from volstore.server.leader.duties import Leading, hear
 from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings

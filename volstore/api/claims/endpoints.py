@@ -35,10 +35,10 @@ from volstore.core.claims.commands import (
 )
 from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN
 from volstore.core.commands import Command, may
-from volstore.core.log_format import Outcome
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
+from volstore.core.store.outcomes import Outcome
 from volstore.core.wording import for_people
 from volstore.http.auth.caller import Denied, permission_denied
 from volstore.http.json.parameters import NAMESPACE, WAIT, Parameter

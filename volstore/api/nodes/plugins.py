@@ -17,8 +17,8 @@ from volstore.api.nodes.views import FingerprintView, fingerprint_view
 from volstore.core.acl.callers import READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.claims.rows import Allocation
-from volstore.core.nodes.instances import effective
 from volstore.core.nodes.rows import Fingerprint, Node, Plugin, plugin_dates, shows_controller
+from volstore.core.nodes.tables import effective
 from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.http.auth.rights import Need

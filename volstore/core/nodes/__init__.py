@@ -1,1 +1,1 @@
-"""Nodes as in today's Nomad: reports as of level 3, drains and eligibility, and node pools."""
+"""Nodes, the plugins that they report, drains and eligibility, and node pools."""

@@ -21,7 +21,6 @@ from volstore.core.claims.holders import running_on
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import NODE_DRAINED, NODE_GONE, REQUEST, SWEPT
 from volstore.core.host_volumes import commands as host_volumes
-from volstore.core.nodes.instances import provider_of, requires_controller
 from volstore.core.nodes.plugins import Agreed, follow_node
 from volstore.core.nodes.rows import (
     BUILT_IN_POOLS,
@@ -36,6 +35,7 @@ from volstore.core.nodes.rows import (
     ReportedNode,
     reported,
 )
+from volstore.core.nodes.tables import provider_of, requires_controller
 from volstore.core.quota import LEAST_REWRITTEN, LOOKED_AT
 from volstore.core.rules import Refusal, id_refusal, quoted
 from volstore.core.state import State

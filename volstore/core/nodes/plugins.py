@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from msgspec.structs import asdict, replace
 
-from volstore.core.nodes.instances import effective, requires_controller
 from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, Plugin
+from volstore.core.nodes.tables import effective, requires_controller
 from volstore.core.state import State
 
 _DATED = 3

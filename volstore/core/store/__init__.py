@@ -1,1 +1,1 @@
-"""What all tables are made of: frozen rows, digests, snapshots, log time and feature levels."""
+"""What all tables are made of: frozen rows, digests, snapshots, log time, outcomes and feature levels."""

@@ -17,8 +17,8 @@ class ApiError(Exception):
 
 
 class NoLeader(ApiError):
-    """No leader was found before the deadline. `may_happen`: a write may still be applied later. `fault`: why this node
-    can't take part, with any leader."""
+    """No leader was found before the deadline. `may_happen`: a write may still be applied later. `fault`: why this
+    server can't take part, with any leader."""
 
     def __init__(self, *, may_happen: bool | None = None, fault: str = "") -> None:
         text = f"This node can't take part in the cluster: {fault}" if fault else "No cluster leader"
@@ -36,7 +36,7 @@ class NotKnownToAll(ApiError):
 
 
 class Overloaded(ApiError):
-    """A limit of this node; nothing was done."""
+    """A limit of this server; nothing was done."""
 
     def __init__(self, text: str) -> None:
         super().__init__(429, text, retry_after=1)

@@ -13,7 +13,7 @@ class Frozen(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, g
 
     The garbage collector doesn't see such values: they are trees that are never changed, so no cycle can go through
     one. Otherwise a full collection would pause a server with a large state for 100 ms or more. So a value must never
-    refer to a live object (a task, a callback, a node).
+    refer to a live object (a task, a callback, a server).
     """
 
 

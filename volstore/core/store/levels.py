@@ -28,7 +28,7 @@ META = "level"
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """A member's version and level from its last handshake with this node; empty if there was none."""
+    """A member's version and level from its last handshake with this server; empty if there was none."""
 
     name: str
     meta: Mapping[str, str]

@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 import structlog
 
-from volstore.core.log_format import Idempotency
 from volstore.core.store.errors import ApiError
+from volstore.core.store.outcomes import Idempotency
 from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest
 from volstore.http.auth.caller import ANYBODY, HttpCaller
 from volstore.http.json.parameters import Parameters

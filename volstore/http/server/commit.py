@@ -13,12 +13,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.core.commands import Command, cost_of, may, named_in, quota_refusal
-from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.quota import REWRITTEN_BYTES
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader, Overloaded
-from volstore.core.store.idempotency import TOO_MANY_OF_ONE
+from volstore.core.store.outcomes import TOO_MANY_OF_ONE, Idempotency, Outcome
 from volstore.core.wording import for_people
 from volstore.http.auth.audit import NOT_AUDITED
 from volstore.http.auth.caller import ANYBODY, Denied, permission_denied

@@ -10,8 +10,8 @@ from msgspec import Struct
 
 from volstore.core.acl.rows import Caller
 from volstore.core.commands import Command
-from volstore.core.log_format import Idempotency, Outcome
 from volstore.core.state import State
+from volstore.core.store.outcomes import Idempotency, Outcome
 from volstore.http.watch.waiters import Watch
 
 

@@ -8,8 +8,8 @@ import hashlib
 from multidict import CIMultiDictProxy
 
 from volstore.backup.archive import LAYOUT_HEADER
-from volstore.core.log_format import Idempotency
 from volstore.core.store.errors import ApiError
+from volstore.core.store.outcomes import Idempotency
 from volstore.http.json.parameters import Parameters
 from volstore.http.json.reader import PIECE_BYTES
 from volstore.http.limits.capacity import Share

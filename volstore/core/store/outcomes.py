@@ -1,4 +1,5 @@
-"""Remembers outcomes by Idempotency-Key for ten minutes of log time, so that clients can repeat requests.
+"""The outcomes of commands. Those with an Idempotency-Key are remembered for ten minutes of log time, so that clients
+can repeat requests.
 
 Log time (logtime.py) is part of the state, so every member forgets a key at the same index. No outcome is dropped
 early: a full table refuses new keys instead.
@@ -8,9 +9,44 @@ from __future__ import annotations
 
 from collections import deque
 
-from volstore.core.log_format import Idempotency, Outcome
+import msgspec
+
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.tables import Table
+
+
+class Idempotency(Frozen, frozen=True):
+    """A client's Idempotency-Key, with its caller and the SHA-256 of the request."""
+
+    caller: str
+    key: str
+    request_hash: bytes
+
+
+_encoder = msgspec.msgpack.Encoder()
+
+
+class Outcome(Frozen, frozen=True):
+    """The outcome of a command: the FSM's index, and the refusal if there was one. `status` is HTTP's (200: applied).
+    `text` is the refusal's text (never a secret), or the refused parts of a partly applied command
+    (`rules.refused_parts`).
+    """
+
+    index: int
+    status: int = 200
+    text: str = ""
+
+
+_outcome_decoder = msgspec.msgpack.Decoder(Outcome)
+
+
+def encode_outcome(outcome: Outcome) -> bytes:
+    return _encoder.encode(outcome)
+
+
+def decode_outcome(data: bytes) -> Outcome:
+    return _outcome_decoder.decode(data)
+
 
 KEPT_FOR = 600 * 10**9
 """Nanoseconds of log time."""
