@@ -17,6 +17,7 @@ from volstore.api.common.resource import MANAGEMENT, Events, Resource
 from volstore.api.common.views import View, encode
 from volstore.api.login.binding import DEFAULT_NAME, check_template
 from volstore.api.login.provider import ProviderError, check_url
+from volstore.api.login.signed import ALGORITHMS, public_key
 from volstore.core.acl.methods import (
     METHOD_NOT_FOUND,
     OIDC,
@@ -219,9 +220,6 @@ async def _store(call: Call, body: MethodBody) -> Reply:
 
 def _check_config(kind: str, config: MethodConfig) -> None:
     """Check that logins by this method could work, without asking the provider. Raises ValueError, ProviderError."""
-    # Imported here, as a server without logins never needs it.
-    from volstore.api.login.signed import ALGORITHMS, public_key
-
     if kind == OIDC:
         for name, value in (("OIDCDiscoveryURL", config.discovery_url), ("OIDCClientID", config.client_id)):
             if not value:

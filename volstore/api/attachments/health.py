@@ -1,13 +1,17 @@
-"""The health of volumes, nodes and plugins: metrics for `/v1/metrics`, and texts for `operator health`."""
+"""The health of volumes, nodes and plugins: metrics, texts for `operator health`, and a volume's problems."""
 
 from __future__ import annotations
 
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+from itertools import islice
 
 from prometheus_client.core import Metric
 
+from volstore.api.common.resource import immediate
+from volstore.api.common.views import View
 from volstore.api.operator.metrics import counter, gauge, gauges
 from volstore.core.attachments.problems import (
     FAILURES,
@@ -19,12 +23,16 @@ from volstore.core.attachments.problems import (
     UNMOUNT_STUCK,
     Problem,
     of_registry,
+    of_volume,
 )
 from volstore.core.attachments.rows import STATES
 from volstore.core.events import Event, NodeChanged
 from volstore.core.nodes.rows import Fingerprint, Node
 from volstore.core.state import State
 from volstore.core.wording import for_people
+from volstore.http.auth.rights import READ_VOLUME, Need
+from volstore.http.json.parameters import NAMESPACE, READS
+from volstore.http.server.declaration import NotFound, Read
 
 WINDOW_SECONDS = 600.0
 LOSSES = 3
@@ -137,3 +145,46 @@ def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     ):
         yield gauge(name, help, value)
     yield counter("host_plugin_losses", "Times that a plugin on a node became unhealthy", flapping.losses)
+
+
+# Problems as the API shows them, and the endpoint for those of one volume.
+
+
+MOST = 20
+"""The most problems listed for one volume."""
+
+
+class ProblemView(View):
+    """`Text` is for people, `Kind` for programs. The IDs name what it is about; those that don't apply are empty."""
+
+    kind: str
+    namespace: str
+    node_id: str
+    plugin_id: str
+    text: str
+    volume_id: str
+
+
+def problem_view(problem: Problem) -> ProblemView:
+    return ProblemView(**problem._asdict())
+
+
+def _problems(namespace: str, id: str, state: State) -> list[ProblemView]:
+    volume = state.volume(namespace, id)
+    if volume is None:
+        raise NotFound("volume not found")
+    found = islice(of_volume(state, volume, time.time_ns()), MOST)
+    return [problem_view(one) for one in found]
+
+
+READ = Read(
+    route="GET /v1/volume/csi/{id}/problems",
+    name="readVolumeProblems",
+    need=Need(READ_VOLUME),
+    summary="What is wrong with a volume now: its mounts, its nodes, its plugin",
+    answer=list[ProblemView],
+    parameters=(NAMESPACE, *READS),
+    statuses=(404,),
+    ask=lambda call: immediate(partial(_problems, call.query.namespace, call.path_id("missing volume ID"))),
+    blocking=False,
+)

@@ -35,7 +35,7 @@ from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import RowChanged
-from volstore.http.auth.denials import NODE_WRITE_OR_SECRET
+from volstore.http.auth.authorize import NODE_WRITE_OR_SECRET
 from volstore.http.auth.rights import allows_somewhere, speaks_for_nodes
 from volstore.http.json.parameters import BLOCKING, BOOLEAN, LISTING, NAMESPACE, PREFIX, Parameter
 from volstore.http.json.reader import InvalidBody

@@ -48,7 +48,7 @@ from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError, NoLeader
 from volstore.core.store.rows import RowChanged
-from volstore.http.auth.denials import NODE_WRITE_OR_SECRET
+from volstore.http.auth.authorize import NODE_WRITE_OR_SECRET
 from volstore.http.auth.rights import Need, nothing, speaks_for_nodes
 from volstore.http.json.parameters import BLOCKING, BOOLEAN, LISTING, PREFIX, READS, Parameter
 from volstore.http.json.reader import PIECE_BYTES, read_json

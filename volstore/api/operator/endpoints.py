@@ -8,13 +8,13 @@ from typing import Any
 
 import msgspec
 
-from volstore.api.attachments.problems import problem_view
+from volstore.api.attachments.health import problem_view
 from volstore.api.backups import backup_endpoints
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import ZERO_TIME, View, encode
 from volstore.api.operator.cluster_admin import ClusterAdmin, NewPeer, PeerView, ServerStatus
 from volstore.api.operator.health import Report, judge, waiting
-from volstore.api.volumes.restore import restore_volume
+from volstore.api.volumes.endpoints import restore_volume
 from volstore.backup.sealed import BackupKeys
 from volstore.common.quorum import majority
 from volstore.common.text import command_line, host_and_port
@@ -94,7 +94,7 @@ SET_BOUNDS = Write(
 )
 
 
-# The operators' endpoints: the cluster's configuration, health, leader and members.
+# Members, leader and health.
 
 
 MoreProblems = Callable[[], Sequence[Problem | str]]

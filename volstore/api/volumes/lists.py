@@ -8,7 +8,7 @@ import dataclasses
 import sys
 import weakref
 from bisect import bisect_right
-from collections import OrderedDict
+from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from operator import attrgetter
@@ -18,10 +18,9 @@ from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
 from volstore.api.common.filters import chosen, compiled, schema_of
-from volstore.api.common.paging import RENDERED, in_order, itself, rendered
-from volstore.api.common.views import ZERO_TIME
+from volstore.api.common.paging import RENDERED, SORTED, in_order, itself, rendered
+from volstore.api.common.views import ZERO_TIME, View
 from volstore.api.nodes.views import TopologyView, topology_view
-from volstore.api.volumes.changes import left_out, moved, picked_volumes, removed_items
 from volstore.api.volumes.views import (
     TopologyRequestView,
     VolumeItem,
@@ -30,18 +29,14 @@ from volstore.api.volumes.views import (
     topology_request_view,
     volume_item,
 )
+from volstore.core.claims.counts import size
 from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
+from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume, dates, shown_modes
-from volstore.formats.filter.schema import (
-    STRING,
-    Getter,
-    Nullable,
-    Record,
-    Schema,
-)
+from volstore.formats.filter.schema import STRING, Getter, Nullable, Record, Schema
 from volstore.http.json.replies import Json
 from volstore.http.limits.scheduler import next_slice
 
@@ -392,3 +387,105 @@ def _volumes(state: State, page: Page, after: Key | None) -> Iterator[Volume]:
     for namespace in page.visible:
         if after is None or namespace >= after[0]:
             yield from state.volumes(dataclasses.replace(page.query, namespace=namespace), after)
+
+
+# The changes of a list since an index, for clients that keep a long list.
+#
+# A client first drops the removed volumes, then stores the changed ones, and has the present list. Some removed volumes
+# may not have been in the list. Applying the same changes twice does no harm.
+
+
+COMPARED = 10_000
+"""Volumes checked before other tasks of the loop get a turn: about 2 ms of work."""
+
+
+class RemovedView(View):
+    id: str
+    namespace: str
+
+
+class ChangesView(View):
+    """The answer to a request for changes only."""
+
+    changed: list[VolumeItem]
+    removed: list[RemovedView]
+
+
+class Moved(Struct, frozen=True):
+    """The changes as of one moment: the changed volumes of a list by key, their plugins' rows, and the keys of volumes
+    that may have left the list."""
+
+    volumes: list[Volume]
+    plugins: dict[str, Plugin | None]
+    removed: set[Key]
+
+
+def check_known(state: State, since: int) -> None:
+    """Raises ApiError 410 if removals after the index `since` are no longer known."""
+    oldest = max(state.tombstones.floor, state.unbroken_since)
+    if since < oldest:
+        raise ApiError(410, f"changes are known from index {oldest} on, not from {since}: read the whole list again")
+
+
+async def moved(state: State, query: VolumeQuery, visible: tuple[str, ...] | None, since: int) -> Moved:
+    """`visible`: the namespaces that the list may show; None: all. Reads the tables before it first yields."""
+    check_known(state, since)
+    volumes = list(state.newest_volumes())
+    plugins, touched = state.plugin_rows(), state.plugins_touched_since(since)
+    gone = {(left.namespace, left.id) for left in state.tombstones.since(since) if left.kind == tombstones.VOLUME}
+
+    def listed(volume: Volume) -> bool:
+        return query.matches(volume) and (visible is None or volume.namespace in visible)
+
+    removed = set()
+    for namespace, id in gone:
+        # Ignore the filters for plugin and node: the volume may have matched them when it was listed.
+        fits = (query.namespace is None or namespace == query.namespace) and id.startswith(query.prefix)
+        row = state.volume(namespace, id)
+        if fits and (visible is None or namespace in visible) and (row is None or not listed(row)):
+            removed.add((namespace, id))
+    found: list[Volume] = []
+    for start in range(0, len(volumes), COMPARED):
+        if start:
+            await next_slice()
+        found += [
+            volume
+            for volume in volumes[start : start + COMPARED]
+            if volume.touch_index > since or volume.plugin_id in touched
+        ]
+    found = await in_order(await picked_volumes(found, listed), lambda volume: (volume.namespace, volume.id))
+    return Moved(found, defaultdict(lambda: None, plugins), removed)
+
+
+async def picked_volumes(
+    volumes: list[Volume], test: Callable[[Volume], bool], most: int = sys.maxsize
+) -> list[Volume]:
+    """The first `most` volumes that pass a test which may look at each claim, found in slices."""
+    found, work = [], 0
+    for volume in volumes:
+        if work >= SORTED:
+            await next_slice()
+            work = 0
+        work += 1 + size(volume)
+        if test(volume):
+            found.append(volume)
+            if len(found) == most:
+                break
+    return found
+
+
+async def left_out(volumes: list[Volume], passed: list[Volume]) -> list[Key]:
+    """The keys of `volumes` that aren't among `passed`. Both are in the same order."""
+    keys, place = [], 0
+    for number, volume in enumerate(volumes, 1):
+        if place < len(passed) and passed[place] is volume:
+            place += 1
+        else:
+            keys.append((volume.namespace, volume.id))
+        if not number % SORTED:
+            await next_slice()
+    return keys
+
+
+def removed_items(keys: list[Key]) -> list[RemovedView]:
+    return [RemovedView(id=id, namespace=namespace) for namespace, id in keys]
