@@ -40,11 +40,13 @@ test: $(READY)
 
 # For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
 # `make check AREA=node`. Without it: lint and types of everything, and the tests of registry, formats and API.
-# Not quick: tests that draw their examples, and these, which run simulations, fuzzers, browsers or whole clusters.
+# Not quick: tests that draw their examples, and these, which run simulations, fuzzers, browsers, drivers or whole clusters.
 NOT_QUICK := */simulation *fuzz.py */test_hostile.py */test_large_*.py */test_slow_links.py */test_browser.py \
 	*/cli/test_agent.py */test_nomads_flags.py */test_import_nomad.py \
 	*/drill/faults */test_drill_command.py */drill/test_run.py */test_existing.py */targets/test_namespaces.py \
 	*/test_agent_crashes.py */test_dev_node.py */test_partitions.py */test_real_drivers.py */test_secured.py \
+	*/test_mounting.py */host/test_disks.py */test_hidden_mounts.py */test_user_paths.py */test_leaving.py \
+	*/test_odd_drivers.py */test_fleet.py */test_new_cluster.py */test_driver_faults.py \
 	*/ui/test_actions.py */ui/test_failover.py */ui/test_looks.py
 SOURCE = $(if $(filter cluster,$(AREA)),cluster,volstore/$(AREA))
 TESTS = $(if $(AREA),tests/$(AREA),tests/core tests/formats tests/api)

@@ -277,7 +277,7 @@ class LogTail:
         self._tails.left(self)
 
 
-# Sets up structlog for the server: one event per line, for people or for programs, never a secret.
+# The set-up.
 
 
 FLUSH_SECONDS = 2.0

@@ -60,7 +60,7 @@ def set_bounds(client: SyncClient, **given: int | None) -> None:
     echo("Changed how much of volumes' histories is kept")
 
 
-# `volstore operator`: the cluster's members, its health, and repairs.
+# The commands for members and data directories.
 
 
 _LOOK_EVERY = 1.0

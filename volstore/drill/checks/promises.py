@@ -309,7 +309,7 @@ def _holds(server: Final, volume: str) -> str:
     return f"at the end {server.node} {what}"
 
 
-# All checks of a drill's record: one for each promise and each objective. Pure.
+# The checks together.
 
 
 SHOWN = 12

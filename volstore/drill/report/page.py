@@ -290,7 +290,7 @@ def failures(result: Result) -> Markup:
     )
 
 
-# The report as one self-contained HTML page: its sections, and their order.
+# The page itself.
 
 
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'; img-src data:"

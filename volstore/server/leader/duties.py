@@ -149,7 +149,7 @@ def _dead_by_node(state: State, volume: Volume) -> dict[str, set[str]]:
     return dead
 
 
-# The leader's duties: it takes heartbeats, marks silent nodes down, and frees abandoned claims.
+# The duties themselves.
 
 
 SWEEP_EVERY = 60.0
