@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import bisect
+import os
 import re
 import select
+import time
+import weakref
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from types import TracebackType
@@ -161,11 +164,36 @@ def read() -> MountTable:
     raise OSError(f"mounts changed during {_TRIES} readings of /proc/self/mountinfo")
 
 
+CACHE_SECONDS = 0.05
+
+
+class Cache:
+    """`read`, for those who ask many times between two changes. The kernel signals each mount, unmount and remount at
+    once. It doesn't signal a renamed directory above a mount, a new propagation, or a file system that becomes
+    read-only after an error: those show within CACHE_SECONDS."""
+
+    def __init__(self) -> None:
+        descriptor = os.open("/proc/self/mountinfo", os.O_RDONLY | os.O_CLOEXEC)
+        weakref.finalize(self, os.close, descriptor)
+        self._changed = select.poll()
+        self._changed.register(descriptor, select.POLLPRI)
+        self._table: MountTable | None = None
+        self._until = 0.0
+
+    def read(self) -> MountTable:
+        if self._changed.poll(0) or self._table is None or time.monotonic() >= self._until:
+            self._table = None  # the signal is used up, also if the reading fails
+            self._table, self._until = read(), time.monotonic() + CACHE_SECONDS
+        return self._table
+
+
 # Watching for changes of the host's mounts without polling: the kernel signals them on /proc/self/mountinfo (proc(5)).
 
 
 SETTLE_SECONDS = 0.05
 """Mounts change in bursts: wait this long after the first change, then handle all together."""
+_SETTLE_FACTOR = 30
+"""With many volumes the handling is costly: wait this many times as long as it took last."""
 
 
 class MountWatch:
@@ -173,6 +201,7 @@ class MountWatch:
 
     def __init__(self, on_change: Callable[[], None]) -> None:
         self._on_change = on_change
+        self._settle = SETTLE_SECONDS
         self._timer: asyncio.TimerHandle | None = None
 
     def __enter__(self) -> MountWatch:
@@ -195,8 +224,10 @@ class MountWatch:
     def _changed(self) -> None:
         self._epoll.poll(0)
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(SETTLE_SECONDS, self._settled)
+            self._timer = asyncio.get_running_loop().call_later(self._settle, self._settled)
 
     def _settled(self) -> None:
         self._timer = None
+        began = time.process_time()
         self._on_change()
+        self._settle = max(SETTLE_SECONDS, _SETTLE_FACTOR * (time.process_time() - began))

@@ -115,3 +115,19 @@ async def test_an_old_kernel_is_named_at_the_start() -> None:
         pytest.raises(daemon.CannotRun, match=r"Linux 5\.3 or later"),
     ):
         await daemon.run(None)
+
+
+@needs_root
+def test_the_cached_table_shows_each_mount_at_once(tmp_path, monkeypatch):
+    monkeypatch.setattr(mountinfo, "CACHE_SECONDS", 600)
+    cache, point = mountinfo.Cache(), str(tmp_path)
+    assert not cache.read().at(point)
+    subprocess.run(["mount", "-t", "tmpfs", "none", point], check=True)
+    try:
+        (mount,) = cache.read().at(point)
+        assert not mount.read_only
+        syscalls.make_read_only(mount)
+        assert cache.read().at(point)[0].read_only
+    finally:
+        syscalls.unmount(point)
+    assert not cache.read().at(point)

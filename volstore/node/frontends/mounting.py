@@ -223,8 +223,8 @@ class Mounting:
                 await self._reconciler.news()
 
     def shown_at(self, one: Attachment, claim: Claim) -> str:
-        target = self._reconciler.paths.target(VolumeKey(one.plugin_id, one.external_id), claim.allocation_id)
-        return claim.path or target
+        key = VolumeKey(one.plugin_id, one.external_id)
+        return claim.path or self._reconciler.paths.target(key, claim.allocation_id)
 
     # Mount.
 

@@ -9,10 +9,11 @@ import errno
 import os
 import stat
 from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 
 from volstore.linux import mountinfo, syscalls
-from volstore.linux.children import in_child
+from volstore.linux.children import in_child, in_reused_child
 from volstore.linux.mountinfo import MountTable
 from volstore.node.host import disks, probes, users
 from volstore.node.reconcile.paths import Paths, VolumeKey
@@ -41,9 +42,10 @@ class Host:
 
     def __init__(self, paths: Paths) -> None:
         self.paths = paths
+        self._mounts = mountinfo.Cache()
 
     def table(self) -> MountTable:
-        return mountinfo.read()
+        return self._mounts.read()
 
     async def prepare_base(self) -> None:
         """Make the base and let mounts below it propagate, so that drivers in containers can share them.
@@ -79,8 +81,8 @@ class Host:
             if len(self.table().at(path)) <= left:
                 return
             try:
-                await in_child(
-                    lambda: syscalls.unmount(path, detach=detach),
+                await in_reused_child(
+                    partial(syscalls.unmount, path, detach=detach),
                     timeout_seconds=UNMOUNT_SECONDS,
                     about=f"unmount {path}",
                 )
@@ -122,7 +124,7 @@ class Host:
 
     async def faults(self, targets: Collection[str], *, paths: Collection[str]) -> dict[str, probes.Fault]:
         """What is wrong with these mounts of drivers, and with these users' paths."""
-        return await probes.faults(self.table(), targets, paths)
+        return await probes.faults(mountinfo.read(), targets, paths)
 
     def may_detach(self, path: str) -> bool:
         """Whether a forced unmount may leave the mount to its readers. Raises Refused if there are writers."""

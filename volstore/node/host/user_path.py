@@ -16,7 +16,7 @@ from pathlib import Path
 import structlog
 
 from volstore.linux import mountinfo, syscalls
-from volstore.linux.children import TookTooLong, ask_child, in_child
+from volstore.linux.children import TookTooLong, in_child, in_reused_child
 from volstore.node.host import users
 from volstore.node.host.host import Host, Refused
 
@@ -26,7 +26,6 @@ LONGEST_PATH = 1024
 _SYSTEM = frozenset({"/", "/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr"})
 _OUR_SEAL = "trusted.volstore.sealed"
 """An extended attribute. A mount point that is immutable without it was made so by its owner, and stays so."""
-_REFUSED = b"!"
 
 log = structlog.get_logger()
 
@@ -53,27 +52,20 @@ async def check_place(path: str, base: str) -> None:
 
 async def is_missing(path: str) -> bool:
     """Raises Refused."""
-    return bool(await _at(path, lambda path: "" if os.path.lexists(path) else "missing"))
+    return bool(await _at(path, _missing))
 
 
 async def _at(path: str, call: Callable[[str], str | None]) -> str:
     """Call it with the path, in a child. Returns its text. Raises its Refused, and one for any other failure."""
-
-    def answer() -> bytes:
-        try:
-            return b" " + os.fsencode(call(path) or "")
-        except Refused as refusal:
-            return _REFUSED + os.fsencode(str(refusal))
-
     try:
-        said = await ask_child(answer, about=path)
+        said = await in_reused_child(partial(_answer, call, path), about=path)
     except TookTooLong:
         raise Refused(f"{path} lies on a file system that doesn't answer") from None
     except OSError as error:
         raise Refused(f"{path} can't be used: {error.strerror}") from None
-    if said.startswith(_REFUSED):
-        raise Refused(os.fsdecode(said[1:]))
-    return os.fsdecode(said[1:])
+    if isinstance(said, Refused):
+        raise said
+    return said
 
 
 async def show(host: Host, target: str, path: str, *, block: bool, read_only: bool) -> None:
@@ -125,7 +117,18 @@ async def hide_copies(host: Host, target: str, path: str, origin: tuple[str, str
             log.warning("copy_not_unmounted", path=point, namespace=namespace.number, reason=error.strerror)
 
 
-# These run in a child, whose descriptors end with it.
+# These run in a child, which closes their descriptors after each call.
+
+
+def _answer(call: Callable[[str], str | None], path: str) -> str | Refused:
+    try:
+        return call(path) or ""
+    except Refused as refusal:
+        return refusal
+
+
+def _missing(path: str) -> str:
+    return "" if os.path.lexists(path) else "missing"
 
 
 def _check_place(path: str) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import NamedTuple
 
 BASE = "/var/lib/volstore/csi"
@@ -33,6 +34,7 @@ class VolumeKey(NamedTuple):
         return _hash(f"{self.plugin_id}\0{self.external_id}")
 
 
+@lru_cache(maxsize=8192)  # each look at a volume makes its paths
 def _hash(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:_HEX]
 

@@ -191,6 +191,9 @@ LATE_SECONDS = 600.0
 """Seconds after its negation for which a failed call may still take effect. The end of the driver's process doesn't end
 it: a child, such as `mount`, may outlive the driver."""
 REPORT_APART_SECONDS = 0.05
+REPORT_SECONDS_A_STEP = 0.005
+"""A report and the work that follows it cover all volumes. So reports are further apart while many steps run."""
+LONGEST_REPORT_APART = 2.0
 REGISTRY_RETRY = Backoff(0.2, 10)
 
 log = structlog.get_logger()
@@ -311,7 +314,9 @@ class Reconciler:
         self._to_report.set()
 
     def _volume(self, key: VolumeKey) -> Volume:
-        return self._volumes.setdefault(key, Volume())
+        if key not in self._volumes:
+            self._volumes[key] = Volume()
+        return self._volumes[key]
 
     def _lock_for_controller(self, key: VolumeKey) -> asyncio.Lock:
         """After a forced unmount, a call that the node's driver is still owed mustn't hold up the detach."""
@@ -522,8 +527,11 @@ class Reconciler:
         failures = 0
         while True:
             await self._to_report.wait()
+            running = sum(volume.task is not None for volume in self._volumes.values())
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(REPORT_APART_SECONDS):
+                async with asyncio.timeout(
+                    max(REPORT_APART_SECONDS, min(running * REPORT_SECONDS_A_STEP, LONGEST_REPORT_APART))
+                ):
                     await self._awaited.wait()
             self._awaited.clear()
             self._to_report.clear()

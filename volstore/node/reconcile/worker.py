@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field, replace
 
 import structlog
 
 from volstore.csi.calls import CallFailed
 from volstore.csi.codes import DONE, NOT_SENT, UNKNOWN, WAITS, classify
+from volstore.linux.children import slot
 from volstore.node.host import user_path
 from volstore.node.host.host import Host, NotEmpty, Refused
 from volstore.node.plugins.plugins import Plugin
@@ -292,7 +292,7 @@ class Worker:
     async def _call(self, plugin: Plugin, name: str, request: dict[str, object]) -> Outcome:
         sent = False
         try:
-            async with self.calling(f"{name} of plugin {plugin.id}"), _slot(plugin.node_calls):
+            async with self.calling(f"{name} of plugin {plugin.id}"), slot(plugin.node_calls, SLOT_SECONDS):
                 sent = True
                 await plugin.driver.call(name, request, timeout_seconds=self.call_seconds, known=self.secrets)
         except CallFailed as error:
@@ -301,26 +301,6 @@ class Worker:
             text = f"{name}: no answer in time for a forced unmount"
             return Outcome(UNKNOWN if sent else NOT_SENT, text, answered=not sent)
         return Outcome()
-
-
-@asynccontextmanager
-async def _slot(slots: asyncio.Semaphore) -> AsyncIterator[None]:
-    """Hold one of the slots, for SLOT_SECONDS at most."""
-    await slots.acquire()
-    held = True
-
-    def release() -> None:
-        nonlocal held
-        if held:
-            held = False
-            slots.release()
-
-    timer = asyncio.get_running_loop().call_later(SLOT_SECONDS, release)
-    try:
-        yield
-    finally:
-        timer.cancel()
-        release()
 
 
 def _has_its_one_target(item: str, record: Record, desired: Attachment) -> str:
