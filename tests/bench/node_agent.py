@@ -1,16 +1,19 @@
 """The cost of the node agent: `python -m tests.bench.node_agent`, as root.
 
-Memory of an idle agent, a look at 1,000 attachments, and a mount beside the driver's own time.
+Memory of an idle node agent, a look at 1,000 attachments, and a mount beside the driver's own time.
 """
 
 from __future__ import annotations
 
 import os
 import statistics
+import subprocess
 import sys
+import tempfile
 import time
 from pathlib import Path
 
+from tests.csi.fleet import Host, fleet_of
 from tests.csi.world import World, attachment, claim, until
 from volstore.linux import mountinfo
 from volstore.linux.mountinfo import Mount, MountTable
@@ -29,6 +32,25 @@ def memory_mib(pid: int) -> float:
         if line.startswith("VmRSS"):
             return int(line.split()[1]) / 1024
     raise AssertionError
+
+
+class _Unforked(Host):
+    """A fork of the tests' parent would have that one's modules in its memory."""
+
+    def process(self, program, argument, output=2):
+        return subprocess.Popen([sys.executable, "-m", program.module, argument], stdout=output, stderr=output)
+
+
+def idle_mib() -> float:
+    """That of the whole node agent, registered and after a mount. The other figures are of its reconciler alone."""
+    with tempfile.TemporaryDirectory() as folder, fleet_of(Path(folder)) as fleet:
+        fleet.hosts.append(host := _Unforked(fleet, "n1"))
+        host.start()
+        host.ready()
+        fleet.volume()
+        host.mount()
+        host.unmount()
+        return memory_mib(host.agent.pid)
 
 
 def look_at_many() -> float:
@@ -102,6 +124,7 @@ def main() -> int:
     if os.geteuid() != 0:
         print("mounting needs root")
         return 1
+    print(f"idle node agent: {idle_mib():.1f} MiB")
     world = World()
     try:
         world.volume()
@@ -109,13 +132,12 @@ def main() -> int:
         world.want()
         world.start_agent()
         until(world.report, "a report")
-        print(f"idle agent: {memory_mib(world.agent_pid):.1f} MiB")
         times = mount_times(world)
         print(f"{MOUNTS} mounts: median {statistics.median(times) * 1000:.0f} ms, worst {max(times) * 1000:.0f} ms")
         looks = sorted(look_at_many() for _ in range(5))
         print(f"{ATTACHMENTS} attachments looked at: {looks[2] * 1000:.0f} ms")
         print(f"{ATTACHMENTS} volumes mounted at once: {restore_many(world):.1f} s")
-        print(f"agent with {ATTACHMENTS} volumes: {memory_mib(world.agent_pid):.1f} MiB")
+        print(f"reconciler with {ATTACHMENTS} volumes: {memory_mib(world.agent_pid):.1f} MiB")
     finally:
         world.close()
     return 0
