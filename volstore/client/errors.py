@@ -67,7 +67,7 @@ def refused(server: str, error: OSError, *, sent: bool) -> ClientError:
         )
     if server.startswith("https:") and getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
         return BadAddress(f"{server} speaks no HTTPS; write http:// in the address")
-    return Unreachable(f"can't reach {server}: {reason_of(error)}; is the agent running there?", sent=sent)
+    return Unreachable(f"can't reach {server}: {reason_of(error)}; is the server running there?", sent=sent)
 
 
 def silent(server: str, request: _Request, *, sent: bool) -> Unreachable:
