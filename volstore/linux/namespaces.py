@@ -9,7 +9,7 @@ import asyncio
 import errno
 import os
 from collections.abc import AsyncIterator, Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from operator import itemgetter
 from pathlib import Path
@@ -31,6 +31,7 @@ class Namespace:
     processes: list[Path]
     table: bytes
     enter: _Enter
+    _parsed: dict[str, list[Mount]] = field(default_factory=dict, compare=False)
 
     @property
     def is_home(self) -> bool:
@@ -48,7 +49,9 @@ class Namespace:
         return [line for line in self.table.split(b"\n") if wanted in line]
 
     def mounts(self, word: str = "") -> list[Mount]:
-        return list(mountinfo.parse(b"\n".join(self.lines(word)) if word else self.table))
+        if word not in self._parsed:
+            self._parsed[word] = list(mountinfo.parse(b"\n".join(self.lines(word)) if word else self.table))
+        return self._parsed[word]
 
     def unmount(self, point: str) -> None:
         """Call it in a child."""
@@ -57,7 +60,27 @@ class Namespace:
 
 
 async def every() -> AsyncIterator[Namespace]:
-    """Raises OSError if one can't be looked into."""
+    """Raises OSError, after those before it, if one can't be looked into."""
+    found, error = await _search()
+    for namespace in found:
+        await asyncio.sleep(0)
+        yield namespace
+    if error is not None:
+        raise OSError(*error.args)
+
+
+@processes.SharedSearch
+async def _search() -> tuple[list[Namespace], OSError | None]:
+    found = []
+    try:
+        async for namespace in _each():
+            found.append(namespace)
+    except OSError as error:
+        return found, error
+    return found, None
+
+
+async def _each() -> AsyncIterator[Namespace]:
     inhabited, seen = _inhabited()
     try:
         listed = [os.fstat(descriptor).st_ino for descriptor in syscalls.mount_namespaces()]

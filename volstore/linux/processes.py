@@ -2,17 +2,53 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
-from collections.abc import Callable, Iterable
-from functools import lru_cache
+from collections.abc import Awaitable, Callable, Iterable
+from functools import cached_property, lru_cache
 from pathlib import Path
+from typing import Generic, TypeVar
 
 from volstore.linux import syscalls
 
+T = TypeVar("T")
+
 MOST_NAMED = 5
+GATHER_SECONDS = 0.1
+"""After a search that several callers shared, the next one waits so long for more of them."""
+_LINKS_A_TURN = 256
 _PF_KTHREAD = 0x200000
 _SHARED_WRITABLE = re.compile(rb"^(\w+)-(\w+) .w.s ", re.MULTILINE)
+
+
+class SharedSearch(Generic[T]):
+    """A costly search that runs once for all who wait for it. Each caller gets the result of a search that began after
+    its call, so none learns less than from a search of its own."""
+
+    def __init__(self, search: Callable[[], Awaitable[T]]) -> None:
+        self._search = search
+        self._running: asyncio.Task[T] | None = None
+        self._next: asyncio.Task[T] | None = None
+        self._callers = 0
+        self._was_shared = False
+
+    async def __call__(self) -> T:
+        if self._next is None or self._next.done():  # it is done if it was cancelled with its loop
+            self._next, self._callers = asyncio.create_task(self._run()), 0
+        self._callers += 1
+        return await asyncio.shield(self._next)
+
+    async def _run(self) -> T:
+        if self._running is not None:
+            await asyncio.wait((self._running,))
+        if self._was_shared:
+            await asyncio.sleep(GATHER_SECONDS)
+        self._running, self._next, self._was_shared = self._next, None, self._callers > 1
+        try:
+            return await self._search()
+        finally:
+            self._running = None
 
 
 def every() -> list[Path]:
@@ -76,6 +112,36 @@ def shared_mappings(process: Path) -> list[str]:
 def _shared_writable_in(maps: bytes) -> list[tuple[int, int]]:
     found = _SHARED_WRITABLE.findall(maps) if b"w-s " in maps or b"wxs " in maps else ()  # most have none
     return [(int(start, 16), int(end, 16)) for start, end in found]
+
+
+class OpenFile:
+    """A link in /proc to a file or a directory, and the `name` that it leads to."""
+
+    def __init__(self, link: str, name: str) -> None:
+        self.link = link
+        self.name = name
+
+    @cached_property
+    def facts(self) -> syscalls.FileFacts | None:
+        return syscalls.file_facts(self.link)
+
+
+@SharedSearch
+async def open_files() -> dict[Path, list[OpenFile]]:
+    """The handles and shared mappings of each process, without sockets and pipes."""
+    found: dict[Path, list[OpenFile]] = {}
+    for process in every():
+        try:
+            links = [*handles(process), *shared_mappings(process)]
+        except OSError:  # it has ended meanwhile
+            continue
+        found[process] = []
+        for count, one in enumerate(links):
+            if count % _LINKS_A_TURN == 0:
+                await asyncio.sleep(0)
+            if (name := link(one)).startswith("/"):
+                found[process].append(OpenFile(one, name))
+    return found
 
 
 def is_of_the_kernel(process: Path) -> bool:

@@ -15,7 +15,7 @@ from volstore.linux import mountinfo, namespaces, processes, syscalls
 from volstore.linux.children import in_child
 from volstore.linux.mountinfo import Mount, MountTable
 from volstore.linux.namespaces import Namespace
-from volstore.linux.processes import named
+from volstore.linux.processes import OpenFile, named
 from volstore.node.reconcile.paths import NAMELESS, Paths, VolumeKey
 
 _LINKS_A_TURN = 256
@@ -39,19 +39,17 @@ async def holding(target: str) -> list[str]:
     driver's lazy unmount, nor the removal of a device node."""
     top = syscalls.file_facts(target)
 
-    def is_inside(link: str) -> bool:
-        if not _is_in(processes.link(link), target):
+    def is_inside(file: OpenFile) -> bool:
+        if not _is_in(file.name, target):
             return False
-        found = syscalls.file_facts(link)  # A FUSE program may hold the directory under its mount.
-        return top is None or found is None or found.mount_id == top.mount_id
-
-    def holds(process: Path) -> bool:
-        return any(map(is_inside, (*processes.handles(process), *processes.shared_mappings(process))))
+        # A FUSE program may hold the directory under its mount.
+        return top is None or file.facts is None or file.facts.mount_id == top.mount_id
 
     holders = []
-    for process in processes.every():
+    for process, files in (await processes.open_files()).items():
         await asyncio.sleep(0)
-        holders += named(holds, [process])
+        if any(map(is_inside, files)):
+            holders += named(Path.exists, [process])
     return (holders + _loops_in(target))[: processes.MOST_NAMED]
 
 
@@ -93,9 +91,10 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
             return found
     if not idle or any(mount.origin == volume.origin for mount in table.at(path)):
         return ""  # the costly search of all open files comes once, after the user's path is gone
+    files = await processes.open_files()
     for some, mount_ids in visible:
         for process in some:
-            unseen = await _uses_unseen(process, mount_ids, volume, path, readers=readers)
+            unseen = await _uses_unseen(files.get(process, []), mount_ids, volume, path, readers=readers)
             if unseen and (who := named(Path.exists, [process])):
                 return f"a lazily unmounted or foreign mount of the volume is open in {who[0]}"
     return ""
@@ -256,22 +255,17 @@ def _overlay_on(namespace: Namespace, *paths: str) -> str:
     return ""
 
 
-async def _uses_unseen(process: Path, mount_ids: set[int], volume: Mount, path: str, *, readers: bool) -> bool:
-    """Whether it can write to the volume through a mount that its namespace lacks, as after `umount -l`. `readers`:
-    reading counts, too."""
-    try:
-        links = [*processes.handles(process), *processes.shared_mappings(process)]
-    except OSError:  # it has ended meanwhile
-        return False
+async def _uses_unseen(files: list[OpenFile], mount_ids: set[int], volume: Mount, path: str, *, readers: bool) -> bool:
+    """Whether a process with these files can write to the volume through a mount that its namespace lacks, as after
+    `umount -l`. `readers`: reading counts, too."""
     others: set[int] = set()
-    for count, link in enumerate(links):
+    for count, file in enumerate(files):
         if count % _LINKS_A_TURN == 0:
             await asyncio.sleep(0)
-        name = processes.link(link)
-        found = syscalls.file_facts(link) if name.startswith("/") else None
+        name, found = file.name, file.facts
         if found is None or found.device != volume.device or not found.mount_id or found.mount_id in mount_ids:
             continue
-        if found.inode in others or stat.S_ISCHR(found.mode) or not (readers or _may_write_in(link)):
+        if found.inode in others or stat.S_ISCHR(found.mode) or not (readers or _may_write_in(file.link)):
             continue
         if volume.root == "/" or _is_in(name, volume.point) or (path and _is_in(name, path)):
             return True
