@@ -12,7 +12,7 @@ from tests.client.test_transports import EACH, Made
 from volstore.api.login.provider import ProviderError, ask
 from volstore.client import Unreachable
 from volstore.client.exchange import Request
-from volstore.common.text import reason_of
+from volstore.common.reasons import reason_of
 from volstore.http.server.members import MembersClient, MemberUnreachable
 
 

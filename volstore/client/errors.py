@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from volstore.common.text import reason_of
+from volstore.common.reasons import reason_of
 
 _REVOKED = 23
 """OpenSSL's X509_V_ERR_CERT_REVOKED."""

@@ -1,9 +1,8 @@
-"""Text for people: addresses, misspelt names, failed connections, and safe output for terminals."""
+"""Text for people: addresses, misspelt names, and safe output for terminals."""
 
 from __future__ import annotations
 
 import json
-import os
 import re
 import shlex
 from collections.abc import Iterable
@@ -89,16 +88,3 @@ def with_commas(logger: Any, method: str, event: dict[str, Any]) -> dict[str, An
     """A structlog processor: people read `s1,s2`, not Python's `('s1', 's2')`."""
     lists = {key: value for key, value in event.items() if isinstance(value, tuple | list) and key != "exc_info"}
     return event | {key: ",".join(map(str, value)) for key, value in lists.items()}
-
-
-def reason_of(error: BaseException) -> str:
-    """The system's own words. asyncio and aiohttp add the address again, as a tuple, and the error's number."""
-    cause = getattr(error, "certificate_error", None) or getattr(error, "os_error", error)  # inside aiohttp's
-    if not isinstance(cause, OSError):
-        return str(cause) or type(cause).__name__
-    number = cause.errno or 0  # below 0 it is that of a name which isn't found
-    if number > 0 and type(cause).__module__ != "ssl":  # OpenSSL has its own numbers, and `ssl` is slow to import
-        return os.strerror(number)
-    if why := getattr(cause, "verify_message", ""):
-        return f"certificate verify failed: {why}"
-    return cause.strerror or str(cause) or type(cause).__name__

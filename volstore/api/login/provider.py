@@ -20,7 +20,7 @@ from urllib.request import getproxies_environment, proxy_bypass_environment  # t
 
 import aiohttp
 
-from volstore.common.text import reason_of
+from volstore.common.reasons import reason_of
 
 SECONDS = 5.0
 """The time limit of one request to a provider."""

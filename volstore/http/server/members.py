@@ -9,7 +9,7 @@ import aiohttp
 from msgspec import Struct
 from yarl import URL
 
-from volstore.common.text import reason_of
+from volstore.common.reasons import reason_of
 
 
 class MemberUnreachable(Exception):
