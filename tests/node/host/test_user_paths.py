@@ -16,12 +16,12 @@ import pytest
 
 from tests.csi.driver import Fault
 from tests.csi.fleet import Fleet
-from tests.csi.world import World, attachment, claim, needs_root, until
+from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
 from tests.node.host.test_disks import disk, mount, release
 from tests.node.reconcile.test_leaving import done, told
 from volstore.linux import mountinfo, syscalls
 from volstore.node.host.host import Host
-from volstore.node.work import Attachment
+from volstore.node.work import Attachment, Revoked
 
 pytestmark = needs_root
 _SHUT_DOWN, _WITHOUT_FLUSH = 0x8004587D, 2
@@ -301,3 +301,23 @@ def test_services_can_wait_until_the_volumes_are_back(fleet: Fleet) -> None:
     host.start_driver()
     assert waiting.wait(60) == 0
     assert (path / "data").read_text() == "precious"
+
+
+@pytest.mark.parametrize("existed", [False, True])
+def test_a_mount_point_stays_sealed_after_a_fence(world: World, existed: bool) -> None:
+    world.volume()
+    path = world.user / "db"
+    if existed:
+        path.mkdir()
+    started(world, at(path))
+    reboot(world)
+    world.want(revoked=[Revoked(plugin_id=PLUGIN, external_id="db1")])
+    world.start_agent()
+    until(lambda: (report := world.report()) is not None and not report.attachments, world.error)
+    with pytest.raises(PermissionError):
+        (path / "data").touch()
+    world.want(at(path))
+    world.published()
+    world.want(at(path, released=True))
+    until(lambda: world.state("a1") == "gone", world.error)
+    assert not is_sealed(path)

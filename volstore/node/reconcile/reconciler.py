@@ -477,7 +477,7 @@ class Reconciler:
                     volume.waits.pop(step.item, None)
                     desired, plugin = self._desired.get(key), self.plugins.get(key.plugin_id)
                     begun = functools.partial(self._begun, key, record)
-                    worker = self._worker(volume.secrets + volume.options, volume.calling)
+                    worker = self._worker(volume.secrets + volume.options, volume.calling, key in self._revoked)
                     volume.step, volume.hurried = step.kind, is_hurried(step, desired, record)
                     try:
                         record, outcome = await worker.do(step, record, seen, desired, plugin, on_begin=begun)

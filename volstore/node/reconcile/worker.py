@@ -59,13 +59,14 @@ class NotWritten(Exception):
 @dataclass(frozen=True, slots=True)
 class Worker:
     """Executes steps of a volume, whose `secrets` no text shows. The caller must run one step of it at a time.
-    `calling` surrounds each call, and may end it by TimeoutError."""
+    `calling` surrounds each call, and may end it by TimeoutError. `revoked`: a fence has taken the volume."""
 
     host: Host
     store: RecordStore
     call_seconds: float
     secrets: tuple[str, ...] = field(repr=False)
     calling: Callable[[str], AbstractAsyncContextManager[None]]
+    revoked: bool
 
     async def do(
         self,
@@ -285,7 +286,8 @@ class Worker:
         if self.host.table().at(path):
             await user_path.hide(self.host, path, target.bound, detach=force and self.host.may_detach(path))
         await user_path.hide_copies(self.host, source, path, target.bound)
-        if step.kind == UNBIND:
+        # Nobody here has asked for a fence: its services are still set to start on that path.
+        if step.kind == UNBIND and not self.revoked:
             await user_path.give_back(path, made=target.made)
         return Outcome()
 
