@@ -285,3 +285,13 @@ def test_force_and_fences_free_a_volume_however_it_is_stuck(tmp_path: Path) -> N
         done(one, Do="mount", Volume="db1")
         two.start_agent()
         until(lambda: not two.leftovers(), two.text)
+
+
+def test_a_volume_without_a_record_is_unstaged_even_if_no_report_or_mount_shows_its_stage(world: World) -> None:
+    world.volume()
+    world.start_driver()
+    world.want(attachment(claim(released=True), state="leaving"))
+    world.start_agent()
+    until(lambda: world.calls("NodeUnstageVolume"), "it is unstaged")
+    world.gone()
+    assert len(world.calls("NodeUnstageVolume")) == 1

@@ -63,3 +63,7 @@ def test_a_registry_that_is_recovered_from_an_outdated_disk_gives_no_disk_to_two
 
 def test_a_mount_that_both_agent_and_registry_have_forgotten_keeps_its_disk() -> None:
     assert World(920009, loses=True, forgets=True, level=8).run(FAULTY_SECONDS) == ""
+
+
+def test_a_stage_that_was_never_reported_is_undone_after_its_record_was_lost() -> None:
+    assert World(303, forgets=True).run(FAULTY_SECONDS) == ""

@@ -241,6 +241,8 @@ class Reconciler:
         self._desired: dict[VolumeKey, Attachment] = {}
         self._revoked: dict[VolumeKey, bool] = {}
         """Whether this node agent has had a record of the volume since the fence."""
+        self._inherited: set[VolumeKey] = set()
+        """Volumes that came here before this agent, and that it hasn't seen go. An earlier one may have staged them."""
         self._volumes: dict[VolumeKey, Volume] = {}
         self._forgotten: set[VolumeKey] = set()
         """Volumes whose records stay on the disk until the registry has a report without them. Otherwise the next node
@@ -305,6 +307,7 @@ class Reconciler:
             volume = self._volume(key)
             volume.forgotten, volume.controller = None, ("", 0.0)
         self._desired = desired
+        self._inherited = set(desired) if self.work is None else self._inherited & desired.keys()
         taken = (VolumeKey(one.plugin_id, one.external_id) for one in work.revoked)
         self._revoked = {key: self._revoked.get(key, False) for key in taken}
         self._nesting = Nesting(desired, self.records, self._revoked)
@@ -417,8 +420,11 @@ class Reconciler:
         desired, record = self._desired.get(key), self.records.get(key)
         seen = look(table, self._host.paths, key, record, desired, self._host.shows_block_device)
         nameless = self._host.paths.nameless(key, seen.foreign)
-        unchecked = not self._revoked.get(key) and self.plugins.get(key.plugin_id) is not None
-        if nameless or (record is None and key in self._revoked and (unchecked or seen.staging or seen.foreign)):
+        if key in self._revoked:
+            shown, unchecked = bool(seen.staging or seen.foreign), not self._revoked[key]
+        else:  # a stage need not show in a mount, nor have been reported
+            shown, unchecked = False, key in self._inherited
+        if nameless or (record is None and (shown or (unchecked and self.plugins.get(key.plugin_id) is not None))):
             taken = desired or Attachment(plugin_id=key.plugin_id, external_id=key.external_id, state=LEAVING)
             record = self.records[key] = given_up(record or rebuilt(taken, seen, self._boot_id), nameless)
         if record is not None and key in self._revoked:
@@ -496,6 +502,7 @@ class Reconciler:
 
     def _forget(self, key: VolumeKey, volume: Volume) -> None:
         self._forgotten.add(key)
+        self._inherited.discard(key)
         del self.records[key]
         volume.pauses, volume.waits = {}, {}
         desired = self._desired.get(key)
