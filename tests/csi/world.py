@@ -245,6 +245,15 @@ class World:
         remove_tree(self.root)
 
 
+def remove_sealed(point: Path) -> None:
+    """Remove the mount point that a fence leaves, once its volume is gone. It must be sealed."""
+    until(lambda: not mountinfo.read().at(str(point)), f"{point} is unmounted")
+    with pytest.raises(PermissionError):
+        (point / "data").touch()
+    subprocess.run(["chattr", "-i", point], check=True)
+    point.rmdir()
+
+
 def remove_tree(root: Path) -> None:
     """Also the sealed mount points of volumes that were still claimed."""
     shutil.rmtree(root, ignore_errors=True)

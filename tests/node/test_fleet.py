@@ -11,7 +11,7 @@ import pytest
 
 from tests.csi.driver import SECRET, Fault
 from tests.csi.fleet import Fleet, Host, fleet_of
-from tests.csi.world import PLUGIN, needs_root, until
+from tests.csi.world import PLUGIN, needs_root, remove_sealed, until
 
 pytestmark = needs_root
 
@@ -199,7 +199,7 @@ def test_a_fenced_host_gives_up_its_volumes_when_it_returns(fleet: Fleet) -> Non
     two.mount()
     assert one.holds()  # in truth it wasn't off
     one.start_agent()
-    until(lambda: not one.holds(), one.text)
+    remove_sealed(one.user / "db1")
     nothing_left(one)
     code, _, err = one.run("mount", "--wait", "0s", "db1", str(one.user / "db1"))
     assert code == 1

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.csi.fleet import SERVER_FLAGS, Fleet, Host
-from tests.csi.world import needs_root, until
+from tests.csi.world import needs_root, remove_sealed, until
 from tests.forked import Program
 from tests.process.agents import agents
 from volstore.drill.targets.namespaces import CLIENTS, Network, missing
@@ -88,5 +88,6 @@ def test_a_host_that_was_fenced_while_cut_off_gives_up_its_volume_once_it_hears(
     path = two.mount()
     assert one.holds()
     one.reconnect()
+    remove_sealed(one.user / "db1")
     until(lambda: not one.leftovers(), one.text)
     assert (path / "data").read_text() == "precious"

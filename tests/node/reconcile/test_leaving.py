@@ -16,7 +16,7 @@ import pytest
 
 from tests.csi.driver import Fault
 from tests.csi.fleet import Host, fleet_of
-from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
+from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, remove_sealed, until
 from tests.node.test_adoption import _snapshot
 from volstore.linux import mountinfo, syscalls
 from volstore.node.work import Revoked
@@ -100,6 +100,7 @@ def test_a_fenced_host_has_not_given_up_what_a_container_can_write_to(world: Wor
         world.want(revoked=[Revoked(plugin_id=PLUGIN, external_id=disk)])
         until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
         assert f"[{pid}]: stop that container" in world.error()
+    remove_sealed(world.user / "db")
     world.gone()
 
 
