@@ -451,6 +451,12 @@ def read_state(client: SyncClient, which: str, key_file: Path | None) -> State:
             if lacks:
                 complain(f"Warning: {lacks}")
         meta, state = unpack(content)
-        return State.restored([BackupKeys(backup_keyring(key_file)).opened(meta, state)])
+        keys = backup_keyring(key_file)
+        if meta.key and meta.key not in map(keys.name, keys.ids):
+            lacking = f", which {key_file} lacks" if key_file else ""
+            raise BadBackup(
+                f"it is sealed under backup key {meta.key}{lacking}: give a file with that key as --backup-key-file"
+            )
+        return State.restored([BackupKeys(keys).opened(meta, state)])
     except (BadBackup, KeysError, OSError, ValueError) as error:
         raise Failed(f"Error reading {which}: {error}") from None

@@ -217,6 +217,16 @@ async def test_a_sealed_backup_is_told_for_one_and_names_its_key(node: InProcess
     assert f"validation: the backup is sealed under backup key {meta.key}, and this server has none" in refused.stderr
 
 
+async def test_a_diff_without_the_key_names_its_own_option(node: InProcessRegistry, cli: Cli) -> None:
+    meta, sealed = BackupKeys(Keyring([bytes(32)])).seal(BackupMeta("2-7-1", 7, 2, 0), [b"state"])
+    write("x.snap", pack(meta, [sealed]))
+    await cli("keys", "create", "other.keys")
+    for flags, lacking in (((), ""), (("--backup-key-file", "other.keys"), ", which other.keys lacks")):
+        refused = await cli("operator", "diff", *flags, "x.snap")
+        assert refused.code == 1
+        assert f"backup key {meta.key}{lacking}: give a file with that key as --backup-key-file" in refused.stderr
+
+
 async def test_a_backup_that_is_named_by_nobody_is_named_by_the_time(node: InProcessRegistry, cli: Cli) -> None:
     result = await cli("operator", "snapshot", "save")
     (name,) = files()
