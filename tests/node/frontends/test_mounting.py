@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.csi.world import World, attachment, claim, needs_root, until
+from tests.csi.world import World, attachment, claim, needs_root, remove_sealed, until
 from volstore.linux import mountinfo, syscalls
 from volstore.node.work import Revoked
 
@@ -145,6 +145,7 @@ def test_a_revoked_volume_is_torn_down_without_claims(world: World) -> None:
     world.want(attachment(claim(path=str(world.user / "db"))))
     world.published()
     world.want(revoked=[Revoked(plugin_id="dirs", external_id="db1")])
+    remove_sealed(world.user / "db")
     world.gone()
 
 
@@ -364,3 +365,11 @@ def test_mounts_are_not_seen_twice_below_a_shared_root(world: World) -> None:
     assert len(found) == 1
     assert found[0].shared
     assert world.mounts(world.target()) == 1
+
+
+def test_a_claim_that_an_older_server_took_without_an_external_id_reaches_no_driver(world: World) -> None:
+    world.start_driver()
+    world.start_agent()
+    world.want(attachment(claim(), external_id=""))
+    until(lambda: "has no external ID" in world.error(), world.error)
+    assert not world.calls("NodeStageVolume")

@@ -155,7 +155,7 @@ def test_final_errors_end_the_wait(fleet: Fleet, attaches: bool) -> None:
     for volume, reason in {"typo": "NOT_FOUND", "bare": "has no external ID", "site": "takes no writers"}.items():
         said = steps(host, Do="mount", Volume=volume, Wait=3600)
         assert reason in said[-1]
-        assert said[-1].endswith("its claim is released again") == (volume != "site")
+        assert said[-1].endswith("its claim is released again") == (volume == "typo")
         assert "staged" not in said
     nothing_left(host)
     assert {one["ClientStatus"] for one in allocations(fleet, host)} == {"complete"}

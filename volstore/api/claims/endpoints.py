@@ -220,10 +220,26 @@ def _claim_or_release(call: Call, asked: ClaimRequest) -> ClaimVolumeV4 | Releas
 
 def _foreseen(state: State, command: Command) -> Refusal | None:
     """A claim `as_stored` is checked in full: its older form checks less."""
+    if isinstance(command, ClaimVolumeV3) and (refusal := _unmountable(state, command)):
+        return refusal
     if not (isinstance(command, ClaimVolumeV4) and command.as_stored):
         return foreseen_refusal(state, command)
     used = check_use(state, command)
     return used if isinstance(used, Refusal) else None
+
+
+def _unmountable(state: State, command: ClaimVolumeV3) -> Refusal | None:
+    """The refusal of a new claim that a node agent could never mount. Elsewhere a claim is only a record."""
+    volume, allocation = state.volume(command.namespace, command.id), state.allocation(command.allocation_id)
+    if volume is None or volume.external_id or allocation is None or allocation.namespace != volume.namespace:
+        return None
+    if state.attachments.host(allocation.node_id) is None or is_held(volume, command):
+        return None
+    return Refusal(
+        400,
+        f"validation: volume {volume.id} has no external ID, by which its plugin would know it: deregister it, and "
+        "register it with one (Nomad uses the volume's ID for that)",
+    )
 
 
 def _released_already(asked: ClaimRequest, state: State, command: Command, refusal: str) -> bool:
