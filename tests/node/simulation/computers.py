@@ -92,6 +92,7 @@ class Computer:
         self.mounts: list[Mount] = []
         self.staged: set[VolumeKey] = set()
         self.record_files: dict[VolumeKey, bytes] = {}
+        self.lost_records = False
         self.drivers = {plugin_id: Driver(self, plugin_id) for plugin_id in (ATTACHING, PLAIN)}
         self.loop: NodeLoop | None = None
         """The agent's, while it runs."""
@@ -342,6 +343,7 @@ class Memory:
         self._files = computer.record_files
         self._rules = computer.world.rules
         self.damaged: list[str] = []
+        self.is_new, computer.lost_records = computer.lost_records, False
 
     def load(self) -> dict[VolumeKey, Record]:
         return {key: msgspec.json.decode(data, type=Record) for key, data in self._files.items()}

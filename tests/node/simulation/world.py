@@ -376,6 +376,7 @@ class World:
                 self.kill_agent(computer)
                 if self._forgets:
                     computer.record_files.clear()
+                    computer.lost_records = True
                 self.later(seconds, lambda: self.start_agent(computer))
             case "pause" if (loop := computer.loop) is not None:
                 self.note(computer.name, f"agent stops for {seconds} s")

@@ -242,7 +242,7 @@ class Reconciler:
         self._revoked: dict[VolumeKey, bool] = {}
         """Whether this node agent has had a record of the volume since the fence."""
         self._inherited: set[VolumeKey] = set()
-        """Volumes that came here before this agent, and that it hasn't seen go. An earlier one may have staged them."""
+        """After a loss of records: the volumes that an earlier node agent may have staged, until they are gone."""
         self._volumes: dict[VolumeKey, Volume] = {}
         self._forgotten: set[VolumeKey] = set()
         """Volumes whose records stay on the disk until the registry has a report without them. Otherwise the next node
@@ -307,7 +307,8 @@ class Reconciler:
             volume = self._volume(key)
             volume.forgotten, volume.controller = None, ("", 0.0)
         self._desired = desired
-        self._inherited = set(desired) if self.work is None else self._inherited & desired.keys()
+        lost = self.work is None and (self._store.is_new or self._store.damaged)
+        self._inherited = set(desired) if lost else self._inherited & desired.keys()
         taken = (VolumeKey(one.plugin_id, one.external_id) for one in work.revoked)
         self._revoked = {key: self._revoked.get(key, False) for key in taken}
         self._nesting = Nesting(desired, self.records, self._revoked)

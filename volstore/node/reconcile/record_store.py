@@ -30,7 +30,8 @@ class RecordStoreError(Exception):
 
 
 class RecordStore:
-    """The records below a directory. `damaged`: the names of unreadable files, which are renamed."""
+    """The records below a directory. `damaged`: the names of unreadable files, which are renamed. `is_new`: the
+    directory was missing."""
 
     def __init__(self, directory: Path) -> None:
         """Raises RecordStoreError."""
@@ -39,6 +40,7 @@ class RecordStore:
         self._written: dict[VolumeKey, Record] = {}
         """The records on the disk. A present record may differ from it without a step, for example after a reboot."""
         try:
+            self.is_new = not directory.exists()
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
