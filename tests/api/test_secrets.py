@@ -41,6 +41,7 @@ async def api() -> AsyncIterator[Api]:
         for namespace in ("default", "prod", "test"):
             row = Row(
                 id=f"of-{namespace}",
+                external_id=f"disk-{namespace}",
                 plugin_id="plugin-id1",
                 access_mode="multi-node-multi-writer",
                 attachment_mode="file-system",

@@ -52,6 +52,7 @@ async def served(**settings: Any) -> AsyncIterator[Api]:
             api.registry.apply(PutNamespaceV2(namespace))
             row = Volume(
                 id=f"of-{namespace}",
+                external_id=f"disk-{namespace}",
                 plugin_id="plugin-id1",
                 access_mode="single-node-writer",
                 attachment_mode="file-system",

@@ -133,7 +133,7 @@ async def test_a_volume_waits_for_a_controller_that_is_allowed(fleet: Api) -> No
     plugins = {"p2": {"Healthy": True, "ControllerInfo": {"SupportsAttachDetach": True}}}
     report = {"CSINodePlugins": {"p2": {"Healthy": True}}, "CSIControllerPlugins": plugins, "SecretID": NODE_SECRET}
     modes = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
-    volume = {"ID": "db", "PluginID": "p2", "RequestedCapabilities": [modes]}
+    volume = {"ID": "db", "ExternalID": "disk-db", "PluginID": "p2", "RequestedCapabilities": [modes]}
     claim = {"AllocationID": "alloc-default", "Mode": "write", "Path": "/srv/db"}
     assert (await put(fleet, "/v1/node/n1", report))[0] == 200
     assert (await put(fleet, "/v1/volumes", {"Volumes": [volume]}, MANAGEMENT))[0] == 200
@@ -221,7 +221,7 @@ async def test_fences_are_managements(fleet: Api) -> None:
     assert "a fence says that the host is off" in text
     assert (await put(fleet, "/v1/node/n1/fence", {"Reason": "off", "Force": True}, MANAGEMENT))[0] == 200
     found = await work(fleet)
-    assert found["Revoked"] == [{"PluginID": "plugin-id1", "ExternalID": ""}]
+    assert found["Revoked"] == [{"PluginID": "plugin-id1", "ExternalID": "disk-default"}]
     assert found["Attachments"][0]["Secrets"] == {}
 
 
