@@ -5,15 +5,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from tests.node.simulation.computers import Computer
 from volstore.api.attachments import endpoints as node_agents
+from volstore.core.attachments.commands import ReportOutcomeV5
 from volstore.core.commands import Command
 from volstore.core.store.outcomes import Outcome as Applied
+from volstore.http.json.reader import at_once
 from volstore.http.json.replies import Reply
 from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
 
@@ -21,18 +22,6 @@ if TYPE_CHECKING:
     from tests.node.simulation.world import World
 
 POLL_SECONDS, ANSWER_SECONDS = 60.0, 15.0
-
-
-@dataclass(frozen=True)
-class _Request:
-    """As much of `http.server.call.Call` as the endpoints read."""
-
-    id: str
-    body: bytes
-    batch: None = None
-
-    def path_id(self, missing: str) -> str:
-        return self.id
 
 
 class Link:
@@ -68,14 +57,18 @@ class Link:
     async def attachments(self, report: HostReport) -> None:
         body = msgspec.json.encode(report)
         self._world.rules.no_secret(body, "a report")
-        applied = await self._send(node_agents.REPORT.command(_Request(self._computer.name, body)))  # type: ignore[arg-type]  # as much as it reads
+        command = at_once(node_agents._read_report(body))
+        applied = await self._send(msgspec.structs.replace(command, node_id=self._computer.name))
         if applied.status >= 300:
             raise RegistryUnavailable(applied.text)
 
     async def outcome(self, operation_id: str, outcome: Outcome) -> bool:
         body = msgspec.json.encode(outcome)
         self._world.rules.no_secret(body, "an outcome")
-        applied = await self._send(node_agents.OUTCOME.command(_Request(operation_id, body)))  # type: ignore[arg-type]  # as above
+        read = node_agents._OUTCOME.of(body)
+        context = read.result.get("publish_context") or {}
+        command = ReportOutcomeV5(operation_id, read.attempt, read.code, read.message, context, read.unanswered)
+        applied = await self._send(command)
         return applied.status < 300
 
     async def _send(self, command: Command) -> Applied:
