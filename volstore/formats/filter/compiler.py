@@ -318,17 +318,17 @@ class Predicate:
         return tested
 
 
-def compile_filter(text: str, schema: Record) -> Predicate:
+def compile_filter(text: str, shape: Record) -> Predicate:
     """Raises SyntaxFault. An unknown field or a bad value raises only when a row is tested, as in go-bexpr."""
     steps = Steps()
-    compiler = _Compiler(schema, steps)
+    compiler = _Compiler(shape, steps)
     test = compiler.compiled(parse(text), {})
     return Predicate(test, steps, compiler.comparisons, is_costly=bool(compiler.blocks or compiler.patterns))
 
 
 class _Compiler:
     def __init__(self, schema: Record, steps: Steps) -> None:
-        self._shape = schema
+        self._schema = schema
         self._steps = steps
         self.comparisons = self.blocks = self.patterns = 0
 
@@ -399,7 +399,7 @@ class _Compiler:
         """As `schemas.direct`, beginning at the row, or at the path's variable."""
         variable = names.get(path[0])
         if variable is None:
-            return direct(self._shape, path)
+            return direct(self._schema, path)
         known = direct(variable.known, path[1:])
         if known is None:
             return None
@@ -408,7 +408,7 @@ class _Compiler:
 
     def _looking(self, path: tuple[str, ...], names: Names) -> Callable[[Any], Found]:
         """A function that follows the path step by step, from the row or a variable. Errors have Nomad's texts."""
-        root, variable, rest = self._shape, names.get(path[0]), path[1:]
+        root, variable, rest = self._schema, names.get(path[0]), path[1:]
         if variable is None:
             return lambda row: walk((root, row), path)
 
