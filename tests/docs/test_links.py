@@ -1,4 +1,4 @@
-"""Each relative link in the Markdown files leads to a file, and each anchor to a heading."""
+"""Each relative link in the Markdown files leads to a file, each anchor to a heading, and each named source exists."""
 
 from __future__ import annotations
 
@@ -16,6 +16,14 @@ _FENCED = re.compile(r"^ *```.*?^ *```$", re.MULTILINE | re.DOTALL)
 _CODE = re.compile(r"`[^`]*`")
 _LINK = re.compile(r"\]\(([^)\s]+)[^)]*\)|^\[[^\]]+\]: +(\S+)", re.MULTILINE)
 _HEADING = re.compile(r"^#+ +(.*)", re.MULTILINE)
+_FROM_THE_ROOT = re.compile(r"(?<![\w./-])(?:volstore|cluster|tests|deploy|docs|\.ci)/[\w./-]*[\w/]")
+_SHORT = re.compile(r"`([\w/]+\.(?:py|js|css|d\.ts))`")
+_MODULE = re.compile(r"python3? -m ((?:volstore|cluster|tests)(?:\.\w+)+)")
+
+
+def tracked() -> list[str]:
+    listed = subprocess.run(["git", "-C", ROOT, "ls-files"], capture_output=True, text=True, check=True)
+    return listed.stdout.splitlines()
 
 
 def prose(page: Path) -> str:
@@ -45,11 +53,33 @@ def broken(page: Path) -> Iterator[str]:
             yield link
 
 
+def missing_sources(text: str, files: list[str]) -> list[str]:
+    """What `text` names and `files` lack: paths from the root, ends of paths such as `fsm.py`, and modules to run."""
+    paths = {*files, *(str(folder) for file in files for folder in Path(file).parents)}
+    return [
+        *(path for path in _FROM_THE_ROOT.findall(text) if path.rstrip("/") not in paths),
+        *(end for end in _SHORT.findall(text) if not any(f"/{file}".endswith(f"/{end}") for file in files)),
+        *(name for name in _MODULE.findall(text) if not paths & {name.replace(".", "/") + end for end in ("", ".py")}),
+    ]
+
+
 def test_every_link_leads_somewhere():
-    listed = subprocess.run(["git", "-C", ROOT, "ls-files", "*.md"], capture_output=True, text=True, check=True)
-    names = listed.stdout.splitlines()
+    names = [name for name in tracked() if name.endswith(".md")]
     assert "README.md" in names
     assert [(name, link) for name in names for link in broken(ROOT / name)] == []
+
+
+def test_every_named_source_exists():
+    files = tracked()
+    pages = {name: (ROOT / name).read_text(encoding="utf-8") for name in files if name.endswith(".md")}
+    assert "CONTRIBUTING.md" in pages
+    assert [(name, path) for name, text in pages.items() for path in missing_sources(text, files)] == []
+
+
+def test_a_missing_source_is_found():
+    good = "`tests/a/`, tests/a/one.py. `a/one.py` `one.py` /etc/volstore/x python -m tests.a python -m tests.a.one"
+    bad = "`tests/b/` `ne.py` python -m tests.a.two"
+    assert missing_sources(f"{good} {bad}", ["tests/a/one.py"]) == ["tests/b/", "ne.py", "tests.a.two"]
 
 
 def test_a_missing_file_or_heading_is_found(tmp_path):
