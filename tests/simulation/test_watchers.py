@@ -14,9 +14,10 @@ import pytest
 from cluster.member.reads import Freshness
 from tests.simulation.faults import Fault
 from tests.simulation.run import Plan, Result, draw_plan, run
+from volstore.api.volumes.watch import VolumeWatch
 from volstore.core.events import Event, VolumeChanged
 from volstore.http.server.pipeline import Pipeline
-from volstore.http.watch.waiters import Deadlines, Watch
+from volstore.http.watch.waiters import Deadlines
 
 Faults = tuple[Fault, ...]
 
@@ -57,39 +58,39 @@ Break = Callable[[pytest.MonkeyPatch], None]
 
 
 def _loses_some_events(patch: pytest.MonkeyPatch) -> None:
-    notify, count = Watch.notify, 0
+    notify, count = VolumeWatch.notify, 0
 
-    def lossy(watch: Watch, events: Iterable[Event]) -> None:
+    def lossy(watch: VolumeWatch, events: Iterable[Event]) -> None:
         nonlocal count
         count += 1
         if count % 50:
             notify(watch, events)
 
-    patch.setattr(Watch, "notify", lossy)
+    patch.setattr(VolumeWatch, "notify", lossy)
 
 
 def _wakes_no_lists(patch: pytest.MonkeyPatch) -> None:
-    concerned = Watch._concerned
+    concerned = VolumeWatch._concerned
 
-    def narrow(watch: Watch, event: Event) -> Any:
+    def narrow(watch: VolumeWatch, event: Event) -> Any:
         topics = concerned(watch, event)
         return [next(topics)] if isinstance(event, VolumeChanged) else topics
 
-    patch.setattr(Watch, "_concerned", narrow)
+    patch.setattr(VolumeWatch, "_concerned", narrow)
 
 
 def _wakes_nobody_for_a_snapshot(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Watch, "wake_all", lambda _watch: None)
+    patch.setattr(VolumeWatch, "wake_all", lambda _watch: None)
 
 
 def _waits_between_the_look_and_the_place(patch: pytest.MonkeyPatch) -> None:
-    wait = Watch.wait
+    wait = VolumeWatch.wait
 
-    async def late(watch: Watch, *given: Any) -> None:
+    async def late(watch: VolumeWatch, *given: Any) -> None:
         await asyncio.sleep(0.002)
         await wait(watch, *given)
 
-    patch.setattr(Watch, "wait", late)
+    patch.setattr(VolumeWatch, "wait", late)
 
 
 def _wakes_for_nothing(patch: pytest.MonkeyPatch) -> None:
@@ -107,16 +108,16 @@ def _forgets_deadlines(patch: pytest.MonkeyPatch) -> None:
 
 
 def _keeps_who_has_gone(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Watch, "_leave", lambda *_: None)
+    patch.setattr(VolumeWatch, "_leave", lambda *_: None)
 
 
 def _waits_on_for_who_hung_up(patch: pytest.MonkeyPatch) -> None:
-    wait = Watch.wait
+    wait = VolumeWatch.wait
 
-    async def shielded(watch: Watch, *given: Any) -> None:
+    async def shielded(watch: VolumeWatch, *given: Any) -> None:
         await asyncio.shield(asyncio.get_running_loop().create_task(wait(watch, *given)))
 
-    patch.setattr(Watch, "wait", shielded)
+    patch.setattr(VolumeWatch, "wait", shielded)
 
 
 def _serves_all_from_what_is_here(patch: pytest.MonkeyPatch) -> None:
