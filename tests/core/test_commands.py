@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
+import importlib
+import inspect
+import pkgutil
+import re
+
 import msgspec
 import pytest
 
 from tests.core.machine import Machine, machine_with_plugin, node, put_node, put_volumes, volume
+from tests.http.registry import InProcessRegistry
+from volstore import core
+from volstore.core import codec
 from volstore.core.codec import Stamped, UnknownCommand, encode
+from volstore.core.commands import DECLARATIONS, Command
 from volstore.core.events import VolumeChanged
-from volstore.core.store.levels import LEVEL
+from volstore.core.store.errors import NotKnownToAll
+from volstore.core.store.levels import LEVEL, Known
+from volstore.core.volumes.commands import RegisterVolumesV4
 from volstore.core.volumes.rows import MountOptions
 
 SECRETIVE = volume(secrets={"password": "xyzzy"}, mount_options=MountOptions("ext4", ("password=xyzzy",)))
@@ -60,3 +71,28 @@ def test_no_refusal_shows_a_secret() -> None:
         outcome = machine.register(said)
         assert outcome.status == 400
         assert "xyzzy" not in outcome.text
+
+
+def test_every_command_of_the_core_is_declared_and_known_to_the_decoder() -> None:
+    """A server would stop at a command whose module the decoder doesn't import."""
+    names = [module.name for module in pkgutil.walk_packages(core.__path__, "volstore.core.")]
+    found = [one for name in names for one in vars(importlib.import_module(name)).values() if isinstance(one, type)]
+    kinds = {one for one in found if issubclass(one, Command) and one.__struct_config__.tag}
+    assert kinds == DECLARATIONS.keys()
+    imported = re.findall(r"^import (volstore\S+)", inspect.getsource(codec), re.MULTILINE)
+    assert {kind.__module__ for kind in kinds} == set(imported)
+
+
+def test_no_current_command_inherits_from_a_retired_one() -> None:
+    retired = tuple(kind for kind in DECLARATIONS if ".legacy." in kind.__module__)
+    assert {kind for kind in DECLARATIONS if issubclass(kind, retired)} == set(retired)
+
+
+async def test_beside_a_member_at_level_8_a_command_falls_back_or_is_refused() -> None:
+    registry = InProcessRegistry()
+    registry.other_members = [Known("s2", {"level": "8"})]
+    registry.apply(put_node(node()))
+    with pytest.raises(NotKnownToAll, match="'s2'"):
+        await registry.submit(RegisterVolumesV4((volume(),), if_exists=412), 0)
+    assert (await registry.submit(RegisterVolumesV4((volume(),)), 0)).status == 200
+    assert registry.state.level < LEVEL

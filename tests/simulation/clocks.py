@@ -21,8 +21,7 @@ from volstore.core.codec import Stamped, decode
 from volstore.core.commands import Command
 from volstore.core.legacy.commands import PutAclToken, PutNode
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus, SweepNode
-from volstore.core.store import logtime
-from volstore.core.store import outcomes as idempotency
+from volstore.core.store import logtime, outcomes
 from volstore.core.store.errors import ApiError
 from volstore.core.store.outcomes import Outcome, decode_outcome
 from volstore.server.leader import timekeeping
@@ -122,7 +121,7 @@ class Clocks:
         if key is None:
             return
         first = self._keys.setdefault((key.caller, key.key), (outcome.index, now))
-        kept = idempotency.KEPT_FOR / 1e9 * self._slowest
+        kept = outcomes.KEPT_FOR / 1e9 * self._slowest
         if outcome.index != first[0]:
             if now - first[1] < kept:
                 self._world.violated("keys are kept", f"{key.key} of index {first[0]} is applied again {outcome.index}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import SECOND, Machine, machine_with_plugin, put_volumes, volume
-from volstore.core.store import outcomes as idempotency
+from volstore.core.store import outcomes
 from volstore.core.store.outcomes import Idempotency
 from volstore.core.volumes.commands import DeregisterVolume
 
@@ -66,7 +66,7 @@ def test_a_slow_clock_does_not_make_a_key_live_longer() -> None:
 
 
 def test_expired_keys_leave_a_few_with_each_command_oldest_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(idempotency, "FORGOTTEN_AT_ONCE", 2)
+    monkeypatch.setattr(outcomes, "FORGOTTEN_AT_ONCE", 2)
     machine = machine_with_plugin()
     for number in range(5):
         machine.do(REGISTER, key=Idempotency("", str(number), b""))
@@ -78,7 +78,7 @@ def test_expired_keys_leave_a_few_with_each_command_oldest_first(monkeypatch: py
 
 
 def test_a_full_table_refuses_new_keys_and_keeps_the_old(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(idempotency, "CAPACITY", 2)
+    monkeypatch.setattr(outcomes, "CAPACITY", 2)
     machine = machine_with_plugin()
     first = machine.do(REGISTER, key=KEY)
     machine.do(REGISTER, key=Idempotency("", "2", b""))
@@ -90,7 +90,7 @@ def test_a_full_table_refuses_new_keys_and_keeps_the_old(monkeypatch: pytest.Mon
 
 
 def test_room_comes_back_with_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(idempotency, "CAPACITY", 1)
+    monkeypatch.setattr(outcomes, "CAPACITY", 1)
     machine = machine_with_plugin()
     machine.do(REGISTER, key=KEY)
     assert machine.do(REGISTER, key=Idempotency("", "2", b"")).status == 429
@@ -99,7 +99,7 @@ def test_room_comes_back_with_time(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_key_that_is_used_again_after_its_time_is_the_youngest(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(idempotency, "FORGOTTEN_AT_ONCE", 1)
+    monkeypatch.setattr(outcomes, "FORGOTTEN_AT_ONCE", 1)
     machine = machine_with_plugin()
     machine.do(REGISTER, key=Idempotency("", "1", b""))
     machine.do(REGISTER, key=KEY)
@@ -112,7 +112,7 @@ def test_a_key_that_is_used_again_after_its_time_is_the_youngest(monkeypatch: py
 
 
 def test_a_restored_machine_forgets_the_same_keys_at_the_same_commands(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(idempotency, "FORGOTTEN_AT_ONCE", 1)
+    monkeypatch.setattr(outcomes, "FORGOTTEN_AT_ONCE", 1)
     machine = machine_with_plugin()
     machine.do(REGISTER, key=Idempotency("", "1", b""))
     machine.do(REGISTER, key=KEY)
