@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
 from volstore.api.volumes.endpoints import _registering
 from volstore.core.claims.access_modes import is_used_as_stored
-from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.claims.allocation_commands import PutAllocationsV3
 from volstore.core.claims.commands import ClaimVolumeV3, ClaimVolumeV4, ReleaseClaim
 from volstore.core.claims.rows import READ, READY_TO_FREE, WRITE
 from volstore.core.commands import Command, fall_back_of, level_of
@@ -29,7 +29,7 @@ def stored(modes, *capabilities):
     machine.done(
         RegisterVolumes("default", (volume(access_mode=modes.access_mode, requested_capabilities=capabilities),))
     )
-    machine.done(PutAllocationsV4((allocation("a1"), allocation("a2", node_id="n2", job_id="other"))))
+    machine.done(PutAllocationsV3((allocation("a1"), allocation("a2", node_id="n2", job_id="other"))))
     return machine
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import Machine, claim, machine_with_plugin, put_volumes, volume
-from volstore.core.legacy.commands import check_register, form_refusal
+from volstore.core.legacy.commands import form_refusal
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.volumes.rows import Capability, MountOptions, Topology, Volume
 
@@ -140,12 +140,12 @@ def test_every_refusal_of_a_register_but_a_missing_plugin_tells_terraform_to_giv
         put_volumes("default", (volume(access_mode="x"),)),
         put_volumes("default", (volume("a"), volume("a"))),
         put_volumes("nope", (volume(),)),
-        put_volumes("default", (volume("used"),)),
+        put_volumes("default", (volume("used", mount_options=MountOptions("xfs")),)),
         put_volumes("default", (volume("there", external_id="x"),)),
     ]
     for command in commands:
-        refusal = check_register(machine.state, command)
-        assert refusal is not None
+        refusal = machine.do(command)
+        assert refusal.status != 200
         words = ("validation:", "already exist", "cannot be updated", "missing volume definition")
         assert any(word in refusal.text for word in words), refusal
 
