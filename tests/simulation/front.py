@@ -156,7 +156,7 @@ class Front:
     def left_over(self) -> int:
         """Entries in the waiters' tables; 0 when nobody waits."""
         watch = self.watch
-        topics = len(watch._groups) + len(watch._lists) + len(watch._node_lists) + len(watch._allocation_lists)
+        topics = len(watch._groups) + len(watch._volume_lists) + sum(map(len, watch._lists.values()))
         others = len(watch._volumes_of_plugin) + len(watch._readers) + len(watch._deadlines)
         return len(watch) + len(self.waiting) + topics + others
 
