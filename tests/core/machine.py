@@ -163,9 +163,9 @@ def claim_volume(
     return ClaimVolumeV4(namespace, id, allocation_id, mode, node_id)
 
 
-def grant_token(accessor_id: str, *fields: object, ttl: int = 0, **named: object) -> PutAclTokenV2:
+def grant_token(accessor_id, secret_hash=b"", name="", kind="", policies=(), global_=False, ttl=0) -> PutAclTokenV2:
     """A token that lasts as long as was asked for."""
-    return PutAclTokenV2(accessor_id, *fields, ttl=ttl, lasts=ttl, **named)
+    return PutAclTokenV2(accessor_id, secret_hash, name, kind, policies, global_=global_, ttl=ttl, lasts=ttl)
 
 
 def machine_with_plugin() -> Machine:
