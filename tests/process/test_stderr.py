@@ -20,10 +20,10 @@ from tests.process.agents import START_LIMIT, Agent, agents, get, leader, until
 
 _FAILS = """
 import pathlib, sys
-from cluster.node.node import Node
-from volstore.agent.agent import Agent
+from cluster.member.member import LocalMember
+from volstore.server.server import RunningServer
 trigger, how = pathlib.Path(sys.argv.pop(1)), sys.argv.pop(1)
-tick, stop, start = Node._on_tick, Agent.stop, Agent.start
+tick, stop, start = LocalMember._on_tick, RunningServer.stop, RunningServer.start
 def failing(self):
     if trigger.exists():
         raise RuntimeError("a defect in a tick")
@@ -33,9 +33,9 @@ async def hanging(self):
     await asyncio.Event().wait()
 async def unable(self):
     raise RuntimeError("a defect at the start")
-Node._on_tick = failing
-if how == "hangs": Agent.stop = hanging
-if how == "unable": Agent.start = unable
+LocalMember._on_tick = failing
+if how == "hangs": RunningServer.stop = hanging
+if how == "unable": RunningServer.start = unable
 from volstore.cli import main
 sys.exit(main())
 """

@@ -185,8 +185,8 @@ def test_a_plan_shows_every_command_without_running_any(cluster: Cluster) -> Non
 _DIES = """
 import asyncio, os, signal, sys
 from pathlib import Path
-from volstore.drill.existing import ExistingTarget
-from volstore.drill.target import Fault, FaultKind
+from volstore.drill.targets.existing import ExistingTarget
+from volstore.drill.targets.target import Fault, FaultKind
 
 async def main():
     target = ExistingTarget(Path(sys.argv[1]), print)

@@ -23,7 +23,7 @@ from volstore.server.leader.scheduled_backups import ScheduledBackups
 BACKUP = backup(0)
 CAN_NOT_REMOVE = """
 import pathlib, sys
-from volstore.places import deposit
+from volstore.backup import deposit
 unlink = pathlib.Path.unlink
 def refuse(path, missing_ok=False):
     if path.name.startswith("volstore-"):
