@@ -106,7 +106,7 @@ TODAY = {
     "ResourceExhausted": "Go's zero time for never, as since Nomad 1.0: typed clients take no null",
     "MountOptions": "shown with its flags redacted, as since Nomad 1.3",
 }
-"""How today's Nomad shows every volume differently from 0.11.3, and why: contract-today.md, section 1."""
+"""How today's Nomad shows every volume differently from 0.11.3, and why."""
 
 
 def as_today(volume: dict[str, Any]) -> dict[str, Any]:

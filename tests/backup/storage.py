@@ -1,6 +1,6 @@
 """S3-compatible storage for tests: moto's server in this process, or the one that runs at S3_ENDPOINT.
 
-weed server -s3 -dir=/tmp/weed & S3_ENDPOINT=http://127.0.0.1:8333 python -m pytest tests/places
+weed server -s3 -dir=/tmp/weed & S3_ENDPOINT=http://127.0.0.1:8333 python -m pytest tests/backup
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Registering again: the table of contract-today.md §1, row by row, unused and in use."""
+"""Registering again: what becomes of each field, while the volume is unused and while it is in use."""
 
 from __future__ import annotations
 

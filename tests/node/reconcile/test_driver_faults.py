@@ -1,4 +1,4 @@
-"""Each test is one thing that a real driver was seen to do (design/csi.md, section 0)."""
+"""Each test is one thing that a real driver was seen to do."""
 
 from __future__ import annotations
 

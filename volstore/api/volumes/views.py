@@ -450,7 +450,7 @@ class VolumeRenderer:
 
     def view(self, state: State, volume: Volume, rights: Rights) -> bytes | None:
         """The volume's JSON for a caller with these rights. It is cached if the caller sees everything. None: it
-        is too much for one turn (volume_views.py)."""
+        is too much for one turn (common/large_views.py)."""
         plugin = state.plugin_row(volume.plugin_id)
         key = volume.namespace, volume.id
         kept = self._kept.get(key)

@@ -5,7 +5,7 @@ with a TTL, remembered Idempotency-Keys, unfinished restores, nodes that are dow
 users come from the wall clock of the member that took the request, and decide nothing.
 
 How it moves. A leader measures with its monotonic clock how long ago it applied the last move of log time, and proposes
-that duration (`commands.AdvanceTime`): every TICK_EVERY seconds while something can expire, at once when something is
+that duration (`AdvanceTime`): every TICK_EVERY seconds while something can expire, at once when something is
 due, and otherwise not at all. So an idle cluster writes nothing. Log time then falls behind the wall clock, which does
 no harm. A new leader has applied the last move, too, and continues from there.
 

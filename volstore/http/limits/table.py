@@ -37,7 +37,7 @@ LONG_ANSWERS_AT_WORK = 2
 """Those that are made at a time. More would end no sooner, and need memory for all."""
 
 COST_IN_LOG = 256 * KIB
-"""The cost (core/cost.py) of one caller's commands in the log at a time. A single command may have more."""
+"""The cost (core/quota.py) of one caller's commands in the log at a time. A single command may have more."""
 LEAST_COST = COST_IN_LOG // 32
 """Each command counts at least so much there."""
 

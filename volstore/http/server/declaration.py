@@ -35,7 +35,7 @@ class Query(Protocol):
     def moved_since(self, state: State, index: int) -> bool: ...
 
     async def answer(self, state: State, contact: Contact) -> Reply:
-        """Make the answer. Must read the state before it first yields. Raises Absent."""
+        """Make the answer. Must read the state before it first yields. Raises NotFound."""
         ...
 
 
