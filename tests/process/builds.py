@@ -45,7 +45,7 @@ Declaration(
 _NEXT = {
     "volstore/core/store/levels.py": [(f"LEVEL = {LEVEL}\n", f"LEVEL = {LEVEL + 1}\n")],
     "volstore/core/namespaces/commands.py": [("class DeleteNamespace(", _DESCRIBE + "class DeleteNamespace(")],
-    "volstore/api/acl/namespaces.py": [
+    "volstore/api/namespaces.py": [
         ("import DeleteNamespace, ", "import DeleteNamespace, DescribeNamespace, "),
         (
             "    return command\n",

@@ -6,7 +6,6 @@ from typing import Any
 
 from volstore.api.acl.auth_methods import METHODS
 from volstore.api.acl.binding_rules import RULES
-from volstore.api.acl.namespaces import NAMESPACES
 from volstore.api.acl.policies import POLICIES
 from volstore.api.acl.roles import ROLES
 from volstore.api.acl.tokens import TOKENS
@@ -14,6 +13,7 @@ from volstore.api.claims.allocations import ALLOCATIONS
 from volstore.api.common.resource import Resource
 from volstore.api.host_volumes.endpoints import HOST_VOLUMES
 from volstore.api.host_volumes.group_claims import GROUP_CLAIMS
+from volstore.api.namespaces import NAMESPACES
 from volstore.api.nodes.endpoints import NODES
 from volstore.api.nodes.plugins import PLUGINS
 from volstore.api.nodes.pools import POOLS

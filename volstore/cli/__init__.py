@@ -32,7 +32,7 @@ _COMMANDS = {
     "volume": "volstore.cli.volumes.commands:volume",
     "plugin": "volstore.cli.nodes.plugins:plugin",
     "node": "volstore.cli.nodes.commands:node",
-    "namespace": "volstore.cli.acl.namespaces:namespace",
+    "namespace": "volstore.cli.namespaces:namespace",
     "apply": "volstore.cli.volumes.apply:apply",
     "import": "volstore.cli.nomad.commands:imports",
     "mount": "volstore.cli.attachments.mount:mount",

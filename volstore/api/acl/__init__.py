@@ -1,1 +1,1 @@
-"""The API of access control and namespaces."""
+"""The API of access control."""

@@ -1,1 +1,1 @@
-"""`volstore acl`, `login` and `namespace`."""
+"""`volstore acl` and `volstore login`."""
