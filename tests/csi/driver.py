@@ -48,7 +48,7 @@ class Fault(msgspec.Struct, kw_only=True):
 
 
 class Settings(msgspec.Struct, kw_only=True):
-    """All paths are absolute. `kinds_of_capabilities` adds entries that some drivers have: twice, UNKNOWN, numbers."""
+    """All paths are absolute. `odd_capabilities` adds entries that some drivers have: twice, UNKNOWN, numbers."""
 
     socket: str
     root: str

@@ -91,7 +91,7 @@ class Pipe:
 
     def finish(self, *, rudely: bool) -> None:
         """The sender hangs up, and the other side hears of it by and by. The bytes in its kernel still arrive. Some are
-        lost if it was `rude`: it died, or hadn't read all its input."""
+        lost if it ends `rudely`: it died, or hadn't read all its input."""
         if self.over or self._ending is not None:
             return
         if rudely or self.under_way > _SEND_BUFFER:

@@ -1,4 +1,4 @@
-"""Each rule of the pure core, switched off: the law of `test_core` must find that it is missing."""
+"""Each rule of the pure core, switched off: the law of `test_steps` must find that it is missing."""
 
 from __future__ import annotations
 
