@@ -46,16 +46,16 @@ def put_namespace(state: State, name: str, description: str) -> Refusal | None:
 
 
 def _store_namespace(state: State, command: PutNamespaceV2) -> Refusal | None:
-    refusal = put_namespace(state, command.name, command.description)
-    row = state.namespace(command.name)
-    if refusal is not None or row is None:
+    refusal = namespace_refusal(command.name, command.description)
+    if refusal is not None:
         return refusal
+    old = state.namespace(command.name)
     state.put_namespace(
         FullNamespace(
-            name=row.name,
-            description=row.description,
-            create_index=row.create_index,
-            modify_index=row.modify_index,
+            name=command.name,
+            description=command.description,
+            create_index=old.create_index if old is not None else state.index,
+            modify_index=state.index,
             meta=command.meta,
             capabilities=command.capabilities,
             node_pools=command.node_pools,
