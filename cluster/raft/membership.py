@@ -77,7 +77,7 @@ class Configuration:
         known format."""
         decoded: Any = msgpack.unpackb(data)
         if not (isinstance(decoded, list) and len(decoded) == 2 and decoded[0] == 1):
-            raise ValueError("not a configuration of a known format: a newer member wrote it, upgrade this node")
+            raise ValueError("not a configuration of a known format: a newer member wrote it, upgrade this server")
         parted: Any = msgpack.unpackb(removed).get("removed", ()) if removed else ()
         return cls(
             tuple(Member(name, address, incarnation, voter) for name, address, incarnation, voter in decoded[1]),

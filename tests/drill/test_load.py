@@ -172,7 +172,8 @@ async def test_a_cluster_that_really_lost_writes_is_found_out(tmp_path: Path) ->
         await load.stop()
         finals = await read_finals(as_nodes([away]), Access(), load.prefix)
     checks = {check.name: check for check in judge(load.requests, finals, [], ANY, load.absences)}
-    assert {KEPT, LINEARIZABLE, ORDER} <= {name for name, check in checks.items() if not check.passed}
+    assert {KEPT, LINEARIZABLE} <= {name for name, check in checks.items() if not check.passed}
+    assert checks[ORDER].passed, "a recovery makes the index jump ahead, so no index is given out twice"
     # The shortest history is readable: an answer, and the one that contradicts it.
     shown = checks[LINEARIZABLE].history
     assert 2 <= len(shown) <= 8, shown

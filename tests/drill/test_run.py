@@ -43,7 +43,7 @@ class Watched(LocalTarget):
 
     async def stop(self) -> None:
         await super().stop()
-        assert not any(node.runs for node in self._nodes.values())
+        assert not any(server.runs for server in self._servers.values())
         self.done.append("stop")
 
 

@@ -109,7 +109,7 @@ async def test_a_rolling_upgrade_fails_no_request_and_its_last_step_brings_what_
         back.tree = old
         back.start()
         assert f"feature level {LEVEL + 1}, and this version of volstore is at {LEVEL}" in (said := await ends(back))
-        assert "upgrade this node" in said
+        assert "upgrade this server" in said
         back.tree = new
         back.start()
         await until(partial(ready, session, back), what="its return")

@@ -66,7 +66,7 @@ def decode(data: bytes) -> Stamped:
     if not data or not 1 <= data[0] <= LEVEL:
         raise UnknownCommand(
             f"a command of the log needs feature level {data[0] if data else 'none'}, and this version of volstore "
-            f"is at {LEVEL}: a newer member wrote it; upgrade this node"
+            f"is at {LEVEL}: a newer member wrote it; upgrade this server"
         )
     try:
         return _decoder.decode(memoryview(data)[1:])

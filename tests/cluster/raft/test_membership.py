@@ -20,7 +20,7 @@ def test_a_configuration_survives_its_encoding() -> None:
 
 
 def test_bytes_of_another_format_are_refused() -> None:
-    with pytest.raises(ValueError, match="upgrade this node"):
+    with pytest.raises(ValueError, match="upgrade this server"):
         Configuration.decode(b"\x92\x02\x90", 5)
 
 

@@ -300,7 +300,7 @@ def test_an_older_build_stops_at_a_command_of_a_higher_level(monkeypatch: pytest
         at(newer, DeleteNode, LEVEL + 1)
         command = encode(Stamped(1, DeleteNode("n1")))
     machine = machine_with_plugin()
-    with pytest.raises(UnknownCommand, match=f"needs feature level {LEVEL + 1}, .* upgrade this node"):
+    with pytest.raises(UnknownCommand, match=f"needs feature level {LEVEL + 1}, .* upgrade this server"):
         machine.fsm.apply(command)
     assert machine.state.index == 2
 

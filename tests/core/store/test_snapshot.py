@@ -103,7 +103,7 @@ def test_a_damaged_byte_is_found_wherever_it_is() -> None:
 
 
 def test_a_snapshot_of_a_higher_level_is_refused_naming_it() -> None:
-    with pytest.raises(ValueError, match=f"needs feature level {LEVEL + 1}, .* at {LEVEL}: upgrade this node"):
+    with pytest.raises(ValueError, match=f"needs feature level {LEVEL + 1}, .* at {LEVEL}: upgrade this server"):
         Fsm().restore([MAGIC + bytes([LEVEL + 1])])
 
 

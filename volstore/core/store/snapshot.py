@@ -90,7 +90,7 @@ class Reader:
         if not 1 <= self.level <= LEVEL:
             raise ValueError(
                 f"the snapshot needs feature level {self.level}, and this version of volstore is at {LEVEL}: "
-                "upgrade this node"
+                "upgrade this server"
             )
         try:
             self.header = _decode_header(self._frame())
