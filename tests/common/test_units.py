@@ -17,6 +17,8 @@ from volstore.common.units import MAX_INT64, format_duration, parse_duration, pa
         ("90s", 90.0),
         ("1m30s", 90.0),
         ("500ms", 0.5),
+        ("7d", 604800.0),
+        ("1d12h", 129600.0),
         ("1.5h", 5400.0),
         (".5s", 0.5),
         ("1us", 1e-6),
@@ -25,11 +27,13 @@ from volstore.common.units import MAX_INT64, format_duration, parse_duration, pa
         ("2540400h", 9145440000.0),
     ],
 )
-def test_a_duration_reads_as_go_reads_it(text: str, seconds: float) -> None:
+def test_a_duration_reads_as_go_reads_it_and_takes_days(text: str, seconds: float) -> None:
     assert parse_duration(text) == pytest.approx(seconds)
 
 
-@pytest.mark.parametrize("text", ["", "5", "s", "-1s", "1 s", "1d", "1s ", "1m30", "1e3s", "9999999h", "٣s", "1s" * 60])
+@pytest.mark.parametrize(
+    "text", ["", "5", "s", "-1s", "1 s", "1w", "d", "1s ", "1m30", "1e3s", "9999999h", "٣s", "1s" * 60]
+)
 def test_input_that_is_no_duration_is_refused_with_an_example(text: str) -> None:
     with pytest.raises(ValueError, match="duration"):
         parse_duration(text)

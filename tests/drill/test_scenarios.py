@@ -95,7 +95,7 @@ def test_parameters_of_a_fault_are_read() -> None:
     [
         ("= 1", "own.toml is not valid TOML"),
         (OBJECTIVE, "it breaks nothing"),
-        (KILL, "objective.why: expected a text, but it is missing"),
+        ('[objective]\nwrite_outage = "1s"\n' + KILL, "objective.why: expected a text, but it is missing"),
         ("node = 3\n" + OBJECTIVE + KILL, "node: unknown key; did you mean nodes?"),
         ("nodes = 8\n" + OBJECTIVE + KILL, "nodes: expected a whole number from 1 to 7, got 8"),
         ("nodes = true\n" + OBJECTIVE + KILL, "nodes: expected a whole number from 1 to 7, got True"),

@@ -12,6 +12,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from tests.saved import SAVED
 from volstore.client import Answer, Unreachable
 from volstore.client.exchange import Request
 from volstore.client.over_aiohttp import OverAiohttp
@@ -98,3 +99,11 @@ async def test_an_unknown_name_is_told(monkeypatch):
     async with of_two_members() as registry:
         with pytest.raises(RegistryUnavailable, match=r"(?i)can't reach .*name or service not known"):
             await registry.ask("GET", "/")
+
+
+@pytest.mark.parametrize(("content", "token"), [(SAVED["PowerShell"]("secret\n"), "secret"), (b"\xff", "")])
+async def test_the_token_file_is_read_as_saved_and_never_stops_the_agent(content, token, tmp_path):
+    (tmp_path / "token").write_bytes(content)
+    identity = Identity(id="n", secret="s")
+    async with Registry(("http://127.0.0.1:1",), identity, tls=None, token_file=tmp_path / "token") as registry:
+        assert registry._token() == token

@@ -8,11 +8,13 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from volstore.cli.common.arguments import Group, connection_options, output_options, polled, read_file
+from volstore.cli.common.arguments import Group, connection_options, output_options, polled, read_parsed
 from volstore.cli.common.contexts import Contexts, load, save
 from volstore.cli.common.output import Failed, Form, complain, echo, fields, table
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.client import Connection, SyncClient
+from volstore.common.text import bare_token
+from volstore.common.text_files import parse_token
 
 
 @click.group(cls=Group)
@@ -111,7 +113,9 @@ def set_context(name: str, **given: str | None) -> None:
     contexts = load()
     changed = contexts.named.get(name, {}) | {key: value for key, value in given.items() if value is not None}
     if given["token"] == "-":
-        changed["token"] = read_file("-")[0].strip()
+        changed["token"] = read_parsed("-", parse_token)
+    elif given["token"]:
+        changed["token"] = bare_token(given["token"])
     for key in ("cacert", "capath", "client_cert", "client_key"):
         if given[key]:
             # Keep links: one may later point to a new certificate.

@@ -62,7 +62,7 @@ def create(client: SyncClient, file: str, detach: bool, verbose: bool, volume_id
 
     With an `id` in the file, that volume is changed. The first node that meets the constraints gets a new one.
     """
-    volume = _read_host_volume(client, *read_file(file), volume_id)
+    volume = _read_host_volume(client, *read_file(file), volume_id, or_csi=False)
     if volume is None:
         raise Failed('Error creating volume: only volumes of type = "host" can be created; register others')
     made = _put_host_volume(client, "create", volume)
@@ -72,11 +72,13 @@ def create(client: SyncClient, file: str, detach: bool, verbose: bool, volume_id
         show_host_volume(made, short=False, verbose=True)
 
 
-def _read_host_volume(client: SyncClient, text: str, name: str, volume_id: str) -> dict[str, Any] | None:
+def _read_host_volume(
+    client: SyncClient, text: str, name: str, volume_id: str, *, or_csi: bool
+) -> dict[str, Any] | None:
     from volstore.formats.hcl import host_volume_file, volume_file
 
     try:
-        volume = host_volume_file.parse(text, name)
+        volume = host_volume_file.parse(text, name, or_csi=or_csi)
     except volume_file.VolumeFileError as error:
         raise Failed(f"Error decoding the volume definition: {error}") from None
     if volume and volume_id:
@@ -89,7 +91,7 @@ def _read_host_volume(client: SyncClient, text: str, name: str, volume_id: str) 
 
 def register_host_volume(client: SyncClient, text: str, name: str, volume_id: str, *, create_only: bool) -> bool:
     """Register the host volume of a file, as `volume_id` if given. Returns False if the file is of another type."""
-    volume = _read_host_volume(client, text, name, volume_id)
+    volume = _read_host_volume(client, text, name, volume_id, or_csi=True)
     if volume is None:
         if volume_id:
             raise click.UsageError("--id is for host volumes; a CSI volume has the ID that its file gives it")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from volstore.client.errors import BadAddress
-from volstore.common.text import join_address
+from volstore.common.text import bare_token, join_address
 
 if TYPE_CHECKING:
     import ssl
@@ -59,7 +59,7 @@ def from_environment(
 ) -> Connection:
     """The connection from arguments (`given`), then VOLSTORE_* variables, then Nomad's, then `otherwise`.
 
-    Empty values count as not set.
+    Empty values count as not set. White space and a byte order mark around a token are dropped.
 
     Raises BadAddress for a value that isn't UTF-8.
     """
@@ -69,9 +69,9 @@ def from_environment(
         value = (given or {}).get(field) or environ.get(f"VOLSTORE_{variable}") or environ.get(f"NOMAD_{variable}")
         value = value or (otherwise or {}).get(field)
         if value:
-            found[field] = value
+            found[field] = bare_token(value) if field == "token" else value
             try:
-                value.encode()
+                found[field].encode()
             except UnicodeEncodeError:
                 raise BadAddress(f"the {field.replace('_', ' ')} given is not UTF-8") from None
     if (given or {}).get("capath") and not (given or {}).get("cacert"):

@@ -5,13 +5,13 @@ Each source takes precedence over the ones before it. An unknown key in the file
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from volstore.common.text import did_you_mean
+from volstore.common.text_files import Unreadable, parse_toml, read_text
 
 
 class ConfigError(Exception):
@@ -93,11 +93,9 @@ class Table:
 
     def _from_file(self, path: Path) -> dict[str, Given]:
         try:
-            table = tomllib.loads(path.read_text(encoding="utf-8"))
-        except OSError as error:
-            raise ConfigError(f"can't read the configuration file {path}: {error.strerror}") from None
-        except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-            raise ConfigError(f"{path} is not valid TOML: {error}") from None
+            table = parse_toml(read_text(path, f"the configuration file {path}"), path)
+        except Unreadable as error:
+            raise ConfigError(str(error)) from None
         given, by_name = {}, {setting.name: setting for setting in self.settings}
         for key, value in self._flat(table):
             if key not in by_name:

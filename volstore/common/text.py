@@ -1,4 +1,4 @@
-"""Text for people: addresses, misspelt names, and safe output for terminals."""
+"""Text for people: addresses, typing mistakes, and safe output for terminals."""
 
 from __future__ import annotations
 
@@ -11,6 +11,18 @@ from typing import Any
 _HOST = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9._-]*[A-Za-z0-9_])?", re.ASCII)
 _ADDRESS = re.compile(r"(?:\[(?P<six>[0-9A-Fa-f:.]+(?:%[\w.-]+)?)\]|(?P<host>[^\[\]:]*)):(?P<port>\d{1,5})", re.ASCII)
 _ESCAPES = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
+BYTE_ORDER_MARK = "\ufeff"
+_AROUND_A_TOKEN = " \t\r\n\v\f\xa0\u200b\ufeff\udcff\udcfe"
+"""The last two are UTF-16's byte order mark, as `$(cat FILE)` leaves it in a variable."""
+_CURLY_QUOTES = "\u2018\u2019\u201a\u201c\u201d\u201e\xab\xbb"
+_UNSEEN = {
+    "\0": "a null character, as in UTF-16; save the file as UTF-8",
+    "\xa0": "a no-break space (U+00A0); write a plain one",
+    "\u202f": "a no-break space (U+202F); write a plain one",
+    "\u200b": "a zero-width space (U+200B); remove it",
+    BYTE_ORDER_MARK: "a byte order mark (U+FEFF); remove it",
+}
+_YAML = r"(?:[ \t\r]*+(?:#.*+)?\n)*+[ \t]*+(?:---|%YAML|- |[A-Za-z_][\w.-]*+:(?:\s|$))"
 
 
 def host_and_port(address: str) -> tuple[str, int]:
@@ -36,6 +48,26 @@ def did_you_mean(word: str, known: Iterable[str]) -> str | None:
     by_plain_name = {plain(name): name for name in known}
     close = difflib.get_close_matches(plain(word), by_plain_name, n=1, cutoff=0.7)
     return by_plain_name[close[0]] if close else None
+
+
+def syntax_hint(text: str, place: tuple[int, int], formats: str) -> str:
+    """An addition to a syntax error at this line and column, if its cause is hard to see; otherwise "". `formats`:
+    those that the text may have."""
+    if re.match(_YAML, text):
+        return f"; YAML is not read: use {formats}"
+    number, column = place
+    line = "".join(text.split("\n", number)[number - 1 : number])
+    found = line[column - 1 : column]
+    if found in _UNSEEN:
+        return f"; there is {_UNSEEN[found]}"
+    suspects = line if line.count('"') % 2 else found  # a curly quote may be meant to close a string
+    curly = next((quote for quote in _CURLY_QUOTES if quote in suspects), None)
+    return f'; {curly} is a curly quote: write a straight one (")' if curly else ""
+
+
+def bare_token(text: str) -> str:
+    """A token without the white space and the byte order mark that files and shells leave around it."""
+    return text.strip(_AROUND_A_TOKEN)
 
 
 def printable(text: str, also: str = "") -> str:

@@ -14,8 +14,9 @@ _SECONDS = {
     "s": Decimal(1),
     "m": Decimal(60),
     "h": Decimal(3600),
+    "d": Decimal(86400),
 }
-_DURATION_PART = re.compile(r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
+_DURATION_PART = re.compile(r"(\d+\.?\d*|\.\d+)(ns|us|µs|μs|ms|s|m|h|d)", re.ASCII)
 _DURATION = re.compile(rf"(?:{_DURATION_PART.pattern})+", re.ASCII)
 
 _SIZE = re.compile(r"([\d,]+\.?[\d,]*|[\d,]*\.[\d,]+)\s*([a-z]*)", re.ASCII | re.IGNORECASE)
@@ -30,14 +31,15 @@ _MAX_SECONDS = Decimal(MAX_INT64) / 10**9
 
 
 def parse_duration(text: str) -> float:
-    """The seconds of a duration in Go's notation (`90s`, `1m30s`, `500ms`; only `0` needs no unit).
+    """The seconds of a duration in Go's notation (`90s`, `1m30s`, `500ms`; only `0` needs no unit), or with days of
+    24 hours (`7d`).
 
     Raises ValueError for anything else: a negative one, a number without a unit, more than Go's range (292 years).
     """
     if text == "0":
         return 0.0
     if len(text) > 100 or not _DURATION.fullmatch(text):
-        raise ValueError(f'{text[:100]!r} is not a duration; write one like "90s", "1m30s" or "500ms"')
+        raise ValueError(f'{text[:100]!r} is not a duration; write one like "90s", "1m30s", "500ms" or "7d"')
     seconds = sum((Decimal(number) * _SECONDS[unit] for number, unit in _DURATION_PART.findall(text)), Decimal(0))
     if seconds > _MAX_SECONDS:
         raise ValueError(f"{text!r} is too long for a duration: at most {int(_MAX_SECONDS // 3600)}h")

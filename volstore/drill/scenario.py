@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from importlib import resources
@@ -13,6 +12,7 @@ from typing import Any
 
 from volstore.common.quorum import in_restart_order, majority, may_fail
 from volstore.common.text import did_you_mean
+from volstore.common.text_files import Unreadable, parse_toml, read_text
 from volstore.common.units import parse_duration
 from volstore.drill.record import Kind
 from volstore.drill.targets.target import Fault, FaultKind
@@ -167,16 +167,16 @@ def find(name_or_path: str) -> Scenario:
         if file.name == f"{name_or_path}.toml":
             return read(name_or_path, file.name, file.read_text(encoding="utf-8"))
     path = Path(name_or_path)
-    if path.suffix != ".toml":
+    if path.suffix.lower() != ".toml":
+        if path.is_file():
+            raise ScenarioError(f"{path} is not read: a scenario is TOML, in a file NAME.toml")
         meant = did_you_mean(name_or_path, shipped())
         hint = f"did you mean {meant}?" if meant else f"there are {', '.join(shipped())}"
         raise ScenarioError(f"there is no scenario {name_or_path!r}: {hint} (your own: give its file, NAME.toml)")
     try:
-        return read(path.stem, str(path), path.read_text(encoding="utf-8"))
-    except OSError as error:
-        raise ScenarioError(f"can't read {path}: {error.strerror}") from None
-    except UnicodeDecodeError:
-        raise ScenarioError(f"{path} is not UTF-8 text") from None
+        return read(path.stem, str(path), read_text(path))
+    except Unreadable as error:
+        raise ScenarioError(str(error)) from None
 
 
 def _shipped_files() -> Iterable[Traversable]:
@@ -186,9 +186,9 @@ def _shipped_files() -> Iterable[Traversable]:
 def read(name: str, file: str, text: str) -> Scenario:
     """The scenario in `text`; `file` is how errors name it. Raises ScenarioError."""
     try:
-        content = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise ScenarioError(f"{file} is not valid TOML: {error}") from None
+        content = parse_toml(text, file)
+    except Unreadable as error:
+        raise ScenarioError(str(error)) from None
     table = _Table(file, "", content)
     table.known("about", "nodes", "load", "settings", "objective", "steps", "gauntlet")
     servers = table.count("nodes", 3, least=1, most=MOST_SERVERS)
@@ -298,7 +298,7 @@ def _objective(table: _Table) -> Objective:
         failed_requests=(
             table.count("failed_requests", 0, least=0, most=10**9) if table.given("failed_requests") else None
         ),
-        why=table.text("why"),
+        why=table.text("why") if table.content else "the scenario has no [objective]",
     )
 
 

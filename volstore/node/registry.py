@@ -22,6 +22,7 @@ from volstore.client import Answer, ClientError, Connection, segment
 from volstore.client.exchange import CONNECTING, request_of
 from volstore.client.members import Members
 from volstore.client.over_aiohttp import OverAiohttp
+from volstore.common.text_files import Unreadable, parse_token, read_text
 from volstore.linux.children import TookTooLong, ask_child
 from volstore.node.host.state_dir import Identity
 from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
@@ -216,9 +217,9 @@ class Registry:
         if self._token_file is None:
             return ""
         try:
-            return self._token_file.read_text().strip()
-        except OSError as error:
-            log.warning("token_file_unreadable", file=str(self._token_file), reason=error.strerror)
+            return parse_token(read_text(self._token_file), self._token_file)
+        except Unreadable as error:
+            log.warning("token_file_unreadable", file=str(self._token_file), reason=str(error))
             return ""
 
 

@@ -20,6 +20,7 @@ from cluster.storage.sealing import Keyring
 from volstore.api.operator.cluster_admin import NewPeer, Past, PeerView, Reach, ServerStatus
 from volstore.api.operator.endpoints import Compacted
 from volstore.common.quorum import majority
+from volstore.common.text import bare_token
 from volstore.core.store.errors import ApiError
 from volstore.core.store.levels import LEVEL
 from volstore.http.server.members import MembersClient, MemberUnreachable
@@ -60,7 +61,7 @@ class Obstacles:
 
 def _headers() -> dict[str, str]:
     """The token of the command line's variable. Members with access control ask for a management token."""
-    token = os.environ.get("VOLSTORE_TOKEN")
+    token = bare_token(os.environ.get("VOLSTORE_TOKEN", ""))
     return {"X-Nomad-Token": token} if token else {}
 
 

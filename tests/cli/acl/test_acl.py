@@ -15,6 +15,7 @@ import structlog
 from tests.cli.conftest import Cli, read, write
 from tests.cli.operator.test_init import files, mode
 from tests.http.registry import InProcessRegistry
+from tests.saved import SAVED
 from volstore.api.routes import api_server
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes
@@ -267,3 +268,36 @@ async def test_why_names_the_rule_and_exits_with_one_where_it_is_denied(manageme
     assert (await cli("acl", "why", "self", "operator:write")).stdout == (
         "Allowed: operator:write\n  a management token may do everything\n"
     )
+
+
+async def test_a_policy_is_the_same_however_it_was_saved(management: str, cli: Cli) -> None:
+    for save in SAVED.values():
+        assert (await cli("acl", "policy", "apply", "p", "-", stdin=save(f"# readers\n{RULES}"))).code == 0
+        assert json.loads((await cli("acl", "policy", "info", "-json", "p")).stdout)["Rules"] == f"# readers\n{RULES}"
+
+
+async def test_the_api_drops_a_byte_order_mark_before_rules(management: str, cli: Cli) -> None:
+    for rules, code in ((f"\ufeff{RULES}", 0), ("\ufeff", 1)):
+        body = json.dumps({"Name": "p", "Rules": rules})
+        assert (await cli("operator", "api", "-d", body, "/v1/acl/policy/p")).code == code
+        assert json.loads((await cli("acl", "policy", "info", "-json", "p")).stdout)["Rules"] == RULES
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("", "stdin has no rules"),
+        ("\ufeff\r\n", "stdin has no rules"),
+        ("# later\n", "it has no rules"),
+        ("plugin { policy = \u201cread\u201d }", "\u201c is a curly quote"),
+        ("plugin:\n  policy: read\n", "YAML is not read"),
+    ],
+)
+async def test_a_file_without_readable_rules_leaves_the_policy(
+    text: str, cause: str, management: str, cli: Cli
+) -> None:
+    await cli("acl", "policy", "apply", "p", "-", stdin=RULES.encode())
+    refused = await cli("acl", "policy", "apply", "p", "-", stdin=text.encode())
+    assert refused.code == 1
+    assert cause in refused.stderr
+    assert json.loads((await cli("acl", "policy", "info", "-json", "p")).stdout)["Rules"] == RULES

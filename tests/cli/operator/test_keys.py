@@ -56,7 +56,7 @@ GOOD = base64.b64encode(bytes(32)).decode()
     [
         (b"", "keys holds no key: create one with `volstore keys create FILE`"),
         (b"# only words\n\n", "keys holds no key"),
-        (b"\xff", "keys holds no keys: it isn't text"),
+        (b"\xff", "can't read the keys in keys: byte 0 is not UTF-8"),
         (GOOD.encode() + b"\nsecret-but-wrong\n", "keys, line 2: a key is 32 random bytes in base64, 44 characters"),
         (base64.b64encode(bytes(16)), "keys, line 1: a key is 32 random bytes"),
         (f"{GOOD}\n{GOOD}\n".encode(), "keys: the same key twice"),

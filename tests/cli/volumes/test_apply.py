@@ -9,6 +9,8 @@ import pytest
 from tests.cli.conftest import Cli, Registries, write
 from tests.core.machine import allocation, volume
 from tests.http.registry import InProcessRegistry
+from tests.saved import SAVED
+from volstore.cli.common import contexts
 from volstore.core.claims.allocation_commands import PutAllocationsV4
 from volstore.core.claims.commands import ClaimVolumeV3
 from volstore.core.claims.rows import WRITE
@@ -34,6 +36,11 @@ async def registry(registries: Registries, monkeypatch: pytest.MonkeyPatch) -> I
 
 def folder(path: str) -> None:
     Path(path).mkdir(parents=True)
+
+
+def link(path: str, target: str) -> None:
+    Path(path).unlink(missing_ok=True)
+    Path(path).symlink_to(target)
 
 
 def row(registry: InProcessRegistry, id: str, namespace: str = "default") -> Volume:
@@ -205,3 +212,62 @@ async def test_a_register_that_must_only_create_fails_the_second_time(registry, 
     write("v.hcl", TOP_LEVEL)
     first, second = [await cli("volume", "register", "--create-only", "v.hcl") for _ in range(2)]
     assert (first.code, second.code, second.stderr.endswith("(412)\n")) == (0, 1, True)
+
+
+async def test_all_of_a_folder_is_read_or_named(registry: InProcessRegistry, cli: Cli) -> None:
+    for name in ("d/sub", "d/.git", "elsewhere"):
+        folder(name)
+    write("d/sub/UPPER.HCL", block("upper"))
+    write("d/lower.hcl", block("lower"))
+    for name in ("d/.git/a.hcl", "d/v.hcl.txt", "d/v.yaml", "elsewhere/e.hcl"):
+        write(name, block("other"))
+    link("d/link", "../elsewhere")
+    applied = await cli("apply", "d")
+    assert applied.stdout == "+ default/lower\n+ default/upper\n2 created\n"
+    assert applied.stderr.splitlines() == [
+        "Warning: skipped d/.git: it is hidden",
+        "Warning: skipped d/link: it is a link to a folder",
+        "Warning: skipped d/v.hcl.txt: its name doesn't end in .hcl or .json",
+        "Warning: skipped d/v.yaml: YAML is not read: use HCL or JSON",
+    ]
+    assert (await cli("apply", "-dry-run", "-prune", "d")).code == 0
+
+
+async def test_nothing_is_pruned_while_a_file_cannot_be_read(registry: InProcessRegistry, cli: Cli) -> None:
+    folder("d")
+    write("d/a.hcl", block("a"))
+    write("b.hcl", block("b"))
+    link("d/b.hcl", "../b.hcl")
+    await cli("apply", "d")
+    link("d/b.hcl", "../gone.hcl")
+    refused = await cli("apply", "-prune", "-yes", "d")
+    assert (refused.code, refused.stdout) == (1, "")
+    assert refused.stderr.endswith("-prune could deregister the volumes of d/b.hcl\n")
+    assert row(registry, "b").id == "b"
+    assert (await cli("apply", "d")).code == 0
+
+
+@pytest.mark.parametrize("save", SAVED.values(), ids=SAVED)
+async def test_files_are_read_however_they_were_saved(save, registry: InProcessRegistry, cli: Cli) -> None:
+    write("v.hcl", save("# a comment\n" + block("v", 'name = "für"')))
+    assert (await cli("apply", "v.hcl")).code == 0
+    assert row(registry, "v").name == "für"
+    reported = await cli("node", "report", "-", stdin=save('{"Nodes": [{"ID": "h", "Name": "h"}]}\n'))
+    assert reported.stdout == "Reported 1 nodes and 0 allocations\n"
+    await cli("context", "set", "c", "-address=127.0.0.1:1", "-token=-", stdin=save("secret\n"))
+    assert contexts.load().find("c")["token"] == "secret"
+
+
+@pytest.mark.parametrize("verb", ["register", "create", "apply"])
+@pytest.mark.parametrize(
+    ("text", "hint"),
+    [
+        ("id: v\ntype: csi\n", "YAML is not read: use HCL or JSON"),
+        ("type = \u201chost\u201d\n", "\u201c is a curly quote"),
+        ('{"type": \u201ccsi\u201d}', "\u201c is a curly quote"),
+    ],
+)
+async def test_a_syntax_error_names_its_cause(verb: str, text: str, hint: str, cli: Cli) -> None:
+    refused = await cli("volume", verb, "-", stdin=text.encode())
+    assert refused.code == 1
+    assert hint in refused.stderr

@@ -138,7 +138,7 @@ def test_a_file_that_is_not_there_or_no_text_is_said_to_be_so(tmp_path: Path) ->
     with pytest.raises(TargetError, match=r"can't read .*: No such file"):
         read_cluster_file(tmp_path / "nowhere.toml", {})
     (tmp_path / "bytes.toml").write_bytes(b"\xff")
-    with pytest.raises(TargetError, match="is not UTF-8 text"):
+    with pytest.raises(TargetError, match=r"bytes\.toml: byte 0 is not UTF-8"):
         read_cluster_file(tmp_path / "bytes.toml", {})
 
 

@@ -9,6 +9,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from tests.saved import SAVED
+from volstore.api.attachments.views import Body
+from volstore.api.volumes.body import REGISTER, read_volumes
 from volstore.http.json import reader as json_input
 from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.schema import SchemaError
@@ -83,3 +86,18 @@ def test_common_bodies_go_the_quick_way(body: bytes) -> None:
 
 def test_a_colon_in_a_text_costs_only_time() -> None:
     assert outcome(b'{"a":"b:c"}', quickly=True) == ("read", "{'a': 'b:c'}")
+
+
+@pytest.mark.parametrize("save", SAVED.values(), ids=SAVED)
+def test_a_body_is_the_same_however_it_was_saved(save) -> None:
+    text = '{"Volumes": [\n{"ID": "a", "Name": "für"},\n{"ID": "b"}]}\n'
+    volumes = read_volumes(text.encode())
+    assert read_volumes(save(text)) == volumes
+    assert json_input.at_once(json_input.read_batch(save(text), REGISTER)) == volumes
+    assert Body(dict).of(save(text)) == json.loads(text)
+
+
+def test_utf_16_does_not_raise_the_bound_of_a_body() -> None:
+    body = ('"' + "名" * (json_input.PIECE_BYTES // 2 - 4) + '"').encode("utf-16")
+    with pytest.raises(InvalidBody, match="bytes in UTF-8 are too long"):
+        read_json(body, Anything())

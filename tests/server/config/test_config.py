@@ -266,7 +266,7 @@ def test_a_file_that_is_not_there_is_told() -> None:
 
 def test_a_file_that_is_not_text_is_told() -> None:
     Path("bytes.toml").write_bytes(b'name = "\xff"')
-    with pytest.raises(ConfigError, match=r"bytes\.toml is not valid TOML"):
+    with pytest.raises(ConfigError, match=r"bytes\.toml: byte 8 is not UTF-8"):
         load({}, {}, hostname="h", config_file="bytes.toml")
 
 

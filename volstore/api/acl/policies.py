@@ -10,13 +10,15 @@ from volstore.api.acl import bodies
 from volstore.api.acl.views import AclPolicyItem, AclPolicyView, access_summary, policy_item, policy_view
 from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import MANAGEMENT, Events, Resource
+from volstore.common.text import BYTE_ORDER_MARK
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.commands import DeleteAclPolicy, PutAclPolicy, PutJobPolicy, job_refusal, policy_refusal
-from volstore.core.acl.policy import PolicyError, parse_policy
+from volstore.core.acl.policy import LONGEST_RULES, PolicyError, parse_policy
 from volstore.core.acl.rows import AclPolicy
 from volstore.core.acl.tables import POLICY
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
+from volstore.formats.hcl import json_form, parser
 from volstore.http.auth.rights import must_be_on, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
@@ -82,20 +84,32 @@ def _policy_command(call: Call) -> PutAclPolicy | PutJobPolicy:
     name, body = call.path_id(_MISSING), read_json(call.body, bodies.POLICY)
     if body.name != name:
         raise ApiError(400, "ACL policy name does not match request path")
+    text = body.text.lstrip(BYTE_ORDER_MARK) or body.text  # a mark alone must not empty a policy
     unreadable = None
     try:
-        rules = parse_policy(body.text)
+        rules = parse_policy(text)
     except PolicyError as error:
-        unreadable = str(error)
+        unreadable = f"{error}{_hint(text)}"
     refusal = policy_refusal(name, body.description, unreadable)
     if refusal is not None:
         raise ApiError(*refusal)
     if body.job_acl is None:
-        return PutAclPolicy(name, body.description, body.text, rules)
+        return PutAclPolicy(name, body.description, text, rules)
     missing = job_refusal(body.job_acl)
     if missing is not None:
         raise ApiError(*missing)
-    return PutJobPolicy(name, body.description, body.text, rules, body.job_acl)
+    return PutJobPolicy(name, body.description, text, rules, body.job_acl)
+
+
+def _hint(text: str) -> str:
+    """The cause of a refusal, where Nomad's words for it don't tell."""
+    if len(text) > LONGEST_RULES:
+        return ""
+    try:
+        items = json_form.parse(text) if json_form.is_json(text) else parser.parse(text)
+    except parser.HclError as error:
+        return error.hint
+    return "" if items else "; it has no rules"
 
 
 async def _delete_policy(call: Call) -> Reply:

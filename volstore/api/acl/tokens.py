@@ -19,6 +19,7 @@ from volstore.api.common.paging import answer, by_index_and, wanted
 from volstore.api.common.resource import MANAGEMENT, Events, Resource, Watched, showing
 from volstore.api.common.views import View, encode
 from volstore.backup.token_secrets import SecretUnreadable, TokenSecrets
+from volstore.common.text_files import decode
 from volstore.core.acl.callers import PERMISSION_DENIED, TOKEN_NOT_FOUND, Rights
 from volstore.core.acl.commands import (
     SECRET_IN_USE,
@@ -352,7 +353,7 @@ def _reset_index(call: Call) -> int:
     if file is None:
         return 0
     try:
-        text = file.read_text(encoding="ascii").strip()
+        text = decode(file.read_bytes()).strip()
         found = re.fullmatch(r"([0-9]{1,18})( [0-9a-f]+)?", text)
         if found is None:
             raise ValueError("it must hold an index and nothing else")

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from volstore.api.common.views import go_name
-from volstore.http.json.reader import PIECE_WEIGHT, InvalidBody, Outline, at_once, outline
+from volstore.http.json.reader import PIECE_WEIGHT, InvalidBody, Outline, as_utf8, at_once, outline
 from volstore.http.json.schema import SchemaError
 
 T = TypeVar("T")
@@ -250,6 +250,7 @@ class Body(Generic[T]):
     def in_steps(self, body: bytes, weight: int) -> Generator[None, None, T]:
         """Check the body's depth and `weight` in steps, then decode it. Raises InvalidBody."""
         try:
+            body = as_utf8(body)
             yield from outline(body, Outline(), weight)
             return self._decoder.decode(body)
         except (SchemaError, msgspec.DecodeError, UnicodeDecodeError) as error:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import tempfile
 from collections.abc import Callable, Sequence
@@ -13,13 +12,14 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Group, connected, output_options, read_file, reading
+from volstore.cli.common.arguments import Group, connected, output_options, read_file, read_parsed, reading
 from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, print_json, table
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.common.short_ids import find_token, only_one, with_whole_id
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.private_files import create_private
 from volstore.common.text import printable
+from volstore.common.text_files import parse_json, parse_token
 
 # `volstore acl token`: the tokens of people, machines and nodes.
 
@@ -472,13 +472,9 @@ def delete_rule(client: SyncClient, id: str) -> None:
 
 
 def _object(file: str) -> dict[str, Any]:
-    text, name = read_file(file)
-    try:
-        found = json.loads(text)
-    except ValueError as error:
-        raise Failed(f"Failed to read {name}: {error}") from None
+    found = read_parsed(file, parse_json)
     if not isinstance(found, dict):
-        raise Failed(f"Failed to read {name}: expected a JSON object")
+        raise Failed(f"Failed to read {file}: expected a JSON object")
     return found
 
 
@@ -507,7 +503,7 @@ def bootstrap(client: SyncClient, file: str, secret_file: Path | None, form: For
     """
     # No token is needed, and an old one (of another cluster, or from before a reset) would be refused.
     anonymous = SyncClient(replace(client.connection, token=""))
-    body = {"BootstrapSecret": read_file(file)[0].strip()} if file else {}
+    body = {"BootstrapSecret": read_parsed(file, parse_token)} if file else {}
     show_token(lambda: anonymous.put("/v1/acl/bootstrap", body), "bootstrapping", form, secret_file)
 
 
@@ -594,7 +590,9 @@ def policy_info(client: SyncClient, name: str, form: Form) -> None:
 @connected
 def apply_policy(client: SyncClient, name: str, file: str, description: str) -> None:
     """Create or replace policy NAME with the rules in FILE (HCL or JSON; - is stdin)."""
-    rules, _ = read_file(file)
+    rules, source = read_file(file)
+    if not rules.strip():
+        raise Failed(f"Error writing ACL policy: {source} has no rules; to remove a policy: volstore acl policy delete")
     with failing("writing ACL policy"):
         client.put(f"/v1/acl/policy/{segment(name)}", {"Name": name, "Description": description, "Rules": rules})
     echo(f'Successfully wrote "{name}" ACL policy!')

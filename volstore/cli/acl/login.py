@@ -15,10 +15,11 @@ from urllib.parse import parse_qs, urlsplit
 import click
 
 from volstore.cli.acl.commands import show_token
-from volstore.cli.common.arguments import SingleDash, connected, output_options, read_file
+from volstore.cli.common.arguments import SingleDash, connected, output_options, read_parsed
 from volstore.cli.common.output import Failed, Form, complain, failing
 from volstore.client import SyncClient
 from volstore.common.text import host_and_port
+from volstore.common.text_files import parse_token
 
 CALLBACK = "/oidc/callback"
 PATIENCE_SECONDS = 300
@@ -50,7 +51,7 @@ def login(client: SyncClient, file: str, method: str, callback: str, form: Form)
         if found["Type"] == "JWT":
             if not file:
                 raise Failed(f"Error logging in: method {found['Name']} takes a signed token: give its FILE, or -")
-            body = {"AuthMethodName": found["Name"], "LoginToken": read_file(file)[0].strip()}
+            body = {"AuthMethodName": found["Name"], "LoginToken": read_parsed(file, parse_token)}
             made = client.put("/v1/acl/login", body)
         else:
             made = _by_browser(client, found["Name"], callback)

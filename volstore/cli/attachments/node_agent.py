@@ -13,12 +13,21 @@ from typing import Any
 import click
 
 from volstore.cli.attachments.mount import answer, ask, socket_option
-from volstore.cli.common.arguments import Duration, SingleDash, connected, output_options, reading
+from volstore.cli.common.arguments import (
+    LARGEST_FILE_BYTES,
+    Duration,
+    SingleDash,
+    connected,
+    output_options,
+    read_parsed,
+    reading,
+)
 from volstore.cli.common.output import Failed, Form, complain, echo, table
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.nodes.drain import whole_node_id
 from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.client import ClientError, SyncClient, segment
+from volstore.common.text_files import parse_json
 from volstore.node.settings import SETTINGS
 
 _CONFIG_VARIABLE = "VOLSTORE_NODE_CONFIG"
@@ -128,10 +137,10 @@ def volumes(client: SyncClient, paging: Paging, node_id: str, form: Form) -> Non
 
 
 @click.command("report", cls=SingleDash, examples=["volstore node report -heartbeat nodes.json"])
-@click.argument("file", type=click.File("r"))
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
 @click.option("--heartbeat", is_flag=True, help="Stay, and say again and again that the nodes are alive.")
 @connected
-def report(client: SyncClient, file: Any, heartbeat: bool) -> None:
+def report(client: SyncClient, file: str, heartbeat: bool) -> None:
     """Report nodes and allocations from a FILE, for use with your own scheduler.
 
     It is JSON: {"Nodes": [...], "Allocations": [...]}, as `PUT /v1/node/ID` and `PUT /v1/allocations` take them. A node
@@ -144,10 +153,7 @@ def report(client: SyncClient, file: Any, heartbeat: bool) -> None:
     """
     from volstore.cli.volumes.bulk import batches  # The node agent starts from this module, and must stay small.
 
-    try:
-        given = json.load(file)
-    except ValueError as error:
-        raise Failed(f"Error: {file.name} is no JSON: {error}") from None
+    given = read_parsed(file, parse_json, LARGEST_FILE_BYTES)
     if (
         not isinstance(given, dict)
         or given.keys() - {"Nodes", "Allocations"}
@@ -156,7 +162,7 @@ def report(client: SyncClient, file: Any, heartbeat: bool) -> None:
             for part in given.values()
         )
     ):
-        raise Failed(f'Error: {file.name}: expected {{"Nodes": [...], "Allocations": [...]}}, each item with its "ID"')
+        raise Failed(f'Error: {file}: expected {{"Nodes": [...], "Allocations": [...]}}, each item with its "ID"')
     nodes = {str(node["ID"]): node for node in given.get("Nodes", [])}
     try:
         waits = {id: _report_node(client, node) for id, node in nodes.items()}

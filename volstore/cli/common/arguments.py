@@ -5,11 +5,13 @@ from __future__ import annotations
 import functools
 import importlib
 import os
+import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from datetime import datetime, time, timedelta
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 from click.shell_completion import CompletionItem
@@ -17,15 +19,19 @@ from click.shell_completion import CompletionItem
 from volstore.cli.common import contexts
 from volstore.cli.common.output import FORMS, Failed, read_form, show_warnings
 from volstore.client import ClientError, Connection, SyncClient, from_environment
+from volstore.common.text_files import Unreadable, decode
 
+T = TypeVar("T")
 _LONGEST_SENTENCE = 10_000
 HELP_OPTIONS = {"help_option_names": ["-h", "--help"]}
 MAX_FILE_BYTES = 4 << 20
 """The default limit of a server for one body."""
+LARGEST_FILE_BYTES = 256 << 20
+"""The limit of a file that is sent in several requests."""
 
 
 class Duration(click.ParamType[float]):
-    """Seconds, written like 90s or 1h30m."""
+    """Seconds, written like 90s, 1h30m or 7d."""
 
     name = "duration"
 
@@ -321,11 +327,19 @@ def read_file(file: str, most: int = MAX_FILE_BYTES) -> tuple[str, str]:
                 data = opened.read(most + 1)
         if len(data) > most:
             raise Failed(f"Failed to read {name}: it is larger than {most} bytes")
-        return data.decode("utf-8"), name
+        return decode(data), name
     except OSError as error:
         raise Failed(f"Failed to read {name}: {error.strerror}") from None
-    except UnicodeDecodeError as error:
-        raise Failed(f"Failed to read {name}: byte {error.start} is not UTF-8") from None
+    except Unreadable as error:
+        raise Failed(f"Failed to read {name}: {error}") from None
+
+
+def read_parsed(file: str, parse: Callable[[str, str], T], most: int = MAX_FILE_BYTES) -> T:
+    """As `read_file`, through a parser of `text_files`. Raises Failed."""
+    try:
+        return parse(*read_file(file, most))
+    except Unreadable as error:
+        raise Failed(f"Error: {error}") from None
 
 
 key_file_option = click.option(
@@ -375,28 +389,30 @@ MOMENT = "AGE|TIME|INDEX"
 
 
 def read_moment(text: str) -> str:
-    """A moment for the API: an index, or a time with its zone. Invalid text is left to the API, which has a better
-    error.
+    """A moment for the API: an index, or a time with its zone. Raises Failed.
 
-    An age counts back from now. Times without a zone are local. A time of the day is the last one: at 10:00, `14:05`
-    was yesterday.
+    An age counts back from now. Times without a zone are local, and a date alone is the start of that day. A time of
+    the day is the last one: at 10:00, `14:05` was yesterday.
     """
-    if text.isdigit():
-        return text
+    written = re.sub(r"(^|[ T])(\d:\d\d)", r"\g<1>0\2", text.strip())  # ISO 8601 wants two digits for the hour
+    if written.isdigit():
+        return written
     from volstore.common.units import parse_duration  # imported here, as most commands need no `decimal`
 
     now = datetime.now().astimezone()
-    try:
-        return (now - timedelta(seconds=parse_duration(text))).isoformat()
-    except ValueError:
-        pass
-    try:
-        clock = time.fromisoformat(text)
-    except ValueError:
-        return _local(text)
-    if ":" not in text or clock.tzinfo is not None:  # `fromisoformat` takes T22 as 22:00, too.
-        return text
-    return _last_shown(clock.replace(microsecond=0), now).isoformat()
+    with suppress(ValueError):
+        return (now - timedelta(seconds=parse_duration(written.removesuffix("ago").rstrip()))).isoformat()
+    with suppress(ValueError, OverflowError):
+        then = datetime.fromisoformat(written)
+        return written if then.tzinfo else then.astimezone().isoformat()
+    with suppress(ValueError):
+        clock = time.fromisoformat(written)
+        if ":" in written and clock.tzinfo is None:  # `fromisoformat` takes T22 as 22:00, too.
+            return _last_shown(clock.replace(microsecond=0), now).isoformat()
+    raise Failed(
+        f"Error: {text!r} is not a moment; write an age (2h, 1d, '10m ago'), a time (14:05), a date (2026-01-31), "
+        "both ('2026-01-31 14:05', 2026-01-31T14:05:00Z), or an index"
+    )
 
 
 def _last_shown(clock: time, now: datetime) -> datetime:
@@ -408,12 +424,3 @@ def _last_shown(clock: time, now: datetime) -> datetime:
         for fold in (0, 1)
     )
     return max(then for then in shown if then <= now and then.time() == clock)
-
-
-def _local(text: str) -> str:
-    """A date and time, with the local zone if it has none."""
-    try:
-        then = datetime.fromisoformat(text)
-    except ValueError:
-        return text
-    return then.astimezone().isoformat() if then.tzinfo is None and ":" in text else text

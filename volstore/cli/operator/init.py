@@ -16,7 +16,7 @@ import click
 from volstore.cli.common.arguments import Group
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.common.private_files import create_private
-from volstore.common.text import host_and_port, join_address
+from volstore.common.text import bare_token, host_and_port, join_address
 
 HTTP_PORT, RAFT_PORT = 4646, 4647
 _STEP = 10
@@ -117,7 +117,7 @@ def one_more(
     DIR/NAME becomes /etc/volstore on the machine. The members accept only a server with a management token: its secret
     is taken from VOLSTORE_TOKEN, and needed for the first start only.
     """
-    token = os.environ.get("VOLSTORE_TOKEN", "")
+    token = bare_token(os.environ.get("VOLSTORE_TOKEN", ""))
     if not token and not insecure:
         raise Failed("VOLSTORE_TOKEN is not set: a server needs a management token to join")
     from volstore.tls.certificates import NAME

@@ -5,6 +5,7 @@ Files of other kinds have their own commands: `namespace apply` and `node pool a
 
 from __future__ import annotations
 
+import stat
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from itertools import chain
@@ -13,7 +14,7 @@ from typing import Any, NoReturn
 
 import click
 
-from volstore.cli.common.arguments import SingleDash, complete_volume, connected, read_file
+from volstore.cli.common.arguments import LARGEST_FILE_BYTES, SingleDash, complete_volume, connected, read_file
 from volstore.cli.common.output import Failed, complain, echo, failing, write_private
 from volstore.cli.common.terminal import progress
 from volstore.cli.volumes.definitions import (
@@ -32,7 +33,7 @@ from volstore.cli.volumes.definitions import (
 from volstore.client import ClientError, SyncClient
 from volstore.common.text import printable
 
-_LARGEST_FILE = 256 << 20
+_SUFFIXES = (".hcl", ".json")
 _DIFFERS = 2
 """The exit code of --dry-run if something would change."""
 _REFUSED = "refused"
@@ -69,9 +70,11 @@ def apply(
     mount flags, so those in files are set each time, unless --secrets compares them; that takes the right to save a
     backup.
 
-    A volume that is refused stops no other; the exit code is 1 then.
+    Whatever else is in a folder is skipped with a warning. A volume that is refused stops no other; the exit code is 1
+    then.
     """
-    given = read_volumes(paths, client.connection.namespace)
+    files, unreadable = files_in(paths)
+    given = read_volumes(files, client.connection.namespace)
     with failing("reading volumes"):
         if compare_secrets:
             there = {key: of_row(row) for key, row in rows_of_backup(client, backup_key_file).items()}
@@ -81,6 +84,8 @@ def apply(
     changes = [change(one, there.get(key), hidden=not compare_secrets) for key, one in given.items()]
     namespaces = {namespace for namespace, _ in given}
     surplus = sorted(key for key in there.keys() - given.keys() if prune and key[0] in namespaces)
+    if surplus and unreadable:
+        raise Failed(f"Nothing was changed: -prune could deregister the volumes of {printable(unreadable[0])}")
     _show(changes, surplus)
     if dry_run:
         _end_dry_run(changes, surplus)
@@ -89,13 +94,13 @@ def apply(
     _do(client, changes, surplus)
 
 
-def read_volumes(paths: Sequence[str], namespace: str) -> dict[Key, dict[str, Any]]:
-    """The volumes of files and folders, by namespace and ID. `namespace`: for volumes that name none. Raises Failed."""
+def read_volumes(files: Sequence[str], namespace: str) -> dict[Key, dict[str, Any]]:
+    """The volumes of files, by namespace and ID. `namespace`: for volumes that name none. Raises Failed."""
     from volstore.formats.hcl.volume_file import VolumeFileError, parse
 
     found: dict[Key, dict[str, Any]] = {}
     wrong: list[str] = []
-    for text, name in (read_file(file, _LARGEST_FILE) for file in _files(paths)):
+    for text, name in (read_file(file, LARGEST_FILE_BYTES) for file in files):
         try:
             volumes = parse(text, name).volumes
         except VolumeFileError as error:
@@ -116,21 +121,46 @@ def read_volumes(paths: Sequence[str], namespace: str) -> dict[Key, dict[str, An
     return found
 
 
-def _files(paths: Sequence[str]) -> Iterator[str]:
+def files_in(paths: Sequence[str]) -> tuple[list[str], list[str]]:
+    """The files to read, and the entries of folders that may have volumes but can't be read. Warns of all that it
+    skips. Raises Failed."""
+    files: list[str] = []
+    unreadable: list[str] = []
     for path in paths:
-        if path == "-" or not Path(path).is_dir():
-            yield path
-            continue
-        files = [
-            file
-            for file in sorted(Path(path).rglob("*"))
-            if file.suffix in (".hcl", ".json")
-            and file.is_file()
-            and not any(part[0] == "." for part in file.relative_to(path).parts)
-        ]
-        if not files:
+        try:
+            found = [path] if path == "-" or not Path(path).is_dir() else list(_walk(Path(path), unreadable))
+        except OSError as error:
+            raise Failed(f"Failed to read {path}: {error.strerror}") from None
+        if not found:
             raise Failed(f"Error: there are no .hcl or .json files in {path}")
-        yield from map(str, files)
+        files += found
+    return files, unreadable
+
+
+def _walk(folder: Path, unreadable: list[str]) -> Iterator[str]:
+    for entry in sorted(folder.iterdir()):
+        try:
+            if entry.name.startswith("."):
+                _skip(entry, "it is hidden")
+            elif entry.is_dir() and entry.is_symlink():
+                _skip(entry, "it is a link to a folder")
+            elif entry.is_dir():
+                yield from _walk(entry, unreadable)
+            elif entry.suffix.lower() in (".yaml", ".yml"):
+                _skip(entry, "YAML is not read: use HCL or JSON")
+            elif entry.suffix.lower() not in _SUFFIXES:
+                _skip(entry, "its name doesn't end in .hcl or .json")
+            elif stat.S_ISREG(entry.stat().st_mode):
+                yield str(entry)
+            else:
+                _skip(entry, "it is no regular file")
+        except OSError as error:
+            _skip(entry, str(error.strerror))
+            unreadable.append(str(entry))
+
+
+def _skip(entry: Path, why: str) -> None:
+    complain(printable(f"Warning: skipped {entry}: {why}"))
 
 
 def _as_read(client: SyncClient, given: Collection[Key]) -> dict[Key, dict[str, Any]]:
@@ -231,7 +261,7 @@ def export(
     registry, --secrets writes them into the files, which only you can read then. It reads them from a backup, so it
     needs the right to save one.
     """
-    if Path(out).suffix in (".hcl", ".json") and not Path(out).is_dir():
+    if Path(out).suffix in _SUFFIXES and not Path(out).is_dir():
         raise click.UsageError(f"-o names a folder; for one file write: > {out}")
     if with_secrets:
         volumes = _with_secrets(client, backup_key_file, set(volume_ids))
@@ -313,7 +343,7 @@ def _file_name(id: str) -> str:
 
 def _tell_of_others(directory: Path, namespace: str, written: set[Path]) -> None:
     """Warn about files of an earlier export whose volumes are gone: `apply` would register them again."""
-    found = (file for file in sorted(directory.glob(f"{namespace}/*")) if file.suffix in (".hcl", ".json"))
+    found = (file for file in sorted(directory.glob(f"{namespace}/*")) if file.suffix.lower() in _SUFFIXES)
     others = [str(file) for file in found if file not in written]
     if others:
         shown = ", ".join(others[:_SHOWN]) + ("…" if len(others) > _SHOWN else "")

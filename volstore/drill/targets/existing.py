@@ -8,7 +8,6 @@ import os
 import shlex
 import ssl
 import string
-import tomllib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
@@ -18,7 +17,8 @@ from urllib.parse import urlsplit
 import msgspec
 
 from volstore.common.quorum import may_fail
-from volstore.common.text import did_you_mean
+from volstore.common.text import bare_token, did_you_mean
+from volstore.common.text_files import Unreadable, parse_token, parse_toml, read_text
 from volstore.common.units import parse_duration
 from volstore.drill.exchange import Answer, Exchange
 from volstore.drill.faults.watchdog import Watchdog, heal
@@ -135,16 +135,10 @@ def _values(servers: Mapping[str, _Server], fault: Fault, server: str) -> dict[s
 def read_cluster_file(path: Path, environment: Mapping[str, str] = os.environ) -> ClusterFile:
     """Read the file and check everything, also each placeholder. Raises TargetError with the file and the key."""
     try:
-        text = path.read_text(encoding="utf-8")
-    except OSError as error:
-        raise TargetError(f"can't read {path}: {error.strerror}") from None
-    except UnicodeDecodeError:
-        raise TargetError(f"{path} is not UTF-8 text") from None
-    try:
-        file = msgspec.convert(tomllib.loads(text), _File)
+        file = msgspec.convert(parse_toml(read_text(path), path), _File)
         timeout = parse_duration(file.command_timeout)
-    except tomllib.TOMLDecodeError as error:
-        raise TargetError(f"{path} is not valid TOML: {error}") from None
+    except Unreadable as error:
+        raise TargetError(str(error)) from None
     except msgspec.ValidationError as error:
         raise TargetError(f"{path}: {error}") from None
     except ValueError as error:
@@ -209,18 +203,18 @@ def _hint(meant: str | None, known: Sequence[str]) -> str:
 
 
 def _access(path: Path, file: _File, environment: Mapping[str, str]) -> Access:
-    token = environment.get("VOLSTORE_TOKEN") or environment.get("NOMAD_TOKEN") or ""
+    token = bare_token(environment.get("VOLSTORE_TOKEN") or environment.get("NOMAD_TOKEN") or "")
     folder = path.parent
     try:
         if file.token_file:
-            token = (folder / file.token_file).read_text(encoding="ascii").strip()
+            token = parse_token(read_text(folder / file.token_file), file.token_file)
         if bool(file.cert_file) != bool(file.key_file):
             raise TargetError(f"{path}: give both cert_file and key_file, or none")
         tls = ssl.create_default_context(cafile=folder / file.ca_file) if file.ca_file else None
         if file.cert_file:
             tls = tls or ssl.create_default_context()
             tls.load_cert_chain(folder / file.cert_file, folder / file.key_file)
-    except (OSError, UnicodeDecodeError) as error:
+    except (OSError, Unreadable) as error:
         raise TargetError(f"{path}: can't use the token or certificate files that it names: {error}") from None
     return Access(token, tls)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 
+from volstore.common.text import syntax_hint
 from volstore.formats.hcl.parser import DEEPEST, HclError, Item, Items, Lines, Number, Value
 
 _BLANKS = re.compile(r"[ \t\r\n]*")
@@ -128,4 +129,6 @@ class _Reader:
         return f"found {character!r}" if character else "the file ends too early"
 
     def _fault(self, text: str, reference: str, *, placed: bool = True) -> HclError:
-        return HclError(self._lines.place(self._at), f"not valid JSON: {text}", reference, placed=placed)
+        place = self._lines.place(self._at)
+        hint = syntax_hint(self._text, place, "HCL or JSON")
+        return HclError(place, f"not valid JSON: {text}", reference, placed=placed, hint=hint)

@@ -15,7 +15,6 @@ class PoolFileError(ValueError):
 
 def parse(source: str, name: str) -> list[dict[str, Any]]:
     """The pools of a file, at least one. Errors call it `name`. Raises PoolFileError."""
-    source = source.removeprefix("\ufeff")
     try:
         items = json_form.parse(source, last_commas=True) if json_form.is_json(source) else parser.parse(source)
         pools = [pool for item in items for pool in _pools(item)]

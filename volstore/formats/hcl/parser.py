@@ -7,6 +7,8 @@ from bisect import bisect_right
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from volstore.common.text import syntax_hint
+
 # The result of parsing: items with their positions. JSON is read into the same items, with the same error.
 
 
@@ -21,11 +23,13 @@ class HclError(ValueError):
     """The text can't be read at `place`.
 
     The message says what was found and what would be right, without a part of the text that may be a secret.
-    `reference` is what Nomad's parser says there; `placed` tells whether its parser names the place too.
+    `reference` is what Nomad's parser says there; `placed` tells whether its parser names the place too. `hint`
+    is the end of the message, if the cause is hard to see.
     """
 
-    def __init__(self, place: Place, text: str, reference: str, *, placed: bool = True) -> None:
-        super().__init__(text)
+    def __init__(self, place: Place, text: str, reference: str, *, placed: bool = True, hint: str = "") -> None:
+        super().__init__(text + hint)
+        self.hint = hint
         self.place = place
         self.reference = reference
         self.placed = placed
@@ -122,7 +126,8 @@ class Lexer:
         return self._lines.place(at)
 
     def fault(self, at: int, text: str, reference: str) -> HclError:
-        return HclError(self.place(at), text, reference)
+        place = self.place(at)
+        return HclError(place, text, reference, hint=syntax_hint(self._text, place, "HCL or JSON"))
 
     def scan(self) -> Token:
         """The next token. Raises HclError."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import json
 import re
 from collections.abc import Generator, Iterable, Iterator
@@ -10,7 +11,8 @@ from typing import Any, NoReturn, TypeVar
 
 import msgspec
 
-from volstore.common.text import shortened
+from volstore.common.text import shortened, syntax_hint
+from volstore.common.text_files import encoding_of
 from volstore.core.store.errors import ApiError
 from volstore.http.json.schema import INT64_MAX, INT64_MIN, Batch, Schema, SchemaError, TooLarge, printable, too_many
 from volstore.http.json.typed import has_repeated_keys
@@ -253,6 +255,7 @@ def read_batch(body: bytes, schema: Batch[T], cuts: list[int] | None = None) -> 
     size = values = 0
     begins = [(0, 0, 0)]  # of each piece: the members, bytes and values before it
     try:
+        body = as_utf8(body)
         yield from outline(body, found, weight, name, most)
         around = _around(body, found, name)
         read: list[T] = []
@@ -380,7 +383,21 @@ def _check(value: object, levels: int) -> None:
             _check(member, levels - 1)
 
 
+def as_utf8(body: bytes) -> bytes:
+    """`body` without a byte order mark, and in UTF-8 if it came in UTF-16. The quick readers refuse both, so a small
+    and clean body never gets here. Raises SchemaError."""
+    if (encoding := encoding_of(body)) != "UTF-8":
+        try:
+            body = body.decode(encoding).encode()
+        except UnicodeDecodeError as error:
+            raise _NotJson(f"the body begins as {encoding}, but byte {error.start} is not: send UTF-8") from None
+    return body.removeprefix(codecs.BOM_UTF8)
+
+
 def _read_strictly(body: bytes, schema: Schema[T]) -> T:
+    sent, body = len(body), as_utf8(body)
+    if len(body) > max(sent, PIECE_BYTES):
+        raise TooLarge(f"{len(body)} bytes in UTF-8 are too long, at most {PIECE_BYTES} are taken")
     try:
         text = body.decode()
     except UnicodeDecodeError as error:
@@ -412,7 +429,8 @@ def _parse(text: str, start: int) -> tuple[object, int]:
         cut = error.pos >= len(text.rstrip(_SPACE)) or error.msg.startswith("Unterminated string")
         if cut:
             raise _NotJson(f"the JSON document ends early ({error.msg})", head="unexpected EOF") from None
-        raise _NotJson(f"not JSON: {error.msg} at line {error.lineno}, column {error.colno}") from None
+        hint = syntax_hint(text, (error.lineno, error.colno), "JSON")
+        raise _NotJson(f"not JSON: {error.msg} at line {error.lineno}, column {error.colno}{hint}") from None
     except RecursionError:
         raise too_deep() from None
 

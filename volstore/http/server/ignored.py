@@ -29,6 +29,8 @@ _NEVER_IGNORED = ("asof", "token", "xnomadtoken")
 """The answer would be of another moment, or for the anonymous caller, who may have more rights than the token."""
 _NAMESPACE = Text(longest=256, one_line=True)
 _FORM_KEY = re.compile(rb"(?:^|&)([\w-]{1,64})=")
+_BEFORE_JSON = b" \t\r\n\v\f\0\xef\xbb\xbf\xfe\xff"
+"""White space, the bytes of byte order marks, and the zeros of UTF-16."""
 _COUNT = re.compile(r"(\d+) warning\(s\):\n\n")
 
 
@@ -187,7 +189,7 @@ def _document(body: bytes) -> Mapping[str, object]:
     try:
         value = read_json(body, AS_IT_IS)
     except InvalidBody:
-        if body.lstrip().startswith((b"{", b"[")):
+        if body.lstrip(_BEFORE_JSON).startswith((b"{", b"[")):
             raise
         return {key.decode(): True for key in _FORM_KEY.findall(body)[:MOST_UNKNOWN]}
     return value if isinstance(value, dict) else {}

@@ -12,6 +12,8 @@ import structlog
 
 from cluster.storage.sealing import KEY_BYTES, Keyring, key_id_of, key_name
 from volstore.common.private_files import create_private, replace_private
+from volstore.common.text import bare_token
+from volstore.common.text_files import Unreadable, read_text
 from volstore.server.config.settings import KEYS_VARIABLE
 
 _HEADER = (
@@ -80,16 +82,10 @@ def _read_and_warn(file: Path) -> list[bytes]:
 
 def read_keys(file: Path) -> list[bytes]:
     """Read one base64 key per line; empty lines and lines that begin with # don't count. Raises KeysError."""
-    return _parsed(_read(file), str(file))
-
-
-def _read(file: Path) -> str:
     try:
-        return file.read_text(encoding="ascii")
-    except OSError as error:
-        raise KeysError(f"can't read the keys in {file}: {error.strerror}") from None
-    except UnicodeDecodeError:
-        raise KeysError(f"{file} holds no keys: it isn't text") from None
+        return _parsed(read_text(file, f"the keys in {file}"), str(file))
+    except Unreadable as error:
+        raise KeysError(str(error)) from None
 
 
 def names(file: Path) -> list[str]:
@@ -125,7 +121,7 @@ def rotate_keys(file: Path) -> str:
 def _parsed(text: str, where: str) -> list[bytes]:
     keys = []
     for number, line in enumerate(text.splitlines(), 1):
-        word = line.strip()
+        word = bare_token(line.strip())
         if word in ("", _SEALED_ONLY) or word.startswith("#"):
             continue
         try:
