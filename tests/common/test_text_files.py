@@ -91,7 +91,14 @@ def test_a_curly_quote_inside_a_string_is_text() -> None:
 
 @pytest.mark.parametrize(
     ("text", "hint"),
-    [("{\u201ca\u201d: 1}", "curly quote"), ("---\na: 1", "YAML is not read: use JSON"), ("\n", "it is empty")],
+    [
+        ("{\u201ca\u201d: 1}", "curly quote"),
+        ("---\na: 1", "YAML is not read: use JSON"),
+        ("\n", "it is empty"),
+        ("```json\n{}\n```", "is Markdown"),
+        ("// nodes\n{}", "no comments"),
+        ('{"a": 1,\n}', "comma"),
+    ],
 )
 def test_an_error_in_json_names_its_cause(text: str, hint: str) -> None:
     with pytest.raises(Unreadable, match=f"^f is no JSON: .*{hint}"):

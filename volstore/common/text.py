@@ -56,8 +56,16 @@ def syntax_hint(text: str, place: tuple[int, int], formats: str) -> str:
     if re.match(_YAML, text):
         return f"; YAML is not read: use {formats}"
     number, column = place
-    line = "".join(text.split("\n", number)[number - 1 : number])
+    lines = text.split("\n", number)
+    line = "".join(lines[number - 1 : number])
     found = line[column - 1 : column]
+    if line.startswith("```"):
+        return "; ``` is Markdown: remove that line"
+    if formats == "JSON" and line.startswith(("//", "/*", "#"), column - 1):
+        return "; JSON has no comments"
+    before = "".join((*lines[: number - 1], line[: column - 1])).rstrip()
+    if formats == "JSON" and found in ("}", "]") and before.endswith(","):
+        return "; JSON has no comma after the last item"
     if found in _UNSEEN:
         return f"; there is {_UNSEEN[found]}"
     suspects = line if line.count('"') % 2 else found  # a curly quote may be meant to close a string
