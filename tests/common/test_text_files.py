@@ -8,7 +8,7 @@ import pytest
 
 from tests.saved import SAVED
 from volstore.client import from_environment
-from volstore.common.settings import Setting, Table
+from volstore.common.settings import ConfigError, Setting, Table
 from volstore.common.text_files import Unreadable, decode, parse_json, parse_token, parse_toml
 from volstore.drill.scenario import ScenarioError, find
 from volstore.drill.targets.existing import read_cluster_file
@@ -41,6 +41,14 @@ def test_settings(save, tmp_path: Path) -> None:
     (file := tmp_path / "a.toml").write_bytes(save('# a comment\nname = "sé"\n'))
     table = Table([Setting("name", "NAME", str, "", "")], "X_")
     assert table.collect({}, {}, str(file))["name"].value == "sé"
+
+
+def test_a_path_that_the_locale_cannot_write_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    table = Table([Setting("data", "DIR", str, "", "")], "X_")
+    assert table.collect({"data": "für"}, {}, None)["data"].value == "für"
+    monkeypatch.setattr("sys.getfilesystemencoding", lambda: "ascii")
+    with pytest.raises(ConfigError, match="the locale's encoding, ascii, can't write this path"):
+        table.collect({"data": "für"}, {}, None)
 
 
 @saved

@@ -5,6 +5,7 @@ Each source takes precedence over the ones before it. An unknown key in the file
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -122,10 +123,21 @@ class Table:
 def _read(setting: Setting, given: str | Sequence[str], source: str) -> Given:
     """Raises ConfigError."""
     try:
+        if setting.metavar in ("FILE", "DIR"):
+            _check_path("".join(given))
         value = setting.read(given) if isinstance(given, str) else tuple(setting.read(text) for text in given)
     except ValueError as error:
         raise ConfigError(f"{setting.name} ({source}): {error}") from None
     return Given(value, source)
+
+
+def _check_path(path: str) -> None:
+    """Raises ValueError if the locale can't name this file."""
+    encoding = sys.getfilesystemencoding()
+    try:
+        path.encode(encoding, "surrogateescape")
+    except UnicodeEncodeError:
+        raise ValueError(f"the locale's encoding, {encoding}, can't write this path; set PYTHONUTF8=1") from None
 
 
 def _file_text(setting: Setting, value: object, source: str) -> str | list[str]:
