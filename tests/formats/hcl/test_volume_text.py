@@ -43,7 +43,7 @@ _volumes = st.fixed_dictionaries(
         "MountOptions": st.fixed_dictionaries({"MountFlags": st.lists(_texts, min_size=1, max_size=2)}),
         "Topologies": _topologies,
         "RequestedTopologies": st.fixed_dictionaries({"Required": _topologies, "Preferred": _topologies}),
-        "Secrets": _map,
+        "Secrets": _map.filter(lambda secrets: "[REDACTED]" not in secrets.values()),  # a file with that is refused
         "Context": _map,
     },
 )
