@@ -1,4 +1,4 @@
-"""Writes snapshots in the background, drops the log that they cover, and sends them to members that are far behind."""
+"""Writes snapshots in the background, sends them to members that are far behind, and drops the log that they cover."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ from volstore.http.server.call import Call
 from volstore.http.server.declaration import AtOnce, Query, Read
 from volstore.http.server.registry import Contact
 
-# Search by prefix: finds IDs of all kinds of objects.
+# Search by prefix.
 
 
 class SearchView(View):

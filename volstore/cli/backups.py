@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from volstore.core.state import State
 
 
-# `volstore operator snapshot`: saves, inspects and restores backups.
+# `volstore operator snapshot`.
 
 
 T = TypeVar("T")

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-# The arithmetic of majorities.
-
 
 def majority(voters: int) -> int:
     """The votes that a decision needs (Raft §5.2)."""
@@ -15,9 +13,6 @@ def majority(voters: int) -> int:
 def may_fail(voters: int) -> int:
     """How many of `voters` may fail while a majority is left."""
     return (voters - 1) // 2
-
-
-# The order in which all servers of a cluster are restarted.
 
 
 def in_restart_order(servers: Iterable[str], leader: str) -> list[str]:

@@ -170,7 +170,7 @@ def _written(disk: RealDisk, snapshot: point_in_time.Snapshot) -> int:
         return (disk.path / KEPT / Path(snapshot.file).name).stat().st_mtime_ns
 
 
-# Rebuilds the registry at an earlier moment, in a process of its own, started by the server (`retention.py`).
+# The process in which this runs, started by the server (`retention.py`):
 #
 #     python -m volstore.server.point_in_time DATA_DIR LAST [--index N | --time NANOSECONDS] [--key-file FILE]
 #

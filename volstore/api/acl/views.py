@@ -19,8 +19,6 @@ from volstore.core.acl.tables import Access
 from volstore.core.namespaces.rows import Choice, FullNamespace, Namespace, TaskRules
 from volstore.core.store.rows import RowChanged
 
-# The API's views of policies, roles and tokens, with Nomad's fields.
-
 
 class JobAclView(View):
     group: str

@@ -35,7 +35,7 @@ from volstore.http.json.schema import (
     expected,
 )
 
-# Schemas of JSON values in bodies about nodes: secrets and statuses.
+# Secrets and statuses.
 
 
 _STATUS = Text(longest=LONGEST_NAME, one_line=True, one_of=NODE_STATUSES)
@@ -64,7 +64,7 @@ def read_status(body: bytes) -> str:
     return read_json(body, STATUS)
 
 
-# A node's report: `{"Node": {…}}` or flat, with all fields that Nomad's clients send.
+# The report.
 
 
 MOSTTEXTS = 1000

@@ -167,7 +167,7 @@ class _Best:
         return [row for _, row in self._found[self._offset :]]
 
 
-# Searches volumes for people: by any part of their names and by state, in any order, with counts by state.
+# The endpoint.
 
 
 LARGEST_PAGE = 500

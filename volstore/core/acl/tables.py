@@ -204,7 +204,7 @@ def _family(token: AclToken) -> str:
     return token.family if isinstance(token, GrantedToken) else ""
 
 
-# The tables of access control (policies, roles, logins), with indexes that make looking up a token's rights cheap.
+# Policies, roles and logins, and the rights that follow from them.
 
 
 ANONYMOUS = "anonymous"

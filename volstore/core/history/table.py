@@ -3,8 +3,8 @@
 The garbage collector sees no object of it. A frame is the same in memory and in a snapshot: its length, the number of
 changes, the index up to which changes were dropped, the volume's key, and each change with its length.
 
-It is bounded, by the same bounds on every member (history/table.py) and by MOST_BYTES in all. The least recently
-changed volumes are dropped first.
+It is bounded, by the same `HistoryBounds` on every member and by MOST_BYTES in all. The least recently changed volumes
+are dropped first.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def refusal_of(bounds: HistoryBounds) -> str | None:
     return None
 
 
-# The table of changes: a packed frame of bytes for each volume, the most recently changed one last.
+# The frames.
 
 
 MOST_BYTES = 200 * 1024 * 1024

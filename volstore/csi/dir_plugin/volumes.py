@@ -62,7 +62,7 @@ async def _losetup(*arguments: str) -> str:
     return out.decode().strip()
 
 
-# The volumes below a directory: `NAME/` is a file system, `NAME.img` a block device. There is no other state.
+# The volumes.
 
 
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,131}")

@@ -260,8 +260,7 @@ def _failing(text: str) -> Test:
     return fails
 
 
-# Compiles a syntax tree, given the schema of rows, to a test of rows. Lookups that don't depend on the row are done
-# once.
+# The compiler.
 
 
 MOST_STEPS_OF_ROW = 4000

@@ -58,7 +58,7 @@ def _whole(text: str) -> int:
     return -int(digits, base) if digits != text else int(digits, base)
 
 
-# Turns the items of a block into the API's fields by a schema: a table of names and of what each one holds.
+# Schemas.
 
 
 Convert = Callable[[list[Item]], Any]

@@ -228,7 +228,7 @@ def _decoded(said: str, kind: type[T]) -> T:
         raise CannotDo(f"its answer can't be read: {error}") from None
 
 
-# This node's host volumes: makes and removes them for the registry, and reports the existing ones.
+# The volumes.
 
 
 LOOK_SECONDS = 60.0
