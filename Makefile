@@ -72,7 +72,7 @@ simulate: $(READY)
 	$(BIN)/python -m tests.simulation --minutes $(or $(MINUTES),10) --jobs $(or $(JOBS),1) $(ARGS)
 
 # What takes too long for CI: an hour and more, for a machine that has nothing else to do, as a gauntlet breaks clocks,
-# disks and links of its own nodes.
+# disks and links of its own servers.
 nightly: $(READY)
 	$(BIN)/volstore drill gauntlet --minutes 20
 	$(BIN)/python -m tests.simulation --seeds 5000 --jobs $(or $(JOBS),1)

@@ -1,4 +1,4 @@
-# Three nodes for experiments, without TLS and access control: they have their own network, and HTTP is published to this
+# Three servers for experiments, without TLS and access control: they have their own network, and HTTP is published to this
 # machine only.
 #
 # make image; podman compose -f deploy/container/compose.yaml up (or docker compose). HTTP on 4646, 4656 and 4666.

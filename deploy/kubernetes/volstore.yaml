@@ -113,7 +113,7 @@ spec:
             - {name: VOLSTORE_ENCRYPTION_KEY_FILE, value: /etc/volstore/own/data.keys}
             - {name: VOLSTORE_TLS_HTTP, value: "true"}
             - {name: VOLSTORE_ACL_ENABLED, value: "true"}
-          # Alive: the process answers. A node without a leader is alive; a restart would not help.
+          # Alive: the process answers. A server without a leader is alive; a restart would not help.
           livenessProbe:
             httpGet: {path: /v1/agent/health/live, port: http, scheme: HTTPS}
             periodSeconds: 10

@@ -1,9 +1,9 @@
-"""`make cluster`: three nodes on this machine, each with its log in a file, until Ctrl-C stops them.
+"""`make cluster`: three servers on this machine, each with its log in a file, until Ctrl-C stops them.
 
     python deploy/local/cluster.py [--dir DIR] [--fresh] [--port PORT]
 
 HTTP on 127.0.0.1:4646, :4656 and :4666, Raft on the next port of each. Data, configuration and logs are kept in --dir
-(.volstore-cluster) for the next time; --fresh begins again. The nodes get the sample plugin of `make run`.
+(.volstore-cluster) for the next time; --fresh begins again. The servers get the sample plugin of `make run`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from volstore.client import ClientError, Connection, SyncClient
 from volstore.common.text import host_and_port
 from volstore.server.sample import sample_report
 
-NODES = ("s1", "s2", "s3")
+SERVERS = ("s1", "s2", "s3")
 START_WITHIN, STOP_WITHIN = 60.0, 20.0
 _MARKER = "made-by-make-cluster"
 
@@ -47,9 +47,11 @@ def main() -> int:
     volstore = [sys.executable, "-P", "-m", "volstore"]
     if not (folder / "s1.toml").exists():
         port = [] if given.port is None else ["--port", str(given.port)]
-        if code := subprocess.call([*volstore, "init", "cluster", f"--servers={len(NODES)}", f"--dir={folder}", *port]):
+        if code := subprocess.call(
+            [*volstore, "init", "cluster", f"--servers={len(SERVERS)}", f"--dir={folder}", *port]
+        ):
             return code
-    settings = [tomllib.loads((folder / f"{name}.toml").read_text()) for name in NODES]
+    settings = [tomllib.loads((folder / f"{name}.toml").read_text()) for name in SERVERS]
     urls = [f"http://{one['http_addr']}" for one in settings]
     if given.port not in (None, host_and_port(settings[0]["http_addr"])[1]):
         print(f"The cluster in {folder} is at {urls[0]}: another --port needs --fresh", file=sys.stderr)
@@ -59,33 +61,33 @@ def main() -> int:
             f'{why}. Stop `make run` or Nomad, or begin again: make cluster ARGS="--fresh --port 5646"', file=sys.stderr
         )
         return 1
-    # An exception, so that the nodes are stopped even if a signal comes before all of them run.
+    # An exception, so that the servers are stopped even if a signal comes before all of them run.
     signal.signal(signal.SIGTERM, _interrupt)
-    nodes: dict[str, subprocess.Popen[bytes]] = {}
+    servers: dict[str, subprocess.Popen[bytes]] = {}
     try:
-        for name in NODES:
+        for name in SERVERS:
             with (folder / f"{name}.log").open("ab") as log:
                 command = [*volstore, "agent", "--config", str(folder / f"{name}.toml")]
-                # Its own session: Ctrl-C at the terminal is for this process, which stops the nodes in order.
-                nodes[name] = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
-            print(f"{name} runs as process {nodes[name].pid}, its log is {folder / f'{name}.log'}")
+                # Its own session: Ctrl-C at the terminal is for this process, which stops the servers in order.
+                servers[name] = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+            print(f"{name} runs as process {servers[name].pid}, its log is {folder / f'{name}.log'}")
         beats = _sample(",".join(urls))
         print(
-            f"The nodes serve {', '.join(urls)}; Ctrl-C stops all three.\nTry in a second terminal:\n"
+            f"The servers answer at {', '.join(urls)}; Ctrl-C stops them.\nTry in a second terminal:\n"
             f"  export PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH VOLSTORE_ADDR={','.join(urls)}\n"
             "  volstore volume init - | volstore volume register -\n"
             "  volstore server members\n"
             f"In a browser: {urls[0]}/ui/",
             flush=True,
         )
-        return _watch(nodes, folder, beats)
+        return _watch(servers, folder, beats)
     except ClientError as error:
         print(f"The cluster doesn't answer: {error}. The logs in {folder} say why", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
         return 0
     finally:
-        _stop(nodes)
+        _stop(servers)
 
 
 def _why_not_listen(addresses: list[str]) -> str:
@@ -115,22 +117,22 @@ def _interrupt(_number: int, _frame: object) -> None:
     raise KeyboardInterrupt
 
 
-def _watch(nodes: dict[str, subprocess.Popen[bytes]], folder: Path, beats: Heartbeats) -> int:
-    """Wait until all nodes have ended. A node that ends is reported, but not restarted, so that one can look at it."""
-    while nodes:
-        for name, process in list(nodes.items()):
+def _watch(servers: dict[str, subprocess.Popen[bytes]], folder: Path, beats: Heartbeats) -> int:
+    """Wait until all servers have ended. One that ends is reported, but not restarted, so that one can look at it."""
+    while servers:
+        for name, process in list(servers.items()):
             if (code := process.poll()) is not None:
-                del nodes[name]
+                del servers[name]
                 print(f"{name} ended with code {code}; the last lines of {folder / f'{name}.log'} say why", flush=True)
-        if len(nodes) > len(NODES) // 2:
+        if len(servers) > len(SERVERS) // 2:
             beats.beat()
         time.sleep(0.2)
     return 1
 
 
-def _stop(nodes: dict[str, subprocess.Popen[bytes]]) -> None:
-    """Stop one node after the other, so that each leader can transfer its leadership."""
-    for name, process in nodes.items():
+def _stop(servers: dict[str, subprocess.Popen[bytes]]) -> None:
+    """Stop one server after the other, so that each leader can transfer its leadership."""
+    for name, process in servers.items():
         process.terminate()
         try:
             process.wait(STOP_WITHIN)

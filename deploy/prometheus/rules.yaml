@@ -13,24 +13,24 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: node {{ $labels.instance }} doesn't answer
+          summary: server {{ $labels.instance }} doesn't answer
           action: >-
-            look at its log; with three nodes no other one may be lost now. A node that was removed, or that found its
+            look at its log; with three servers no other one may be lost now. A server that was removed, or that found its
             state to differ from its leader's, stops and says so there: keep its data, and replace it
       - alert: VolstoreNotAcknowledging
         expr: volstore_raft_fault == 1
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: node {{ $labels.instance }} can't write to its disk and acknowledges nothing
+          summary: server {{ $labels.instance }} can't write to its disk and acknowledges nothing
           action: "`volstore operator health` says why (a full, failed or slow disk)"
       - alert: VolstoreLogNotWritten
         expr: volstore_log_fault == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: the log of node {{ $labels.instance }} can't be written as it comes
-          action: "`volstore operator health` says why (stderr is full, broken or not read); the node goes on without it"
+          summary: the log of server {{ $labels.instance }} can't be written as it comes
+          action: "`volstore operator health` says why (stderr is full, broken or not read); the server goes on without it"
       - alert: VolstoreLag
         expr: volstore_raft_peer_lag_entries > 10000
         for: 2m
@@ -54,7 +54,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: the disk of {{ $labels.instance }} is nearly full, or can have few more files
-          action: make room; a node with a full disk stops acknowledging until there is room again
+          action: make room; a server with a full disk stops acknowledging until there is room again
       - alert: VolstoreCertificateExpires
         expr: volstore_tls_certificate_expires - time() < 14 * 86400
         labels: {severity: warning}
@@ -64,7 +64,7 @@ groups:
             `volstore operator health` says which; make a new one (`volstore tls`), put it in its place, reload the
             server (SIGHUP)
       - alert: VolstoreNoBackup
-        # A node forgets its last backup when it restarts, Prometheus doesn't.
+        # A server forgets its last backup when it restarts, Prometheus doesn't.
         expr: >-
           time() - max(max_over_time(volstore_last_backup_seconds[1d])) > 86400
           or absent_over_time(volstore_last_backup_seconds[1d])
@@ -82,7 +82,7 @@ groups:
           summary: "{{ $value }} elections in ten minutes"
           action: look for a network that loses packets, a machine that pauses, or time-outs that are too short
       - alert: VolstoreErrors
-        # Without what is answered so by design: health checks of nodes that don't lead, and what only Nomad does (501).
+        # Without what is answered so by design: health checks of servers that don't lead, and what only Nomad does (501).
         expr: >-
           sum by (instance) (
           rate(volstore_http_requests_total{code=~"5..", code!="501", route!~"/v1/agent/health.*"}[5m])) > 0.1

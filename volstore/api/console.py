@@ -73,7 +73,7 @@ class _Files(Struct, frozen=True):
 
 @cache
 def _files() -> _Files:
-    """Reads and compresses the files at the first request, which takes some 20 ms. Most nodes never get one."""
+    """Reads and compresses the files at the first request, which takes some 20 ms. Most servers never get one."""
     root = Path(ui.__file__).parent
     contents = {
         path.relative_to(root).as_posix(): path.read_bytes()
@@ -123,7 +123,7 @@ def _one_file(call: Call) -> Reply:
     files = _files()
     file = files.by_path.get("/".join(path)) if folder == files.folder else None
     if file is None:
-        raise ApiError(404, "this file is not of this node's build: load the page again")
+        raise ApiError(404, "this file is not of this server's build: load the page again")
     if path == [_WORKER]:  # The page has its own security policy, which depends on the members.
         return _reaching(_reply(file, "no-cache"), call.service.registry.cluster().servers)
     return _reply(file, "public, max-age=31536000, immutable")

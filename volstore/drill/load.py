@@ -168,7 +168,7 @@ class Load:
             if self._now() > end:
                 rates = ", ".join(f"{name} {rate.done:.0f}/s" for name, rate in self.rates().rates.items())
                 raise LoadFailed(
-                    f"the load is not steady after {seconds:g} s: {self.leader or 'no node'} leads; {rates} done"
+                    f"the load is not steady after {seconds:g} s: {self.leader or 'no server'} leads; {rates} done"
                 )
             if self.leader is None or not all(self._goes(name) for name in self._servers if name not in self._absent):
                 since = self._now()

@@ -210,8 +210,8 @@ function content(page) {
   if (access.asking || (closed && !signedIn())) return signInPage()
   if (!page) return instead(head('There is no such page', location.hash, linkButton('To the overview', to([]))))
   if (shown.data !== undefined) {
-    const trouble = shown.error instanceof Refused && failure(shown.error)
-    return h('div', { class: 'page', key: at.path.join('/') }, trouble, page.draw(shown.data, at))
+    const problem = shown.error instanceof Refused && failure(shown.error)
+    return h('div', { class: 'page', key: at.path.join('/') }, problem, page.draw(shown.data, at))
   }
   if (shown.error) return instead(up(at), head(titleOf(page), ''), failure(shown.error))
   return h('div', { class: 'loading', 'aria-busy': 'true' }, 'Loading…')

@@ -252,7 +252,7 @@ async def test_a_token_that_asks_too_much_is_told_when_to_come_back_and_others_a
         secret = client(api, 1, 'namespace "default" { policy = "read" }')
         assert (await api.get(VOLUMES, **with_token(secret)))[0] == 200
         status, headers, text = await api.get(VOLUMES, **with_token(secret))
-        assert (status, text) == (429, "too many requests: this node takes 0.01 a second of each token")
+        assert (status, text) == (429, "too many requests: this server takes 0.01 a second of each token")
         assert 90 <= int(headers["Retry-After"]) <= 100
         assert (await api.get(VOLUMES, **with_token(client(api, 2, SEES_PROD))))[0] == 403
 

@@ -56,7 +56,7 @@ def test_more_than_a_bucket_holds_is_good_when_it_is_full_and_is_paid_for_afterw
     clock = Clock()
     written = Rate(10, clock, "bytes for the log")
     written.take("a", 50)
-    with pytest.raises(ApiError, match="too many bytes for the log: this node takes 10 a second") as refused:
+    with pytest.raises(ApiError, match="too many bytes for the log: this server takes 10 a second") as refused:
         written.take("a", 5)
     assert refused.value.retry_after == 4
     written.take("b", 5)

@@ -128,7 +128,7 @@ def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     for row in attachments.rows:
         by_state[row.state] += 1
     series = (((name,), count) for name, count in by_state.items())
-    yield gauges("host_attachments", "Volumes that nodes with an agent have, get or lose", ("state",), series)
+    yield gauges("host_attachments", "Volumes that nodes with a node agent have, get or lose", ("state",), series)
     for name, help, value in (
         ("host_teardowns_stuck", "Volumes that must leave a node and can't", counts[UNMOUNT_STUCK]),
         (

@@ -67,7 +67,7 @@ def read_status(body: bytes) -> str:
 # The report.
 
 
-MOSTTEXTS = 1000
+MOST_TEXTS = 1000
 """The most attributes of a node, and entries of its meta and links. Nomad's clients have some 60."""
 LONGEST_TEXT = 4096
 """The most bytes of each."""
@@ -79,7 +79,7 @@ MOST_HOST_VOLUMES = 1000
 _TEXT, _INT, _BOOLEAN = Text(longest=LONGEST_TEXT), Integer(), Boolean()
 _UINT = Integer(minimum=0)
 _UINT16 = Integer(minimum=0, maximum=2**16 - 1)
-TEXTS = MapOf(_TEXT, most=MOSTTEXTS)
+TEXTS = MapOf(_TEXT, most=MOST_TEXTS)
 
 CONTROLLER_FLAGS: Object[ControllerFlags] = Object(
     ControllerFlags,

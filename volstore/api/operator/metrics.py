@@ -111,32 +111,32 @@ def counts(name: str, help: str, labels: tuple[str, ...], series: Series) -> Met
     return metric
 
 
-def _raft(node: ServerStatus) -> Iterator[Metric]:
-    yield gauge("raft_term", "Raft's term", node.term)
-    yield gauge("raft_is_leader", "1 on the leader", node.role == "leader")
-    yield gauge("raft_has_leader", "1 while this server knows a leader", bool(node.leader))
-    yield gauge("raft_role", "1 for the role that this server has", 1, role=node.role)
-    yield gauge("raft_first_index", "The first entry that is still in the log", node.first_index)
-    yield gauge("raft_last_index", "The last entry in the log", node.last_index)
-    yield gauge("raft_commit_index", "The last entry known to be on a majority of disks", node.commit_index)
-    yield gauge("raft_applied_index", "The last entry that was applied", node.applied_index)
-    yield gauge("raft_snapshot_index", "The last entry in the newest snapshot", node.snapshot_index)
-    yield gauge("raft_last_contact_seconds", "Time since the leader was heard, 0 on the leader", node.last_contact)
-    yield gauge("raft_last_sync_seconds", "Duration of the latest sync of the log", node.last_sync_seconds)
-    yield gauge("raft_fault", "1 while this server acknowledges nothing", bool(node.fault))
-    yield counter("log_lines_dropped", "Lines of the server's log that could not be written", node.log_dropped)
-    yield gauge("log_fault", "1 while the server's log can't be written, or lately couldn't", bool(node.log_fault))
-    yield gauge("disk_free_bytes", "Free bytes of the file system with the data directory", node.disk_free_bytes)
-    yield gauge("disk_bytes", "Size of the file system with the data directory", node.disk_bytes)
-    yield gauge("disk_free_inodes", "Files that can still be made in the data directory", node.disk_free_inodes)
-    yield gauge("disk_inodes", "Files that the file system with the data directory can have", node.disk_inodes)
-    yield gauge("raft_has_reserve", "1 while the log has room in reserve on its disk", node.has_reserve)
-    yield gauge("raft_caught_up", "1 once this server has caught up since it started", node.caught_up)
-    yield gauge("raft_voters", "Members with a vote", sum(peer.server.voter for peer in node.peers))
+def _raft(status: ServerStatus) -> Iterator[Metric]:
+    yield gauge("raft_term", "Raft's term", status.term)
+    yield gauge("raft_is_leader", "1 on the leader", status.role == "leader")
+    yield gauge("raft_has_leader", "1 while this server knows a leader", bool(status.leader))
+    yield gauge("raft_role", "1 for the role that this server has", 1, role=status.role)
+    yield gauge("raft_first_index", "The first entry that is still in the log", status.first_index)
+    yield gauge("raft_last_index", "The last entry in the log", status.last_index)
+    yield gauge("raft_commit_index", "The last entry known to be on a majority of disks", status.commit_index)
+    yield gauge("raft_applied_index", "The last entry that was applied", status.applied_index)
+    yield gauge("raft_snapshot_index", "The last entry in the newest snapshot", status.snapshot_index)
+    yield gauge("raft_last_contact_seconds", "Time since the leader was heard, 0 on the leader", status.last_contact)
+    yield gauge("raft_last_sync_seconds", "Duration of the latest sync of the log", status.last_sync_seconds)
+    yield gauge("raft_fault", "1 while this server acknowledges nothing", bool(status.fault))
+    yield counter("log_lines_dropped", "Lines of the server's log that could not be written", status.log_dropped)
+    yield gauge("log_fault", "1 while the server's log can't be written, or lately couldn't", bool(status.log_fault))
+    yield gauge("disk_free_bytes", "Free bytes of the file system with the data directory", status.disk_free_bytes)
+    yield gauge("disk_bytes", "Size of the file system with the data directory", status.disk_bytes)
+    yield gauge("disk_free_inodes", "Files that can still be made in the data directory", status.disk_free_inodes)
+    yield gauge("disk_inodes", "Files that the file system with the data directory can have", status.disk_inodes)
+    yield gauge("raft_has_reserve", "1 while the log has room in reserve on its disk", status.has_reserve)
+    yield gauge("raft_caught_up", "1 once this server has caught up since it started", status.caught_up)
+    yield gauge("raft_voters", "Members with a vote", sum(peer.server.voter for peer in status.peers))
 
 
-def _peers(node: ServerStatus) -> Iterator[Metric]:
-    peers = [(peer, (peer.server.name,)) for peer in node.peers]
+def _peers(status: ServerStatus) -> Iterator[Metric]:
+    peers = [(peer, (peer.server.name,)) for peer in status.peers]
     yield gauges(
         "raft_peer_connected",
         "1 while the member is connected",

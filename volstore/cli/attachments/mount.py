@@ -35,7 +35,7 @@ def socket_option(function: Callable[..., Any]) -> Callable[..., Any]:
     )(function)
 
 
-own_node = click.option("--self", "own", is_flag=True, help="The node of this host, whose agent is asked.")
+own_node = click.option("--self", "own", is_flag=True, help="The node of this machine; asks its node agent.")
 
 
 def own_node_id() -> str:

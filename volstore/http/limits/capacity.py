@@ -385,7 +385,7 @@ class LongAnswers(_Queued):
         if self.of(caller) + waiting >= table.LONG_ANSWERS:
             raise ApiError(
                 429,
-                f"too many long lists or files: this node works on at most {table.LONG_ANSWERS} of one caller at a "
+                f"too many long lists or files: this server works on at most {table.LONG_ANSWERS} of one caller at a "
                 "time; send fewer requests at once, or ask for pages (per_page)",
                 retry_after=1,
             )

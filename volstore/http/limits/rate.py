@@ -50,7 +50,7 @@ class Rate:
     def take(self, caller: str, amount: float = 1.0) -> None:
         """Count `amount` for `caller`. Raises ApiError 429 with the seconds until it is allowed."""
         if seconds := self.wait_for(caller, amount):
-            text = f"too many {self._what}: this node takes {self._rate:.10g} a second of each token"
+            text = f"too many {self._what}: this server takes {self._rate:.10g} a second of each token"
             raise ApiError(429, text, retry_after=math.ceil(seconds))
 
     def wait_for(self, caller: str, amount: float = 1.0) -> float:

@@ -29,7 +29,7 @@ class MemberAnswer(Struct, frozen=True):
 
 
 class MembersClient:
-    """One session for all requests of a node to other members. It follows no redirects: requests contain tokens, which
+    """One session for all requests to other members. It follows no redirects: requests contain tokens, which
     only members may get. It reuses no connections: aiohttp repeats a request on a closed reused connection, and a
     change of the cluster must not be sent twice.
     """

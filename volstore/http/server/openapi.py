@@ -26,14 +26,14 @@ _REASONS = {
     410: "The history doesn't reach back that far; the text says how far it does",
     412: "The volume exists, and the request has If-None-Match: *",
     413: "The body is too large",
-    429: "A limit of this node; nothing was done",
+    429: "A limit of this server; nothing was done",
     501: "Not supported",
     503: "No leader before the deadline",
 }
 _FRESHNESS = {
     "X-Nomad-Index": ("integer", "The index of the state behind the answer, or of the write"),
-    "X-Nomad-KnownLeader": ("string", "Whether this node knows a leader"),
-    "X-Nomad-LastContact": ("integer", "Milliseconds since this node heard from the leader"),
+    "X-Nomad-KnownLeader": ("string", "Whether this server knows a leader"),
+    "X-Nomad-LastContact": ("integer", "Milliseconds since this server heard from the leader"),
 }
 
 

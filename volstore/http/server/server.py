@@ -181,7 +181,7 @@ class HttpServer:
             _log.exception("http_request_failed", method=request.method, path=path, request_id=request_id)
             reply = Reply(
                 status=500,
-                text=f"internal error; the log of this node tells more under request id {request_id}",
+                text=f"internal error; the log of this server tells more under request id {request_id}",
                 headers={"X-Request-Id": request_id},
             )
         if reply.text and reply.status != 404 and request.method == "GET" and path.startswith("/v1/volume/csi/"):

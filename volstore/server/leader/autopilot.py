@@ -55,7 +55,7 @@ async def remove_the_dead(
         try:
             await remove(name, asyncio.get_running_loop().time() + _DEADLINE)
         except (ApiError, LeadershipMoved) as error:
-            _log.warning("dead_member_stays", name=name, reason=str(error) or "another node leads")
+            _log.warning("dead_member_stays", name=name, reason=str(error) or "another server leads")
         else:
             _log.warning("dead_member_removed", name=name, away_seconds=away_seconds)
 

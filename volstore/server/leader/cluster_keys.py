@@ -73,7 +73,7 @@ class KeySharing:
         self._ring = Keyring()
         self._opened: object = None
         """The inputs from which `_ring` was made."""
-        self._trouble = ""
+        self._problem = ""
 
     def opening(self) -> Keyring:
         keys = self._registry.state.access.cluster_keys
@@ -89,7 +89,7 @@ class KeySharing:
         voters = {_holder_name(server) for server in self._registry.cluster().servers if server.voter}
         holding = {holder.name for holder in keys.holders if keys.current in dict(holder.copies)}
         if ring.current != keys.current or len(voters & holding) < majority(len(voters)):
-            why = self._trouble or "most of them need acl_readable_secrets and encryption_key_file"
+            why = self._problem or "most of them need acl_readable_secrets and encryption_key_file"
             raise ApiError(503, f"the members share no key for tokens' secrets yet: {why}", retry_after=1)
         return ring
 
@@ -100,12 +100,12 @@ class KeySharing:
             if wanted() and (seen := self._seen()) != settled:
                 try:
                     settled = None if await self.step() else seen
-                    self._trouble = ""
+                    self._problem = ""
                 except (ApiError, ValueError) as error:  # ValueError: a restored backup has a forged public key
-                    trouble = str(error)
-                    if trouble != self._trouble:
-                        _log.warning("cluster_key_not_shared", reason=trouble)
-                    self._trouble = trouble
+                    problem = str(error)
+                    if problem != self._problem:
+                        _log.warning("cluster_key_not_shared", reason=problem)
+                    self._problem = problem
                     await asyncio.sleep(_RETRY_AFTER)
             await asyncio.sleep(LOOK_EVERY)
 
