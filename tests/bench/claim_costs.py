@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Iterable
 
 from tests.core.machine import Machine, allocation, fingerprint, node, put_node, put_volumes, volume
+from tests.server.leader.sweep import abandoned
 from volstore.api.volumes.watch import VolumeWatch
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsV4
 from volstore.core.claims.commands import ClaimVolumeV2, DetachVolume, ReleaseClaim
@@ -23,7 +24,6 @@ from volstore.core.commands import Command
 from volstore.core.nodes.commands import DeleteNode, ReportNodeV2
 from volstore.core.nodes.rows import reported
 from volstore.core.volumes.commands import DeregisterVolume
-from volstore.server.leader import duties
 
 ROUNDS = 3
 MODE = "multi-node-multi-writer"
@@ -119,7 +119,7 @@ def swept(count: int) -> tuple[Machine, list[Command]]:
         machine.state.remove_node(f"n{number}")
     _report(machine, count, count, "lost")
     started = time.process_time()
-    found = duties.abandoned(machine.state, 1e9, 1000)
+    found = abandoned(machine.state, 1e9, 1000)
     print(f"# to find what hangs took {1000 * (time.process_time() - started):.1f} ms", file=sys.stderr)
     return machine, found
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, cast
 from cluster.api import Applied, ReadMode
 from cluster.api import NoLeader as LogHasNoLeader
 from cluster.log import ReplicatedLog
+from tests.server.leader.sweep import abandoned
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
 from volstore.core.state import State
@@ -15,7 +16,6 @@ from volstore.core.store.errors import NoLeader
 from volstore.core.store.outcomes import Outcome, decode_outcome
 from volstore.http.server.registry import ClusterView, Registry
 from volstore.server.cluster_admin import _server_view
-from volstore.server.leader import duties as sweep
 from volstore.server.leader.timekeeping import LogClock, Timekeeper
 from volstore.server.server import WatchedFsm
 
@@ -91,5 +91,5 @@ class Duties:
         loop = asyncio.get_running_loop()
         while True:
             await asyncio.sleep(_SWEEP_EVERY)
-            for command in sweep.abandoned(self.state, NODE_GC_THRESHOLD, 10) if self._term() is not None else ():
+            for command in abandoned(self.state, NODE_GC_THRESHOLD, 10) if self._term() is not None else ():
                 await self.submit(command, loop.time() + _DEADLINE)

@@ -92,8 +92,6 @@ SETTINGS = (
     Setting("controller_only", "ID", str, "Mount nothing here with the plugin with this ID.", "none", True, many=True),
 )
 TABLE = Table(SETTINGS, "VOLSTORE_NODE_", flags_only=("config", "log_format"))
-NAMES = tuple(setting.name for setting in SETTINGS)
-"""The keys of the settings' file."""
 
 
 @dataclass(frozen=True, slots=True)

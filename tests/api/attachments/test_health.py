@@ -79,7 +79,7 @@ def test_a_plugin_that_is_lost_often_within_the_window_flaps(apart: float, flaps
         flapping.follow(machine.fsm.take_events())
         now[0] += apart / 2
     assert flapping.losses == LOSSES
-    assert any("plugin p on node n1 comes and goes" in told for told in flapping.descriptions()) is flaps
+    assert any("plugin p on node n1 comes and goes" in one.text for one in flapping.problems()) is flaps
 
 
 def test_many_problems_are_told_shortly() -> None:

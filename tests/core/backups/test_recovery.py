@@ -32,6 +32,8 @@ from volstore.core.legacy.commands import NoteRecovery
 from volstore.core.nodes.commands import ReportNodeV2
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2
 
+NO_CLOCK = -problems.MOUNT_SECONDS * SECOND
+"""A date at which no mount counts as just begun."""
 Lose = Callable[[Machine], Machine]
 
 
@@ -67,7 +69,7 @@ def test_a_claim_waits_for_the_operator_and_for_each_known_host(lose: Lose) -> N
     machine = lose(fleet())
     assert machine.restored().fsm.digest() == machine.fsm.digest()
     assert "volstore node hosts-checked" in take(machine, "a2")[1]
-    assert "volstore node hosts-checked" in next(problems.descriptions(machine.state))
+    assert "volstore node hosts-checked" in next(problems.of_registry(machine.state, NO_CLOCK)).text
     machine.done(ConfirmNodes())
     assert "node n1 hasn't said yet" in take(machine, "a2")[1]
     tell(machine, "n1", MOUNT)
@@ -116,7 +118,7 @@ def test_a_restore_does_not_end_the_wait() -> None:
 def test_a_registry_without_agents_goes_on_as_before(lose: Lose) -> None:
     machine = lose(Machine().measured())
     assert machine.state.index < 10
-    assert not list(problems.descriptions(machine.state))
+    assert not list(problems.of_registry(machine.state, NO_CLOCK))
 
 
 @pytest.mark.parametrize("writes", [1, 100])

@@ -8,6 +8,7 @@ from tests.core.attachments.test_attachments import fleet, managed, release, row
 from tests.core.attachments.test_sharing import restored
 from tests.core.machine import Machine, fingerprint, node, put_managed_node
 from tests.core.store.test_levels import begin_restore
+from tests.server.leader.sweep import abandoned
 from volstore.core.attachments.commands import FenceNodeV2, ReportAttachmentsV2, ReportOutcomeV4
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import RestoreBackup
@@ -15,7 +16,6 @@ from volstore.core.backups.restored import waits
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus, SweepNode
 from volstore.core.nodes.rows import NodeInfo
 from volstore.node.reconcile.paths import Paths, VolumeKey
-from volstore.server.leader import duties
 
 MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")
 FENCE, LIFT = FenceNodeV2("n1", True, force=True), FenceNodeV2("n1", False)
@@ -83,9 +83,9 @@ def test_time_frees_no_unlisted_volume(reported: bool) -> None:
         tell(machine, "n1", MOUNT)
     machine.done(SetNodeStatus("n1", "down"))
     machine.pass_(300)
-    assert duties.abandoned(machine.state, 1, 10) == []
+    assert abandoned(machine.state, 1, 10) == []
     machine.done(FENCE)
-    assert [type(command) for command in duties.abandoned(machine.state, 1, 10)] == [SweepNode]
+    assert [type(command) for command in abandoned(machine.state, 1, 10)] == [SweepNode]
 
 
 def test_a_controller_that_does_not_know_a_node_leaves_the_call_to_that_node() -> None:

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tests.core.machine import Machine, allocation, fingerprint, volume
 from tests.core.steps import Step, new_fsm, perform, sequences
+from tests.server.leader.sweep import abandoned
 from volstore.api.volumes.views import volume_item
 from volstore.core.claims.allocation_commands import DeleteAllocation
 from volstore.core.claims.commands import (
@@ -29,7 +30,6 @@ from volstore.core.state import State
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import ACCESS_MODES, SINGLE_NODE_MODES, Capability, Volume
-from volstore.server.leader import duties
 
 NODES = ("n1", "n2")
 # Two jobs of which each has an allocation on either node, and one of the same name in another namespace.
@@ -196,7 +196,7 @@ def test_no_claim_gets_stuck_once_its_node_is_gone_and_nothing_runs(mode: str, c
         machine.do(_reported(id, "lost"))
     machine.measured().pass_(3_660)
     for _ in range(2):  # one sweep takes the nodes, the next one the rest
-        for found in duties.abandoned(machine.state, 3_600, 100):
+        for found in abandoned(machine.state, 3_600, 100):
             machine.done(found)
     assert not any(found.in_use for found in machine.state.volumes(VolumeQuery()))
     assert list(machine.state.claimed_node_ids()) == []

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from tests.core.machine import Machine, allocation, claim_volume, machine_with_plugin, volume
+from tests.server.leader.sweep import abandoned
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsV4
 from volstore.core.claims.commands import DetachVolume
 from volstore.core.claims.rows import RELEASE, WRITE
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
-from volstore.server.leader import duties
 
 
 def written() -> Machine:
@@ -46,7 +46,7 @@ def test_claims_of_a_garbage_collected_node_are_freed() -> None:
     machine.done(SetNodeStatus("n1", "down"))
     machine.done(PutAllocationsV4((allocation("a1", client_status="lost"),)))
     machine.measured().pass_(86_460)
-    for command in duties.abandoned(machine.state, 86_400, 10):
+    for command in abandoned(machine.state, 86_400, 10):
         machine.done(command)
     assert machine.state.node("n1") is None
     assert can_go_on(machine)
@@ -58,7 +58,7 @@ def test_an_allocation_lost_after_its_node_was_removed_does_not_hold_the_volume(
     machine.done(DeleteNode("n1"))
     machine.done(claim_volume("default", "v", "a1", WRITE))  # its agent came back for a moment
     machine.done(PutAllocationsV4((allocation("a1", client_status="lost"),)))
-    for command in duties.abandoned(machine.state, 86_400, 10):
+    for command in abandoned(machine.state, 86_400, 10):
         machine.done(command)
     assert can_go_on(machine)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import SECOND, Machine, allocation, claim_volume, node, put_managed_node, put_node, volume
+from tests.server.leader.sweep import abandoned
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsV4
 from volstore.core.claims.commands import ClaimKey, ClaimVolumeV3, SweepClaims, SweepClaimsV2
 from volstore.core.claims.rows import READ
@@ -33,7 +34,7 @@ def claimed(*volumes: str, on: str = "n1") -> Machine:
 def found(machine: Machine, *, later: float = 0.0, most: int = 100) -> list[Command]:
     """The commands of a sweep `later` seconds of log time from now."""
     machine.pass_(later)
-    return duties.abandoned(machine.state, DAY, most)
+    return abandoned(machine.state, DAY, most)
 
 
 def end(machine: Machine, how: str) -> None:
@@ -185,7 +186,7 @@ def test_an_operator_may_have_nodes_swept_with_what_runs_on_them() -> None:
     machine = claimed("v")
     machine.report("n1", status="down")
     machine.pass_(DAY + 60)
-    (command,) = duties.abandoned(machine.state, DAY, 100, running=True)
+    (command,) = abandoned(machine.state, DAY, 100, running=True)
     machine.done(command)
     assert not machine.volume("v").in_use
 
@@ -203,7 +204,7 @@ def test_nothing_is_swept_by_the_clock_before_time_is_measured() -> None:
     machine = Machine()
     machine.report("n1", status="down")
     machine.do(put_node(node("n2")), time=machine.clock + round(100 * DAY * SECOND))
-    assert duties.abandoned(machine.state, DAY, 100) == []
+    assert abandoned(machine.state, DAY, 100) == []
 
 
 def test_work_that_nobody_waits_for_any_more_ends() -> None:
@@ -214,9 +215,9 @@ def test_work_that_nobody_waits_for_any_more_ends() -> None:
     for id in ("11111111-0000-4000-8000-000000000000", "22222222-0000-4000-8000-000000000000"):
         machine.done(PutHostVolume(HostVolume(id=id, name=id[:4], node_id="n1")))
     machine.done(ReportHostVolume("n1", id, error="disk is full"))
-    found = duties.abandoned(machine.state, 86_400, 60)
+    found = abandoned(machine.state, 86_400, 60)
     assert [type(command) for command in found] == [EndDrain, DeleteHostVolume]
     for command in found:
         machine.done(command)
     assert [volume.name for volume in machine.state.host_volumes.volumes] == ["1111"]
-    assert duties.abandoned(machine.state, 86_400, 60) == []
+    assert abandoned(machine.state, 86_400, 60) == []

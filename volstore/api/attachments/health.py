@@ -87,10 +87,6 @@ class Flapping:
                 )
                 yield Problem(PLUGIN_FLAPS, text, node_id, plugin_id)
 
-    def descriptions(self) -> Iterator[str]:
-        """The flapping plugins, in words."""
-        return (one.text for one in self.problems())
-
 
 def _lost(old: Mapping[str, Fingerprint], new: Mapping[str, Fingerprint]) -> set[str]:
     return {id for id, seen in new.items() if not seen.healthy and id in old and old[id].healthy}

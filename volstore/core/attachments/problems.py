@@ -60,11 +60,6 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     yield from _of_hosts(state)
 
 
-def descriptions(state: State) -> Iterator[str]:
-    """The texts of all problems, for a caller without a clock: no mount counts as just begun."""
-    return (one.text for one in of_registry(state, -MOUNT_SECONDS * 10**9))
-
-
 def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
     """The problems that concern one volume. They name no other volume: the reader may not see those."""
     key = volume.namespace, volume.id

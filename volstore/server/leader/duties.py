@@ -9,7 +9,6 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
-from itertools import islice
 
 import msgspec
 import structlog
@@ -46,11 +45,6 @@ from volstore.server.leader.heartbeats import TICK, Heartbeats
 
 CLAIMS_AT_ONCE = 64
 """The most claims that one command releases."""
-
-
-def abandoned(state: State, node_gc_threshold: float, most: int, *, running: bool = False) -> list[Command]:
-    """The first `most` commands of `steps`, without pauses."""
-    return list(islice(filter(None, steps(state, node_gc_threshold, running=running)), most))
 
 
 def steps(state: State, node_gc_threshold: float, *, running: bool) -> Iterator[Command | None]:
