@@ -52,7 +52,7 @@ class State:
         self.timers = Timers()
         self.tombstones = Tombstones()
         self.outcomes = Outcomes()
-        self.upload = Upload()
+        self.upload: Upload[State] = Upload()
         self.restored_at = 0
         """The index of the last restore. It wakes every blocking query from before."""
         self.successor: State | None = None
@@ -440,7 +440,7 @@ class State:
                 return state
 
     @classmethod
-    def loading(cls, reader: snapshot.Reader) -> Loading:
+    def loading(cls, reader: snapshot.Reader) -> Generator[None, None, State]:
         """As `restored`, but yields after each row, so that the caller can do other work."""
         header = reader.header
         state = cls()
@@ -492,7 +492,3 @@ class State:
 
     def _load_node(self, encoded: bytes) -> None:
         self.access.follow_node(None, self.node_rows.load(encoded))
-
-
-Loading = Generator[None, None, State]
-"""A generator that loads a state and returns it at the end."""

@@ -7,7 +7,7 @@ import contextlib
 from volstore.core.acl.callers import Rights
 from volstore.core.attachments import fences
 from volstore.core.backups import recovery, unlisted
-from volstore.core.backups.rebuilding import Rebuilding
+from volstore.core.backups.upload import Rebuilding
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import REQUEST
 from volstore.core.nodes.commands import carry_over
@@ -74,7 +74,7 @@ def _restore_piece(state: State, command: RestorePiece) -> Refusal | None:
     if len(upload.table) > before:
         if command.number == 1:
             with contextlib.suppress(ValueError):  # the commit tells
-                upload.rebuilding = Rebuilding(command.data)
+                upload.rebuilding = Rebuilding(command.data, State.loading)
         elif upload.rebuilding is not None:
             upload.rebuilding.feed(command.data)
     return None

@@ -6,14 +6,16 @@ rest.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Generator
 from hashlib import sha256
-from typing import TYPE_CHECKING
+from typing import Generic, TypeVar
 
 from volstore.core.store.frozen import Frozen
+from volstore.core.store.snapshot import Reader
 from volstore.core.store.tables import Table
 
-if TYPE_CHECKING:
-    from volstore.core.backups.rebuilding import Rebuilding
+S = TypeVar("S")
+"""The state, which holds its upload."""
 
 KEPT_FOR = 3600 * 10**9
 """Nanoseconds of log time after which an unfinished restore is dropped."""
@@ -35,14 +37,53 @@ class Piece(Frozen, frozen=True, kw_only=True):
         return f"Piece({self.id}, {self.number})"
 
 
-class Upload:
+class Rebuilding(Generic[S]):
+    """Loads the pieces into a state as they arrive, so that each command takes only as long as its own piece.
+
+    It is no part of the replicated state. A member that started from a snapshot in the middle has none: it loads all
+    pieces at the commit, with the same result or refusal.
+    """
+
+    def __init__(self, first: bytes, loading: Callable[[Reader], Generator[None, None, S]]) -> None:
+        """Raises ValueError if the piece `first` isn't the beginning of a backup's state."""
+        self._reader = Reader([first])
+        self._loading = loading(self._reader)
+        self._flaw: ValueError | None = None
+        self._advance()
+
+    def feed(self, piece: bytes) -> None:
+        """Add the next piece. `finish` reports errors in it."""
+        self._reader.feed(piece)
+        self._advance()
+
+    def finish(self) -> S:
+        """Return the state. Raises ValueError if the pieces are invalid."""
+        if self._flaw is not None:
+            raise self._flaw
+        while True:
+            try:
+                next(self._loading)
+            except StopIteration as end:
+                state: S = end.value
+                return state
+
+    def _advance(self) -> None:
+        """Load all complete rows. A state's last frame is no row, so this never ends the loading."""
+        try:
+            while self._flaw is None and self._reader.has_row:
+                next(self._loading)
+        except ValueError as error:
+            self._flaw = error
+
+
+class Upload(Generic[S]):
     """At most one restore at a time, and its pieces in order."""
 
     __slots__ = ("_hash", "_received", "rebuilding", "table")
 
     def __init__(self) -> None:
         self.table: Table[int, Piece] = Table("staged", Piece, lambda row: row.number)
-        self.rebuilding: Rebuilding | None = None
+        self.rebuilding: Rebuilding[S] | None = None
         """The state loaded from the pieces so far; None if they aren't loaded as they arrive."""
         self._received = 0
         self._hash = sha256()

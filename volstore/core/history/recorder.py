@@ -7,11 +7,12 @@ History is of level 3 (levels.py). Commands of earlier levels are recorded, too,
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from msgspec.structs import replace
 
 from volstore.core.acl.rows import Caller
+from volstore.core.acl.tables import Access
 from volstore.core.history import table as bounds
 from volstore.core.history.changes import (
     ANYBODY,
@@ -33,11 +34,18 @@ from volstore.core.history.table import PLUGINS, RESTORES, Histories, HistoryBou
 from volstore.core.nodes.rows import Plugin
 from volstore.core.volumes.rows import Volume
 
-if TYPE_CHECKING:
-    from volstore.core.state import State
-
 LEVEL = 3
 _SECOND = 10**9
+
+
+class Present(Protocol):
+    """What the recorder reads of the `State` that holds it."""
+
+    index: int
+    level: int
+    log_time: int
+    stamp: int
+    access: Access
 
 
 class Recorder:
@@ -66,7 +74,7 @@ class Recorder:
         self._cause = cause
         self._context = None
 
-    def volume(self, state: State, old: Volume | None, new: Volume | None, claimants: Collection[str] | None) -> None:
+    def volume(self, state: Present, old: Volume | None, new: Volume | None, claimants: Collection[str] | None) -> None:
         """Record that a volume was added, changed or removed; `claimants` as in events.VolumeChanged."""
         volume = new or old
         if state.level < LEVEL or volume is None:
@@ -81,7 +89,7 @@ class Recorder:
         if change is not None:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at)
 
-    def added(self, state: State, volumes: Iterable[Volume]) -> None:
+    def added(self, state: Present, volumes: Iterable[Volume]) -> None:
         """Record that these volumes were added."""
         if state.level < LEVEL:
             return
@@ -93,7 +101,7 @@ class Recorder:
         for volume in volumes:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at)
 
-    def plugin(self, state: State, old: Plugin | None, new: Plugin | None) -> None:
+    def plugin(self, state: Present, old: Plugin | None, new: Plugin | None) -> None:
         """Record that the plugin's volumes can no longer be mounted, or can again."""
         before, after = old is not None and old.schedulable, new is not None and new.schedulable
         plugin = new or old
@@ -101,23 +109,23 @@ class Recorder:
             return
         self._beside(state, (PLUGINS, plugin.id), PLUGIN_BACK if after else PLUGIN_LOST)
 
-    def restored(self, state: State) -> None:
+    def restored(self, state: Present) -> None:
         """Record that a backup replaced `state`."""
         if state.level >= LEVEL:
             self._beside(state, RESTORES, RESTORED)
 
-    def _beside(self, state: State, key: tuple[str, str], cause: int) -> None:
+    def _beside(self, state: Present, key: tuple[str, str], cause: int) -> None:
         context = replace(self._context_of(state), cause=cause, index=state.index)
         self.table.add(key, beside(context), context.index, context.at)
 
-    def _context_of(self, state: State) -> Context:
+    def _context_of(self, state: Present) -> Context:
         context = self._context
         if context is None or context.index != state.index:
             at = state.log_time // _SECOND
             context = self._context = Context(state.index, state.stamp, at, self._cause, self._who(state))
         return context
 
-    def _who(self, state: State) -> Who | None:
+    def _who(self, state: Present) -> Who | None:
         """The caller; None if access control is off."""
         caller = self._caller
         if caller is None:
