@@ -286,8 +286,9 @@ def reset_bootstrap(directory: Path, index: int, key_file: Path | None) -> None:
 def recover(directory: Path, key_file: Path | None, raft_advertise: str | None, yes: bool) -> None:
     """Make a cluster of one from the stopped server in DATA_DIR, after the permanent loss of a majority.
 
-    Writes that never reached this server are lost. Do this on one server only, the one with the longest log (`volstore
-    journal verify` shows it). The others must never run again with their old data.
+    Writes that never reached this server are lost. Do this on one server only, the one with the latest log: in
+    `volstore journal verify`, the highest entry term, then the highest last index. The others must never run again with
+    their old data.
     """
     from volstore.server import offline
     from volstore.server.config import settings
