@@ -1,6 +1,10 @@
 """What every server does before it reads its arguments. The process that servers are forked from imports this."""
 
-import volstore.cli.agent  # noqa: F401  # the import is the purpose
+from importlib import import_module
+
 from volstore.core.state import State
+
+for name in ("volstore.cli.agent", "volstore.server.process", "volstore.tls.revocation"):
+    import_module(name)
 
 State()  # The first one has msgspec read the types of all rows.
