@@ -21,6 +21,7 @@ from volstore.linux import mountinfo, syscalls
 from volstore.linux.children import pidfd_open
 from volstore.node.frontends.control import Control
 from volstore.node.frontends.mounting import Mounting
+from volstore.node.frontends.unmounts import Unmounts
 from volstore.node.host import state_dir
 from volstore.node.host.device_links import DeviceLinks
 from volstore.node.host.host import Host, Refused, read_boot_id
@@ -99,7 +100,8 @@ async def run(settings: NodeSettings) -> None:
         host, store, plugins, host_volumes, registry, boot_id=read_boot_id(), on_report=links.follow
     )
     registration = Registration(registry, reconciler.plugins.all, about)
-    mounting = Mounting(reconciler, registry, lambda: registration.problem, settings.name)
+    mounting = Mounting(reconciler, registry, lambda: registration.problem, settings.name, Unmounts(settings.state_dir))
+    reconciler.is_expected = mounting.is_expected
     control = Control(
         settings.socket,
         mounting,

@@ -19,6 +19,7 @@ from tests.csi.fleet import Fleet
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
 from tests.node.host.test_disks import disk, mount, release
 from tests.node.reconcile.test_leaving import done, told
+from tests.node.test_fleet import one_host
 from volstore.linux import mountinfo, syscalls
 from volstore.node.host.host import Host
 from volstore.node.work import Attachment, Revoked
@@ -321,3 +322,73 @@ def test_a_mount_point_stays_sealed_after_a_fence(world: World, existed: bool) -
     world.want(at(path, released=True))
     until(lambda: world.state("a1") == "gone", world.error)
     assert not is_sealed(path)
+
+
+def left(fleet: Fleet, node_id: str) -> None:
+    until(lambda: not fleet.ask("GET", f"/v1/node/{node_id}/volumes")["Attachments"], "the volume has left")
+
+
+def drain(fleet: Fleet, node_id: str) -> None:
+    fleet.ask("PUT", f"/v1/node/{node_id}/drain", {"DrainSpec": {"Deadline": 0}})
+
+
+@pytest.mark.parametrize("how", ["drain", "release", "drain while off"])
+def test_a_mount_point_stays_sealed_after_a_release_from_elsewhere(fleet: Fleet, how: str) -> None:
+    host = one_host(fleet)
+    path = host.mount()
+    if how == "drain while off":
+        host.kill_agent()
+        power_cut(host.root)
+    if how == "release":
+        (allocation,) = fleet.ask("GET", f"/v1/node/{host.id}/allocations")
+        fleet.ask("PUT", "/v1/volume/csi/db1/claim", {"AllocationID": allocation["ID"], "Mode": "release"})
+    else:
+        drain(fleet, host.id)
+    if how == "drain while off":
+        host.start_agent()
+    left(fleet, host.id)
+    with pytest.raises(PermissionError):
+        (path / "data").touch()
+    fleet.ask("PUT", f"/v1/node/{host.id}/drain", {"DrainSpec": None, "MarkEligible": True})
+    assert (host.mount() / "data").read_text() == "precious"
+    host.unmount()
+    assert not is_sealed(path)
+
+
+@pytest.mark.parametrize("taken_back", [False, True])
+def test_an_unmount_gives_the_point_back_after_a_restart_unless_it_was_taken_back(
+    fleet: Fleet, taken_back: bool
+) -> None:
+    host = one_host(fleet)
+    path = host.mount()
+    with (path / "data").open():
+        assert "is busy" in host.run("unmount", "--wait", "1s", "db1")[2]
+        if taken_back:
+            host.mount()
+        host.kill_agent()
+    drain(fleet, host.id)
+    host.start_agent()
+    left(fleet, host.id)
+    assert is_sealed(path) if taken_back else not path.exists()
+    until(lambda: not list(host.root.rglob("unmount-*")), "the note of the unmount is removed")
+
+
+def test_a_failed_mount_leaves_a_sealed_point_sealed(fleet: Fleet) -> None:
+    host = one_host(fleet)
+    path = host.mount()
+    drain(fleet, host.id)
+    left(fleet, host.id)
+    assert host.run("mount", "--wait", "0s", "db1", str(path))[0] == 1
+    assert is_sealed(path)
+
+
+def test_the_path_of_a_schedulers_claim_is_removed_at_its_release(fleet: Fleet) -> None:
+    host = one_host(fleet)
+    path = host.user / "task"
+    allocation = {"ID": "a1", "NodeID": host.id, "JobID": "db", "ClientStatus": "running", "DesiredStatus": "run"}
+    fleet.ask("PUT", "/v1/allocations", {"Allocations": [allocation]})
+    fleet.ask("PUT", "/v1/volume/csi/db1/claim", {"AllocationID": "a1", "Mode": "write", "Path": str(path)})
+    until((path / "data").exists, host.text)
+    fleet.ask("PUT", "/v1/volume/csi/db1/claim", {"AllocationID": "a1", "Mode": "release"})
+    left(fleet, host.id)
+    assert not path.exists()

@@ -1,6 +1,6 @@
 """`volstore mount` and `unmount`: claims and releases for users, and waits for the node agent's steps.
 
-This stores nothing: the registry's work and the host's mounts have all facts.
+This stores only which unmounts were asked for: the registry's work and the host's mounts have all other facts.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import structlog
 from volstore.common.text import command_line
 from volstore.linux import mountinfo
 from volstore.node.frontends.claiming import Allocations, Claiming, Failed, NothingMade, Step, Wanted, wanted_by
+from volstore.node.frontends.unmounts import Unmounts
 from volstore.node.host import host, user_path
 from volstore.node.reconcile import orphans
 from volstore.node.reconcile.observe import COMING, PUBLISHED, UNPUBLISHING
@@ -82,7 +83,10 @@ class _Reasons:
 class Mounting:
     """`problem`: why this node's registration failed, "" if it didn't."""
 
-    def __init__(self, reconciler: Reconciler, registry: Registry, problem: Callable[[], str], node_name: str) -> None:
+    def __init__(
+        self, reconciler: Reconciler, registry: Registry, problem: Callable[[], str], node_name: str, unmounts: Unmounts
+    ) -> None:
+        self._unmounts = unmounts
         self._reconciler = reconciler
         self._problem = problem
         self._allocations = Allocations(registry, node_name)
@@ -92,8 +96,9 @@ class Mounting:
         """The work and the report that `_claims` shows."""
         self._asking: Counter[str] = Counter()
         """The number of running mount requests, by allocation."""
-        self._made: set[str] = set()
-        """Allocations that running requests have made. The last one of them that fails undoes the mount."""
+        self._made: dict[str, bool] = {}
+        """Allocations that running requests have made, and whether the path was sealed before. The last one of them
+        that fails undoes the mount."""
         self._own: dict[str, Wanted] = {}
         """The running allocations of mounts. Each is completed once it has neither a claim nor a target."""
         self._undoing: dict[str, asyncio.Task[str]] = {}
@@ -133,6 +138,9 @@ class Mounting:
         for id, wanted in list(self._own.items()):
             if self._find(id) is None and id not in self._asking and self._set_up(id) is None:
                 self._complete(id, wanted)
+        for id in self._unmounts:
+            if self._find(id) is None and id not in self._undoing and not self._is_on_record(id):
+                self._unmounts.discard(id)
 
     def _complete(self, allocation_id: str, wanted: Wanted) -> asyncio.Task[None]:
         self._own.pop(allocation_id, None)
@@ -175,6 +183,19 @@ class Mounting:
         """The allocation's target, if it is set up, or is being set up, whatever the registry says."""
         targets = (record.targets.get(allocation_id) for record in self._reconciler.records.values())
         return next((one for one in targets if one is not None and one.progress.phase in (STARTED, DONE)), None)
+
+    def _is_on_record(self, allocation_id: str) -> bool:
+        return any(allocation_id in record.targets for record in self._reconciler.records.values())
+
+    def is_expected(self, target: Target) -> bool:
+        """Whether `volstore mount` gave the path its volume, and no user here has asked to end that. A scheduler stops
+        its own tasks, so nothing expects a volume at the path of a claim that it made."""
+        id = target.allocation_id
+        return id == self._allocations.id(_adopted(target)) and id not in self._unmounts
+
+    def _note_unmount(self, wanted: Wanted, allocation_id: str) -> None:
+        if wanted.path and allocation_id == self._allocations.id(wanted):
+            self._unmounts.add(allocation_id)
 
     def _knows(self, index: int) -> bool:
         """Whether the node agent's work includes the registry's changes up to an index."""
@@ -244,8 +265,7 @@ class Mounting:
             if problem := self._problem():
                 yield Step("waits", f"the registry can't be asked: {problem}")
             await self._heard(max(wanted.wait, _FIRST_WORK_SECONDS))
-        if self._find(allocation_id) is None:
-            await self._path_must_be_free(wanted.path, allocation_id)
+        was_sealed = self._find(allocation_id) is not None or await self._check_path(wanted.path, allocation_id)
         while task := self._undoing.get(allocation_id) or self._completing.get(allocation_id):
             await asyncio.wait((task,), timeout=max(_LOOK_SECONDS, deadline - asyncio.get_running_loop().time()))
             if not task.done():
@@ -256,17 +276,19 @@ class Mounting:
             _must_agree(wanted, "claimed", read_only=found.claim.mode == READ)
             self._reconciler.try_again(found.key)
         elif not was_mounted:
-            self._made.add(allocation_id)
+            self._made.setdefault(allocation_id, was_sealed)
         self._asking[allocation_id] += 1
         claimed, index, failure = held, 0, None
         try:
             if not held:
                 async for step in self._claiming.claim(wanted, allocation_id, deadline, resume=found is not None):
                     claimed, index = step.kind == "step", step.index
+                    if claimed:
+                        self._unmounts.discard(allocation_id)
                     yield step
             async for step in self._come_up(allocation_id, index, deadline):
                 yield step
-            self._made.discard(allocation_id)
+            self._made.pop(allocation_id, None)
         except Failed as error:
             failure = error
         finally:
@@ -282,9 +304,11 @@ class Mounting:
         del self._asking[allocation_id]
         if allocation_id not in self._made:
             return None
-        self._made.remove(allocation_id)
+        was_sealed = self._made.pop(allocation_id)
         if not stored or self._stopped:
             return None
+        if not was_sealed:
+            self._note_unmount(wanted, allocation_id)
 
         async def undo() -> str:
             said = [
@@ -318,17 +342,20 @@ class Mounting:
                 return (path, target) if mountinfo.read().at(path) else None
         return None
 
-    async def _path_must_be_free(self, path: str, allocation_id: str) -> None:
+    async def _check_path(self, path: str, allocation_id: str) -> bool:
+        """Returns whether an earlier mount has left it sealed. Raises Failed unless it is free."""
         for _, claim, _ in self.claims():
             if path and claim.path == path:
                 doing = "is still being unmounted" if claim.released else "is claimed"
                 raise Failed(f"{path} is taken: volume {claim.volume_id} {doing} there")
         # If an earlier node agent mounted a volume there, it is on record, and this one joins it.
-        if path and not any(allocation_id in record.targets for record in self._reconciler.records.values()):
-            try:
-                await user_path.check_place(path, self._reconciler.paths.base)
-            except host.Refused as refusal:
-                raise Failed(str(refusal)) from None
+        if not path or self._is_on_record(allocation_id):
+            return bool(path)
+        try:
+            await user_path.check_place(path, self._reconciler.paths.base)
+            return await user_path.is_sealed(path)
+        except host.Refused as refusal:
+            raise Failed(str(refusal)) from None
 
     async def _come_up(self, allocation_id: str, index: int, deadline: float) -> AsyncIterator[Step]:
         """Follow a claim that the registry took at `index`. Nothing is awaited between a look and the wait for news."""
@@ -409,6 +436,7 @@ class Mounting:
                 pass
         except Failed as error:
             return Step("waits", f"{name} can't be adopted: {error}; volstore unmount -force removes it here")
+        self._unmounts.discard(target.allocation_id)
         return Step("step", f"{name} is adopted")
 
     # Unmount.
@@ -430,8 +458,10 @@ class Mounting:
             raise Failed(f"volume {what} is mounted more than once ({', '.join(places)}): give the path")
         reasons = _Reasons(self._reconciler)
         if found:
+            self._note_unmount(wanted_by(found[0]), found[0].allocation_id)
             steps = self._end(wanted_by(found[0]), found[0].allocation_id, reasons, force=force)
         elif force or orphans.goes(self._reconciler, left[0]):
+            self._note_unmount(_adopted(left[0].target), left[0].item)
             steps = self._remove(left[0].key, left[0].item, reasons, force=force)
         else:
             raise Failed(f"{what}: {orphans.why(self._reconciler, left[0])}")
@@ -447,6 +477,9 @@ class Mounting:
             back = bool(found) and self._set_up(found[0].allocation_id) is not None
             hint = ", unless you take that back by volstore mount" if back else ""
             raise Failed(f"{reasons.last()}; the node agent goes on trying{hint}") from None
+        finally:
+            if not released and self._is_held(found[0].allocation_id):
+                self._unmounts.discard(found[0].allocation_id)
 
     async def _remove(self, key: VolumeKey | None, item: str, reasons: _Reasons, *, force: bool) -> AsyncIterator[Step]:
         """The end of an unmount: a claim ends with its target, and the volume is unstaged after that."""

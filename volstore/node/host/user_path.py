@@ -55,6 +55,11 @@ async def is_missing(path: str) -> bool:
     return bool(await _at(path, _missing))
 
 
+async def is_sealed(path: str) -> bool:
+    """Raises Refused."""
+    return bool(await _at(path, _sealed))
+
+
 async def _at(path: str, call: Callable[[str], str | None]) -> str:
     """Call it with the path, in a child. Returns its text. Raises its Refused, and one for any other failure."""
     try:
@@ -129,6 +134,14 @@ def _answer(call: Callable[[str], str | None], path: str) -> str | Refused:
 
 def _missing(path: str) -> str:
     return "" if os.path.lexists(path) else "missing"
+
+
+def _sealed(path: str) -> str:
+    try:
+        os.getxattr(path, _OUR_SEAL, follow_symlinks=False)
+    except OSError:  # it is missing, or has no seal of ours
+        return ""
+    return "sealed"
 
 
 def _check_place(path: str) -> None:

@@ -28,7 +28,7 @@ from volstore.node.reconcile import observe
 from volstore.node.reconcile.observe import look
 from volstore.node.reconcile.operations import Operations
 from volstore.node.reconcile.paths import Paths, VolumeKey
-from volstore.node.reconcile.record import ABSENT, Record, Seen
+from volstore.node.reconcile.record import ABSENT, Record, Seen, Target
 from volstore.node.reconcile.record_store import RecordStore
 from volstore.node.reconcile.steps import (
     BIND,
@@ -237,6 +237,8 @@ class Reconciler:
         self.work: Work | None = None
         self.seen: HostReport | None = None
         """The host's last observed state."""
+        self.is_expected: Callable[[Target], bool] = lambda target: False
+        """Whether services here still expect the volume at a target's path, even if its claim has ended."""
         self._news = asyncio.Event()
         self._desired: dict[VolumeKey, Attachment] = {}
         self._revoked: dict[VolumeKey, bool] = {}
@@ -484,7 +486,8 @@ class Reconciler:
                     volume.waits.pop(step.item, None)
                     desired, plugin = self._desired.get(key), self.plugins.get(key.plugin_id)
                     begun = functools.partial(self._begun, key, record)
-                    worker = self._worker(volume.secrets + volume.options, volume.calling, key in self._revoked)
+                    stays_sealed = functools.partial(self._stays_sealed, key)
+                    worker = self._worker(volume.secrets + volume.options, volume.calling, stays_sealed)
                     volume.step, volume.hurried = step.kind, is_hurried(step, desired, record)
                     try:
                         record, outcome = await worker.do(step, record, seen, desired, plugin, on_begin=begun)
@@ -495,6 +498,10 @@ class Reconciler:
         finally:
             volume.task, volume.step = None, ""
             self._to_report.set()
+
+    def _stays_sealed(self, key: VolumeKey, target: Target) -> bool:
+        """Nobody here has asked for a fence or a drain: services are still set to start on that path."""
+        return key in self._revoked or self.is_expected(target)
 
     def _begun(self, key: VolumeKey, before: Record, record: Record) -> None:
         self.records[key] = record

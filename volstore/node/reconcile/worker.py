@@ -16,7 +16,7 @@ from volstore.node.host.host import Host, NotEmpty, Refused
 from volstore.node.plugins.plugins import Plugin
 from volstore.node.reconcile import requests, transitions
 from volstore.node.reconcile.paths import NAMELESS
-from volstore.node.reconcile.record import ABSENT, Progress, Record, Seen
+from volstore.node.reconcile.record import ABSENT, Progress, Record, Seen, Target
 from volstore.node.reconcile.record_store import RecordStore
 from volstore.node.reconcile.steps import (
     BIND,
@@ -59,14 +59,15 @@ class NotWritten(Exception):
 @dataclass(frozen=True, slots=True)
 class Worker:
     """Executes steps of a volume, whose `secrets` no text shows. The caller must run one step of it at a time.
-    `calling` surrounds each call, and may end it by TimeoutError. `revoked`: a fence has taken the volume."""
+    `calling` surrounds each call, and may end it by TimeoutError. `stays_sealed`: whether a target's mount point
+    must stay sealed when the volume leaves it."""
 
     host: Host
     store: RecordStore
     call_seconds: float
     secrets: tuple[str, ...] = field(repr=False)
     calling: Callable[[str], AbstractAsyncContextManager[None]]
-    revoked: bool
+    stays_sealed: Callable[[Target], bool]
 
     async def do(
         self,
@@ -286,8 +287,7 @@ class Worker:
         if self.host.table().at(path):
             await user_path.hide(self.host, path, target.bound, detach=force and self.host.may_detach(path))
         await user_path.hide_copies(self.host, source, path, target.bound)
-        # Nobody here has asked for a fence: its services are still set to start on that path.
-        if step.kind == UNBIND and not self.revoked:
+        if step.kind == UNBIND and not self.stays_sealed(target):
             await user_path.give_back(path, made=target.made)
         return Outcome()
 
