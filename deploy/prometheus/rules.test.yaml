@@ -25,6 +25,7 @@ tests:
       - {series: 'volstore_raft_sync_seconds_bucket{instance="s1", le="+Inf"}', values: 0+40x240}
       - {series: 'volstore_host_mounts_broken{instance="s1"}', values: 0x240}
       - {series: 'volstore_host_mounts_missing{instance="s1"}', values: 0x240}
+      - {series: 'volstore_host_volumes_unavailable{instance="s1"}', values: 0x240}
       - {series: 'volstore_host_down_with_volumes{instance="s1"}', values: 0x240}
       - {series: 'volstore_plugins_unhealthy{instance="s1"}', values: 0x240}
       - {series: 'volstore_host_teardowns_stuck{instance="s1"}', values: 0x240}
@@ -72,6 +73,7 @@ tests:
       - {series: 'volstore_host_mounts_broken{instance="s2"}', values: 1x19 0x10}
       - {series: 'volstore_host_mounts_missing{instance="s1"}', values: 1x19 0x10}
       - {series: 'volstore_host_mounts_missing{instance="s2"}', values: 1x19 0x10}
+      - {series: 'volstore_host_volumes_unavailable{instance="s2"}', values: 1x19 0x10}
       - {series: 'volstore_host_down_with_volumes{instance="s1"}', values: 1x19 0x10}
       - {series: 'volstore_host_down_with_volumes{instance="s2"}', values: 1x19 0x10}
       - {series: 'volstore_plugins_unhealthy{instance="s1"}', values: 1x19 0x10}
@@ -93,6 +95,7 @@ tests:
           - {labels: '{alertname="VolstoreNodeDownWithVolumes"}', value: 1}
           - {labels: '{alertname="VolstorePluginUnhealthy"}', value: 1}
           - {labels: '{alertname="VolstoreVolumeNotMounted"}', value: 1}
+          - {labels: '{alertname="VolstoreHostVolumeUnavailable"}', value: 1}
           - {labels: '{alertname="VolstoreVolumeStuck"}', value: 1}
       - expr: ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"}
         eval_time: 22m

@@ -108,6 +108,14 @@ groups:
           summary: "{{ $value }} volumes are claimed but not mounted"
           action: >-
             `volstore operator health` names them, their nodes and the reasons
+      - alert: VolstoreHostVolumeUnavailable
+        expr: max(volstore_host_volumes_unavailable) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} host volumes are unavailable"
+          action: >-
+            `volstore operator health` names them and their nodes; stop their services, as the empty paths may be writable
       - alert: VolstoreNodeDownWithVolumes
         expr: max(volstore_host_down_with_volumes) > 0
         for: 1m

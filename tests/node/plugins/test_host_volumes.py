@@ -55,6 +55,11 @@ def ready(fleet: Fleet, id: str) -> dict[str, Any]:
     return until(look, lambda: str(fleet.ask("GET", f"/v1/volume/host/{id}")))  # type: ignore[no-any-return]
 
 
+def unavailable(fleet: Fleet) -> list[dict[str, Any]]:
+    details = fleet.ask("GET", "/v1/operator/health")["Details"]
+    return [one for one in details if one["Kind"] == "host-volume-unavailable"]
+
+
 def test_a_directory_is_made_kept_and_removed(fleet: Fleet) -> None:
     host = host_with(fleet, "--node-pool", "fast", "--meta", "rack=r1")
     node = fleet.node(host.id)
@@ -122,6 +127,15 @@ def test_a_programs_volume_is_ready_after_a_reboot_only_once_it_is_mounted_again
     host.start_agent()
     until(lambda: "the disk is late" in host.text(), host.text)
     until(lambda: fleet.ask("GET", f"/v1/volume/host/{id}")["State"] == "unavailable", host.text)
+    (problem,) = unavailable(fleet)
+    assert (problem["NodeID"], problem["VolumeID"]) == (host.id, "")
+    assert problem["Text"].startswith(
+        f"host volume data ({id}) is unavailable on node h1: keep its services from {path}"
+    )
+    gauges = {one["Name"].replace(".", "_"): one["Value"] for one in fleet.ask("GET", "/v1/metrics")["Gauges"]}
+    assert gauges["volstore_host_volumes_unavailable"] == 1
+    assert "the disk is late" in host.run("node", "wait", "--wait", "1s")[2]
     broken.unlink()
     ready(fleet, id)
+    assert not unavailable(fleet)
     assert (path / "kept").read_text() == "precious"

@@ -15,6 +15,7 @@ from volstore.api.common.views import View
 from volstore.api.operator.metrics import counter, gauge, gauges
 from volstore.core.attachments.problems import (
     FAILURES,
+    HOST_VOLUME_UNAVAILABLE,
     MOUNT_BROKEN,
     MOUNT_MISSING,
     NODE_DOWN,
@@ -45,6 +46,7 @@ _GAUGES = (
     (MOUNT_BROKEN, "host_mounts_broken", "Mounted volumes that don't work, as with a dead file system"),
     (MOUNT_MISSING, "host_mounts_missing", "Volumes that a node that is up has claimed but not mounted"),
     (NODE_DOWN, "host_down_with_volumes", "Nodes that are down, keep volumes and aren't fenced"),
+    (HOST_VOLUME_UNAVAILABLE, "host_volumes_unavailable", "Host volumes that their nodes have lost"),
     (PLUGIN_UNHEALTHY, "plugins_unhealthy", "Plugins without a healthy node instance or needed controller"),
 )
 

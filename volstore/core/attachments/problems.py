@@ -9,6 +9,7 @@ from volstore.common.text import command_line, shortened
 from volstore.core.attachments.rows import ATTACH, ATTACHING, DETACHING, LEAVING, Attachment, HostClaim, Operation
 from volstore.core.backups.restored import silence, unchecked, waits
 from volstore.core.claims.holders import claims_of
+from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
@@ -27,6 +28,7 @@ _NAMED = 3
 SERVER, NODE_DOWN, NODE_UNCHECKED, NODE_MOUNTS = "server", "node-down", "node-unchecked", "node-mounts"
 PLUGIN_UNHEALTHY, PLUGIN_FLAPS, OPERATION_FAILS = "plugin-unhealthy", "plugin-flaps", "operation-fails"
 MOUNT_BROKEN, MOUNT_MISSING, UNMOUNT_STUCK = "mount-broken", "mount-missing", "unmount-stuck"
+HOST_VOLUME_UNAVAILABLE = "host-volume-unavailable"
 
 
 class Problem(NamedTuple):
@@ -58,6 +60,9 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     for call in attachments.calls:
         yield from _of_call(state, call)
     yield from _of_hosts(state)
+    for volume in state.host_volumes.all():
+        if volume.state == UNAVAILABLE and not volume.leaving and not _is_lost(state, volume.node_id):
+            yield _unavailable(state, volume)
 
 
 def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
@@ -188,6 +193,15 @@ def _of_call(state: State, call: Operation) -> Iterator[Problem]:
         f"row: {call.code}: {shortened(call.error, _SHOWN)}{help}"
     )
     yield Problem(OPERATION_FAILS, for_people(state, text), call.node_id, call.plugin_id)
+
+
+def _unavailable(state: State, volume: HostVolume) -> Problem:
+    """The problem names no volume for programs, which take that for a CSI volume's ID."""
+    text = (
+        f"host volume {_label((volume.namespace, volume.name))} ({volume.id}) is unavailable on node "
+        f"{node_name(state, volume.node_id)}: keep its services from {shortened(volume.path, _SHOWN)} until it is back"
+    )
+    return Problem(HOST_VOLUME_UNAVAILABLE, f"{text}; see volstore node wait on that node", volume.node_id)
 
 
 def _about(state: State, kind: str, text: str, row: Attachment, volume: Key) -> Problem:
