@@ -135,11 +135,7 @@ export function clusterStrip() {
     h(
       'h2',
       {},
-      cutOff()
-        ? 'No server answers'
-        : own.leader
-          ? `${alive} of ${counted(own.peers.length, 'server')}`
-          : 'No leader',
+      cutOff() ? 'No server answers' : own.leader ? `${alive} of ${counted(own.peers.length, 'server')}` : 'No leader',
     ),
     h(
       'ul',
