@@ -17,17 +17,15 @@ from volstore.core.store.levels import LEVEL
 NODE = "00000001-1111-2222-3333-000000000001"
 ALLOCATION = "a8198d79-cfdb-6593-a999-1e9adabcba2e"
 RUNNING = {"NodeID": NODE, "JobID": "web", "ClientStatus": "running", "DesiredStatus": "run"}
-VOLUME_FILE = f"""
-type        = "csi"
-id          = "disk"
-name        = "a disk"
-external_id = "vol-1"
-plugin_id   = "{PLUGIN}"
-capability {{
-  access_mode     = "single-node-writer"
-  attachment_mode = "file-system"
-}}
-"""
+VOLUME = {
+    "type": "csi",
+    "id": "disk",
+    "name": "a disk",
+    "external_id": "vol-1",
+    "plugin_id": PLUGIN,
+    "capability": [{"access_mode": "single-node-writer", "attachment_mode": "file-system"}],
+}
+"""A volume file in JSON: a31797f reads HCL with a library that this version doesn't install."""
 
 
 @pytest.mark.parametrize("commit", trees.RELEASES)
@@ -47,10 +45,10 @@ def test_the_command_line_of_a_release_works_with_our_server(commit, tmp_path):
         report = {"Name": "n1", "Status": "ready", "CSINodePlugins": plugins}
         assert server.ask("PUT", f"/v1/node/{NODE}", report, token)[0] == 200
         assert server.ask("PUT", f"/v1/allocation/{ALLOCATION}", RUNNING, token)[0] == 200
-        (tmp_path / "disk.hcl").write_text(VOLUME_FILE)
+        (tmp_path / "disk.json").write_text(json.dumps(VOLUME))
         (tmp_path / "reader.hcl").write_text('namespace "default" { policy = "read" }')
 
-        cli("volume register disk.hcl")
+        cli("volume register disk.json")
         cli(f"volume claim -mode=write disk {ALLOCATION}")
         assert writers() == [ALLOCATION]
         cli("namespace apply prod")
