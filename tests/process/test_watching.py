@@ -16,7 +16,7 @@ import aiohttp
 import pytest
 
 from tests.process.agents import Agent, add_plugin, agents, formed, until, volume
-from volstore.cli.common.watching import State, _Watch
+from volstore.cli.common.watching import _Watch
 from volstore.client import Connection, SyncClient, members_of
 
 WATCH = [sys.executable, "-m", "volstore", "volume", "status", "-watch"]
@@ -128,7 +128,7 @@ async def test_the_other_members_are_known_once_the_first_state_shows(tmp_path: 
         pass
 
     class Killing:
-        def draw(self, state: State) -> None:
+        def draw(self, text: str, complaints: str) -> None:
             nodes[0].kill()
 
         def say(self, text: str) -> None:
