@@ -54,7 +54,7 @@ class InProcessRegistry:
         )
         self.clock = LogClock(time.monotonic, time.time_ns)
         self._machine = WatchedFsm(self._watch, self.clock, self.events)
-        self._machine.applied = self.leading.applied
+        self._machine.applied = lambda events: self.leading.applied(events)  # tests replace `leading`
         self.fsm = self._machine.fsm
         self.leading._begin()
         self.other_members: list[Known] = []
