@@ -23,6 +23,7 @@ from cluster.storage.disk import RealDisk
 from cluster.storage.identity import held
 from tests import chance
 from tests.process.agents import Agent, add_plugin, agents, formed, free_ports, get, leader, until, volume
+from volstore.core.store.levels import LEVEL, META
 from volstore.server.config.tls import TlsFiles, load_tls
 from volstore.tls.certificates import Role, create_authority, create_certificate
 from volstore.tls.revocation import Revocations, revoke
@@ -321,11 +322,12 @@ class Stranger:
             now=NOW,
         )
         address = f"127.0.0.1:{free_ports(1)[0]}"
+        meta = {"configuration": "999999", "raft": address, META: str(LEVEL)}
         self.refused: list[str] = []
         self.transport = Transport(
             network=TcpNetwork(structlog.get_logger("tests"), tls.raft),
             random=chance.generator(),
-            me=Identity(name, b"a stranger's own", cluster, {"configuration": "999999", "raft": address}),
+            me=Identity(name, b"a stranger's own", cluster, meta),
             bind=address,
             log=structlog.get_logger("tests"),
             admission=lambda: lambda *_: None,

@@ -131,7 +131,7 @@ def test_a_stream_hands_over_whole_lines(pipe: tuple[int, int]) -> None:
 
 _LOGS = """
 import structlog, sys
-from volstore.agent import logs
+from volstore.server import logs
 logs.configure("info", sys.argv[1])
 class Secret:
     def __repr__(self):
@@ -158,7 +158,7 @@ def test_a_line_that_cannot_be_made_is_counted_and_an_uncaught_error_still_shows
 
 _NAMES = """
 import structlog
-from volstore.agent import logs
+from volstore.server import logs
 logs.configure("info", "console")
 structlog.get_logger("test").info("configuration", voters=("s1", "s2"), learners=(), ports=[4646])
 """
@@ -171,7 +171,7 @@ def test_the_log_for_people_lists_names_without_brackets() -> None:
 
 _LIBRARY = """
 import logging
-from volstore.agent import logs
+from volstore.server import logs
 logs.configure("info", "json")
 for _ in range(1000):
     logging.getLogger("asyncio").warning("SSL connection is closed")
@@ -192,7 +192,7 @@ def test_a_message_that_a_library_repeats_is_one_line_of_the_log() -> None:
 def test_a_library_whose_message_cannot_be_made_goes_on() -> None:
     script = """
 import logging
-from volstore.agent import logs
+from volstore.server import logs
 logs.configure("info", "json")
 logging.getLogger("a").warning("%d tasks", "some")
 logging.getLogger("b").warning(["no", "text"])
@@ -205,7 +205,7 @@ logging.getLogger("c").warning("on")
 def test_a_stderr_that_is_closed_takes_no_file_of_the_registry_for_it(tmp_path: Path) -> None:
     script = """
 import os, sys
-from volstore.agent import logs
+from volstore.server import logs
 kept = os.open(sys.argv[1], os.O_RDWR | os.O_CREAT)
 assert kept == 2, kept
 logs.configure("info", "json")
