@@ -336,13 +336,17 @@ class RunningServer:
 
     async def _adopt_level(self) -> None:
         """As the leader, write this build's level into the log once every member has it."""
-        command = AdoptLevel(LEVEL)
+        command, has_led = AdoptLevel(LEVEL), False
         while self.state.level < LEVEL:
-            if self._led_term() is not None and not self._lacking(command):
+            leads = self._led_term() is not None
+            has_led |= leads
+            if leads and not self._lacking(command):
                 with suppress(NoLeader, Overloaded, NotKnownToAll):  # the next round tries again
                     await self.submit(command, asyncio.get_running_loop().time() + _ADOPTING_DEADLINE)
-                    _log.info("feature_level_adopted", feature_level=LEVEL)
+                    break
             await asyncio.sleep(_ADOPTING_EVERY)
+        if has_led:  # also if a client's command of this level came first
+            _log.info("feature_level_adopted", feature_level=LEVEL)
 
     def _no_leader(self, *, may_happen: bool | None = None) -> NoLeader:
         return NoLeader(may_happen=may_happen, fault=self.log.status().fault or "")
