@@ -8,10 +8,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.client.test_transports import EACH, Made
 from volstore.api.login.provider import ProviderError, ask
 from volstore.client import Unreachable
 from volstore.client.exchange import Request
+from volstore.client.over_aiohttp import OverAiohttp
 from volstore.common.reasons import reason_of
 from volstore.http.server.members import MembersClient, MemberUnreachable
 
@@ -36,10 +36,9 @@ async def test_a_login_says_why_its_provider_does_not_answer(closed: str) -> Non
         await ask(f"http://{closed}/token")
 
 
-@EACH
-async def test_a_client_says_why_its_server_does_not_answer(made: Made, closed: str) -> None:
-    transport = made()
-    with pytest.raises(Unreachable, match=f"{closed}: Connection refused; is the agent running"):
+async def test_a_client_says_why_its_server_does_not_answer(closed: str) -> None:
+    transport = OverAiohttp(None)
+    with pytest.raises(Unreachable, match=f"{closed}: Connection refused; is the server running"):
         await transport.send(f"http://{closed}", Request("GET", "/", {}))
     await transport.close()
 

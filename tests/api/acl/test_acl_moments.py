@@ -282,6 +282,7 @@ async def test_waiters_of_one_token_are_limited_and_others_wait_on() -> None:
         await waiting(api, 3)
         row = api.registry.state.volume("default", "of-default")
         assert row is not None
-        api.registry.apply(put_volumes("default", (volume(row.id, external_id=row.external_id),)))
+        changed = volume(row.id, external_id=row.external_id, plugin_id=row.plugin_id, context={"new": "value"})
+        assert api.registry.apply(put_volumes("default", (changed,))).status == 200
         assert [(await task)[0] for task in (*tasks, other)] == [200, 200, 200]
         assert (await api.get(f"{VOLUMES}&index=1", **with_token(secret)))[0] == 200
