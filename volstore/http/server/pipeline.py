@@ -82,7 +82,11 @@ class Pipeline:
         if not (blocks and await self._may_wait_at_once(endpoint, call)):
             contact = await self._authorized(endpoint, call)
         began = _now() if blocks else 0.0
-        unknown = blocks and index > registry.state.index and await _never_had(call, index, wait)
+        unknown = False
+        if blocks and index > registry.state.index:
+            unknown = await _never_had(call, index, wait)
+            if call.query.stale or call.query.max_stale is not None:
+                contact = None  # The state has aged while the leader was asked.
         if unknown:
             if "changes" in endpoint.known and call.query.flag("changes"):
                 raise ApiError(410, f"this cluster has never had index {index}: read the whole list again")
