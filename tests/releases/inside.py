@@ -104,9 +104,7 @@ def surface(wanted):
         "keys of a server": sorted(set(re.findall(r"\[VOLSTORE_\w+; (\w+)", helps))),
     }
     if modules_with(r"^class NodeSettings\b", "volstore"):
-        node = module_of("NodeSettings")
-        keys = node.NAMES if hasattr(node, "NAMES") else [one.name for one in node.SETTINGS]
-        settings["keys of a node agent"] = sorted(keys)
+        settings["keys of a node agent"] = sorted(module_of("NodeSettings").NAMES)
     offered = {
         "log": {tag: layout(msgspec.inspect.type_info(kind)) for tag, kind in command_kinds().items()},
         "commands": dict(command_lines(root, context, "volstore")),

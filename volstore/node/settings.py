@@ -92,6 +92,8 @@ SETTINGS = (
     Setting("controller_only", "ID", str, "Mount nothing here with the plugin with this ID.", "none", True, many=True),
 )
 TABLE = Table(SETTINGS, "VOLSTORE_NODE_", flags_only=("config", "log_format"))
+NAMES = tuple(setting.name for setting in SETTINGS)
+"""The keys of the settings' file. Programs written for 1db1853f read this name, so it stays."""
 
 
 @dataclass(frozen=True, slots=True)
