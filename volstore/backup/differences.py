@@ -116,6 +116,11 @@ _KINDS: tuple[_Kind, ...] = (
         lambda state: state.attachments.rows,
         lambda row: f"{row.plugin_id}/{row.external_id} on node {row.node_id}",
     ),
+    (
+        "standby",
+        lambda state: state.standbys.rows,
+        lambda row: f"{row.namespace}/{row.volume_id} on node {row.node_id}",
+    ),
     ("host volume", lambda state: state.host_volumes.all(), _in_namespace),
     ("host volume claim", lambda state: state.host_volumes.claims, _in_namespace),
     ("plugin", lambda state: state.plugins(), lambda row: row.id),

@@ -52,10 +52,12 @@ class LeaderNoted(Struct, frozen=True):
 
 
 class HostChanged(Struct, frozen=True):
-    """The work for a node's agent changed. `volumes`: those whose reads show another attachment now."""
+    """The work for a node's agent changed. `volumes`: those whose reads show another attachment now.
+    `standing`: the node was fenced, drained, rebooted or removed, or that has ended."""
 
     id: str
     volumes: tuple[tuple[str, str], ...] = ()
+    standing: bool = False
 
 
 Event = RowChanged[Any] | VolumeChanged | PluginChanged | Restored | LeaderNoted | HostChanged

@@ -17,6 +17,7 @@ from volstore.core.commands import DECLARATIONS, level_of, may
 from volstore.core.events import Event
 from volstore.core.nodes.commands import end_drains
 from volstore.core.rules import Refusal
+from volstore.core.standbys import queue
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import CAPACITY, Idempotency, Outcome, encode_outcome
@@ -91,9 +92,14 @@ def apply(state: State, stamped: Stamped) -> Outcome:
             return _refused(state, _key_of_another_request(key))
         if state.outcomes.full:
             return _refused(state, _TOO_MANY_KEYS)
+    earlier_events = state.event_count()
     refusal = declared.apply(state, command)
     if state.draining.left:
         end_drains(state)
+    if state.successor is not None:
+        queue.follow_all(state.successor)
+    elif state.standbys.rows:
+        queue.follow(state, state.events_from(earlier_events))
     outcome = Outcome(state.index) if refusal is None else _refused(state, refusal)
     if key is not None:
         state.outcomes.remember(key, state.counted_from, outcome)

@@ -22,6 +22,7 @@ from volstore.core.host_volumes.tables import HostVolumes
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, FullNamespace, Namespace
 from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, NodePool, Plugin
 from volstore.core.nodes.tables import Draining, Instances, Nodes
+from volstore.core.standbys.tables import Standbys
 from volstore.core.store import snapshot
 from volstore.core.store.logtime import MAX_STEP, Timers
 from volstore.core.store.outcomes import Outcomes
@@ -81,6 +82,7 @@ class State:
         self.attachments = Attachments(self.note)
         self.pools = self.node_rows.pools
         self.host_volumes = HostVolumes(self.tombstones, self.note)
+        self.standbys = Standbys(self.tombstones, self.note)
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -100,6 +102,7 @@ class State:
         yield from self.host_volumes.stored()
         yield Stored(self.recorder.table, self.recorder.table.load, bool(self.recorder.table))
         yield Stored(self.recorder.bounds, self.recorder.bounds.load, bool(self.recorder.bounds))
+        yield from self.standbys.stored()
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""
@@ -320,6 +323,13 @@ class State:
         events = self._events.copy()
         self._events.clear()
         return events
+
+    def event_count(self) -> int:
+        return len(self._events)
+
+    def events_from(self, count: int) -> list[Event]:
+        """The events since there were `count`. They stay."""
+        return self._events[count:]
 
     def put_volume(self, volume: Volume, changed: Collection[str] | None = None, *, noted: bool = False) -> None:
         """Add or replace; its `touch_index` must be the present index. `changed`: the only allocations whose claims

@@ -98,6 +98,7 @@ from volstore.core.nodes.commands import (
     UpdateDrainV2,
 )
 from volstore.core.nodes.rows import Drain, NodePool, reported
+from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2, RegisterVolumesV3, RegisterVolumesV4
 from volstore.core.volumes.rows import MountOptions
@@ -194,6 +195,9 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReleaseClaim("default", "v", "vanished", 3, node_id="n1"), {"write", "n1"}),
     (ReleaseClaim("default", "v", "vanished", 3), {"write"}),
     (DetachVolume("default", "v", "n1"), {"write", "n1"}),
+    (JoinQueue("other", "v", "n1", "boot", "run"), set()),
+    (LeaveQueue("default", "v", "n1", "run"), {"n1"}),
+    (MoveVolume("default", "v", "n1"), {"write"}),
     (PutNode(REPORT), set(CALLERS)),  # the report itself shows the node's secret
     (PutNode(node("n1")), {"nodes", "n1"}),
     (PutNode(node("new", secret_hash=hashed("secret of n1"))), {"nodes", "joins"}),

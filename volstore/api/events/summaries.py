@@ -17,6 +17,7 @@ from volstore.core.history.changes import (
     CANCELLED,
     CLUSTER,
     DETACHED,
+    MOVED,
     NODE_DRAINED,
     NODE_FENCED,
     NODE_GONE,
@@ -146,6 +147,7 @@ CAUSES = {
     NODE_REPORTED: "its node reported it",
     NODE_FENCED: "its node was fenced",
     NODE_DRAINED: "its node is drained",
+    MOVED: "it was moved to a standby",
     CANCELLED: "an operator took its detach for done",
 }
 _BESIDE = {

@@ -86,7 +86,7 @@ def _check_host(
         and (state.attachments.count_on(node.id, volume.plugin_id) >= info.max_volumes)
     ):
         return Refusal(409, f"node {node.id} has the {info.max_volumes} volumes that {volume.plugin_id} takes there")
-    if info is not None and volume.topologies and not _reaches(info.accessible_topology, volume.topologies):
+    if info is not None and volume.topologies and not reaches(info.accessible_topology, volume.topologies):
         return Refusal(409, f"unschedulable: volume {volume.id} can't be reached from node {node.id}: its topology")
     if path and (error := path_error(path) or _unprintable(path)):
         return Refusal(400, f"validation: {error}")
@@ -135,7 +135,7 @@ def _check_row(
     return None
 
 
-def _reaches(here: Topology | None, wanted: tuple[Topology, ...]) -> bool:
+def reaches(here: Topology | None, wanted: tuple[Topology, ...]) -> bool:
     segments = {key.lower(): value for key, value in ((here.segments if here else None) or {}).items()}
     return any(all(segments.get(key.lower()) == value for key, value in (one.segments or {}).items()) for one in wanted)
 

@@ -169,6 +169,11 @@ class Host(Frozen, frozen=True, kw_only=True):
     revoked: tuple[RevokedVolume, ...] = ()
     unexpected: tuple[UnexpectedMount, ...] = ()
 
+    @property
+    def standing(self) -> tuple[str, bool, bool, bool]:
+        """What decides whether its standbys can take volumes."""
+        return self.boot_id, self.fenced, self.draining, bool(self.revoked)
+
 
 class Loss(Frozen, frozen=True):
     """The last loss of the log's end, noted at `index`. `recovered`: by a recovery, and not by a restore. `checked_at`:

@@ -130,13 +130,15 @@ class Attachments:
     def put_host(self, host: Host) -> None:
         old = self.hosts.put(host)
         self._follow_host(old, host)
-        if old is None or old.work_index != host.work_index:
+        if old is not None and old.standing != host.standing:
+            self._note(HostChanged(host.id, standing=True))
+        elif old is None or old.work_index != host.work_index:
             self._note(HostChanged(host.id))
 
     def remove_host(self, node_id: str) -> None:
         if node_id in self.hosts.rows:
             self._follow_host(self.hosts.remove(node_id), None)
-            self._note(HostChanged(node_id))
+            self._note(HostChanged(node_id, standing=True))
 
     def restored(self, index: int) -> None:
         """The state went back to an earlier one at `index`: hosts may have more than these tables list."""

@@ -29,6 +29,7 @@ from volstore.core.claims.rules import (
 )
 from volstore.core.history.reading import modes_before_use
 from volstore.core.rules import Refusal, quoted, short
+from volstore.core.standbys.queue import jump_refusal
 from volstore.core.state import State
 from volstore.core.volumes.rows import ACCESS_MODES_TODAY, ATTACHMENT_MODES, Capability, StatedVolume, Volume, stated
 
@@ -76,7 +77,7 @@ def check_modes(
         refusal = health_refusal(state, volume) or (
             writers_refusal(state, volume, allocation) if command.mode == WRITE else None
         )
-    return refusal or used
+    return refusal or jump_refusal(state, volume, allocation.node_id, command.mode) or used
 
 
 def in_mode(volume: Volume, used: Capability) -> Volume:

@@ -36,8 +36,9 @@ MOST_CLAIMS = 32
     PLUGIN_LOST,
     PLUGIN_BACK,
     RESTORED,
-) = range(12)
-"""Causes of a change. The last three are changes of their own: of a plugin, or of everything."""
+    MOVED,
+) = range(13)
+"""Causes of a change. PLUGIN_LOST, PLUGIN_BACK and RESTORED are changes of their own: of a plugin, or of everything."""
 
 ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 """The kind of caller: without a token, with a token, a node by its secret, or the cluster itself."""

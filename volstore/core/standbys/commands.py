@@ -1,0 +1,172 @@
+"""The commands about standbys: a node agent joins and leaves a volume's queue, and an operator moves the volume."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+from msgspec.structs import replace
+
+from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all, may_mount
+from volstore.core.claims.changes import ClaimChanges, free_node
+from volstore.core.commands import Command, Declaration, in_namespace
+from volstore.core.history.changes import MOVED, REQUEST
+from volstore.core.quota import LEAST_REWRITTEN, volume_cost
+from volstore.core.rules import Refusal, short
+from volstore.core.standbys import queue
+from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Standby
+from volstore.core.state import State
+
+LONGEST_QUEUE = 100
+MOST_ON_NODE = 1000
+
+
+class JoinQueue(Command, frozen=True, tag="join-queue"):
+    """Put a node at the end of a volume's queue, in place of its earlier run. The same run keeps its place."""
+
+    namespace: str
+    volume_id: str
+    node_id: str
+    boot_id: str
+    run_id: str
+
+
+def _join(state: State, command: JoinQueue) -> Refusal | None:
+    key, node_id = (command.namespace, command.volume_id), command.node_id
+    host, old = state.attachments.host(node_id), state.standbys.get(*key, node_id)
+    if not command.run_id or not command.boot_id:
+        return Refusal(400, "validation: a standby needs a RunID and a BootID")
+    if state.volume(*key) is None:
+        return Refusal(404, f"volume not found: {short(command.volume_id)}")
+    if host is None or host.boot_id != command.boot_id:
+        return Refusal(409, f"node {short(node_id)} hasn't reported its volumes since this boot")
+    if old is not None and old.run_id == command.run_id:
+        return None
+    if old is None and len(state.standbys.of_volume(*key)) >= LONGEST_QUEUE:
+        return Refusal(413, f"validation: a volume may have {LONGEST_QUEUE} standbys")
+    if old is None and state.standbys.count_on(node_id) >= MOST_ON_NODE:
+        return Refusal(413, f"validation: a node may have {MOST_ON_NODE} standbys")
+    row = Standby(
+        id=sha256("\0".join((*key, node_id)).encode()).hexdigest()[:32],
+        namespace=command.namespace,
+        volume_id=command.volume_id,
+        node_id=node_id,
+        boot_id=command.boot_id,
+        run_id=command.run_id,
+        place=queue.last_place(state, key),
+        create_index=state.index,
+    )
+    queue.put(state, row)
+    queue.settle(state, key)
+    return None
+
+
+class LeaveQueue(Command, frozen=True, tag="leave-queue"):
+    """Remove a node's standby, if it is still that of this run. The node's claims stay."""
+
+    namespace: str
+    volume_id: str
+    node_id: str
+    run_id: str
+
+
+def _leave(state: State, command: LeaveQueue) -> Refusal | None:
+    row = state.standbys.get(command.namespace, command.volume_id, command.node_id)
+    if row is not None and row.run_id == command.run_id:
+        queue.remove(state, row)
+        queue.settle(state, (row.namespace, row.volume_id))
+    return None
+
+
+def _may_join(state: State, rights: Rights, command: JoinQueue) -> bool:
+    """A standby keeps others from the volume, so its node needs the right to mount it."""
+    is_own = is_node_of_all(state, rights, {command.node_id})
+    return is_own and state.access.acl_of_node(command.node_id).allows(MOUNT, command.namespace)
+
+
+def _queue_cost(state: State, command: JoinQueue | LeaveQueue, most: int) -> int:
+    return len(state.standbys.of_volume(command.namespace, command.volume_id)) * LEAST_REWRITTEN
+
+
+def _names(command: JoinQueue | LeaveQueue) -> list[str]:
+    return [in_namespace(command.namespace, command.volume_id), command.node_id]
+
+
+Declaration(
+    JoinQueue,
+    apply=_join,
+    level=9,
+    may=_may_join,
+    cause=REQUEST,
+    cost=_queue_cost,
+    quota=None,
+    names=_names,
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    LeaveQueue,
+    apply=_leave,
+    level=9,
+    may=lambda state, rights, command: is_node_of_all(state, rights, {command.node_id}),
+    cause=REQUEST,
+    cost=_queue_cost,
+    quota=None,
+    names=_names,
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class MoveVolume(Command, frozen=True, tag="move-volume"):
+    """Put a node's standby first, and release the claims of the standby that holds the volume."""
+
+    namespace: str
+    id: str
+    node_id: str
+
+
+def _move(state: State, command: MoveVolume) -> Refusal | None:
+    key = command.namespace, command.id
+    volume, target = state.volume(*key), state.standbys.get(*key, command.node_id)
+    if volume is None:
+        return Refusal(404, f"volume not found: {short(command.id)}")
+    if target is None:
+        return Refusal(
+            409, f"node {short(command.node_id)} is no standby of volume {volume.id}: start volstore run there"
+        )
+    if target.state == HOLDING:
+        return None
+    if why := queue.obstacle(state, target):
+        return Refusal(409, f"the standby on node {target.node_id} can't take volume {volume.id}: {why}")
+    rows = state.standbys.of_volume(*key)
+    holders = [row.node_id for row in rows if row.state == HOLDING]
+    strangers = {claim.node_id for claim in volume.write_claims.values()} - {*holders, target.node_id}
+    if strangers:
+        return Refusal(
+            409, f"node {min(strangers)} has volume {volume.id}, but not by volstore run: unmount it there first"
+        )
+    changes = ClaimChanges(state)
+    for node_id in holders:
+        free_node(changes, volume, node_id)
+    changes.put()
+    for row in rows:
+        if row is target:
+            queue.put(state, replace(row, place=rows[0].place - 1))
+        elif row.state == CALLED:
+            queue.put(state, replace(row, state=WAITING))
+    queue.settle(state, key)
+    return None
+
+
+Declaration(
+    MoveVolume,
+    apply=_move,
+    level=9,
+    may=lambda state, rights, command: may_mount(rights, command.namespace),
+    cause=MOVED,
+    cost=lambda state, command, most: volume_cost(state, command.namespace, command.id),
+    quota=None,
+    names=lambda command: [in_namespace(command.namespace, command.id), command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)

@@ -1,0 +1,162 @@
+"""Decides whose turn it is, and keeps the standbys' rows in step with nodes, claims and attachments."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from volstore.core.attachments.claiming import reaches
+from volstore.core.claims.rows import WRITE
+from volstore.core.events import Event, HostChanged, NodeChanged, VolumeChanged
+from volstore.core.rules import Refusal
+from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Standby
+from volstore.core.state import State
+from volstore.core.volumes.rows import Key, Volume
+
+_WRITER_BESIDE_READERS = ("multi-node-single-writer", "multi-node-multi-writer")
+_MOST_ALIASES = 100
+"""The most volumes of one disk whose queues follow its attachments."""
+
+
+def obstacle(state: State, row: Standby) -> str:
+    """Why the standby couldn't mount its volume now, even if that were free; "" if it could. It is live then."""
+    node, host = state.node(row.node_id), state.attachments.host(row.node_id)
+    volume = state.volume(row.namespace, row.volume_id)
+    if node is None or host is None or volume is None or host.boot_id != row.boot_id:
+        return "it is gone"
+    if host.fenced or host.revoked:
+        return "its node is fenced"
+    if node.status != "ready":
+        return f"its node is {node.status}"
+    if host.draining:
+        return "its node is drained"
+    plugin = node.node_plugins.get(volume.plugin_id)
+    if plugin is None or not plugin.healthy:
+        return f"its node has no healthy plugin {volume.plugin_id}"
+    info = plugin.node_info
+    if info is not None and volume.topologies and not reaches(info.accessible_topology, volume.topologies):
+        return "its node is outside the volume's topology"
+    return ""
+
+
+def next_up(state: State, namespace: str, volume_id: str, *, but: str = "") -> Standby | None:
+    """The live standby that gets the volume next, leaving out the node `but`; None if none waits."""
+    waiting = [row for row in state.standbys.of_volume(namespace, volume_id) if row.state != HOLDING]
+    return _first_live(state, [row for row in waiting if row.node_id != but])
+
+
+def _first_live(state: State, rows: list[Standby]) -> Standby | None:
+    """One that was called keeps its turn when an earlier one comes back."""
+    in_turn = sorted(rows, key=lambda row: row.state != CALLED)
+    return next((row for row in in_turn if not obstacle(state, row)), None)
+
+
+def jump_refusal(state: State, volume: Volume, node_id: str, mode: int) -> Refusal | None:
+    """The refusal of an otherwise valid claim that would take the volume from the standby whose turn it is. `volume` is
+    in the claim's mode of use."""
+    if not state.standbys.has_queue((volume.namespace, volume.id)):
+        return None
+    if _has_claim(volume, node_id, mode) or (mode != WRITE and volume.access_mode in _WRITER_BESIDE_READERS):
+        return None
+    if any(row.state == HOLDING for row in state.standbys.of_volume(volume.namespace, volume.id)):
+        return None
+    first = next_up(state, volume.namespace, volume.id)
+    if first is None or first.node_id == node_id:
+        return None
+    return Refusal(409, f"volume max claim reached: it is the turn of the standby on node {first.node_id}")
+
+
+def _has_claim(volume: Volume, node_id: str, mode: int) -> bool:
+    """Whether the node has the volume already, so that one more claim there takes nothing from anybody."""
+    reads = mode != WRITE and any(claim.node_id == node_id for claim in volume.read_claims.values())
+    return reads or _writes(volume, node_id)
+
+
+def _writes(volume: Volume, node_id: str) -> bool:
+    return any(claim.node_id == node_id for claim in volume.write_claims.values())
+
+
+def in_the_way(state: State, volume: Volume) -> list[str]:
+    """The nodes that a writer on another node waits for, in order. Also where the access mode takes many writers, a
+    service runs once."""
+    shared = volume.access_mode in _WRITER_BESIDE_READERS
+    nodes = {claim.node_id for claim in volume.write_claims.values()} if shared else set(state.claimed_nodes(volume))
+    for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):
+        if row.access_mode not in _WRITER_BESIDE_READERS or row.fenced or any(one.mode == WRITE for one in row.claims):
+            nodes.add(row.node_id)
+    return sorted(nodes)
+
+
+def follow(state: State, events: Iterable[Event]) -> None:
+    """Bring the queues that a command's events concern up to date."""
+    for key in sorted(set(filter(state.standbys.has_queue, _concerned(state, events)))):
+        settle(state, key)
+
+
+def follow_all(state: State) -> None:
+    """As `follow`, for a restored state."""
+    for key in sorted({(row.namespace, row.volume_id) for row in state.standbys.rows}):
+        settle(state, key)
+
+
+def _concerned(state: State, events: Iterable[Event]) -> Iterator[Key]:
+    nodes = set()
+    for event in events:
+        if isinstance(event, VolumeChanged) and (changed := event.new or event.old):
+            yield changed.namespace, changed.id
+        elif isinstance(event, NodeChanged):
+            nodes.add(event.id)
+        elif isinstance(event, HostChanged):
+            if event.standing:
+                nodes.add(event.id)
+            for key in event.volumes:
+                yield key
+                if (volume := state.volume(*key)) is not None:
+                    yield from ((alias.namespace, alias.id) for alias in state.sharing_disk(volume, _MOST_ALIASES))
+    for node_id in nodes:
+        yield from ((row.namespace, row.volume_id) for row in state.standbys.on_node(node_id))
+
+
+def settle(state: State, key: Key) -> None:
+    """Derive the states of a volume's standbys (`__init__.py` lists the transitions)."""
+    volume, rows = state.volume(*key), []
+    for row in state.standbys.of_volume(*key):
+        host = state.attachments.host(row.node_id)
+        if volume is None or host is None or host.boot_id != row.boot_id:
+            remove(state, row)
+        elif row.state == HOLDING and not _writes(volume, row.node_id):
+            rows.append(replace(row, state=WAITING, place=last_place(state, key)))
+        else:
+            rows.append(row)
+    if volume is None:
+        return
+    rows.sort(key=lambda row: row.place)
+    nodes = in_the_way(state, volume)
+    first = None if any(row.state == HOLDING for row in rows) else _first_live(state, rows)
+    for row in rows:
+        holder = next((node for node in nodes if node != row.node_id), "")
+        if row.state == HOLDING or (row is first and not holder and _writes(volume, row.node_id)):
+            now = HOLDING
+        else:
+            now = CALLED if row is first and not holder else WAITING
+        put(state, replace(row, state=now, obstacle=obstacle(state, row), holder=holder))
+
+
+def last_place(state: State, key: Key) -> int:
+    """The place behind all of a volume's standbys."""
+    return max((row.place for row in state.standbys.of_volume(*key)), default=0) + 1
+
+
+def put(state: State, row: Standby) -> None:
+    """Store a row if it has changed, and wake its node agent."""
+    old = state.standbys.rows.get(row.id)
+    if row != old:
+        since = old.since if old is not None and (old.run_id, old.state) == (row.run_id, row.state) else state.stamp
+        state.standbys.put(replace(row, since=since, modify_index=state.index))
+        state.attachments.touch(row.node_id, state.index)
+
+
+def remove(state: State, row: Standby) -> None:
+    state.standbys.remove(row, state.index)
+    state.attachments.touch(row.node_id, state.index)
