@@ -97,17 +97,23 @@ class Registration:
     def _node(self) -> dict[str, Any]:
         controllers: dict[str, Any] = {}
         nodes: dict[str, Any] = {}
+        about = self._about()
+        attributes = dict(about.get("Attributes", {}))
         for plugin in self._plugins():
             if (seen := plugin.fingerprint) is None:
                 continue
             common = _common(plugin, seen)
             if seen.controller:
                 controllers[plugin.id] = common | {"ControllerInfo": _controller(seen)}
+                attributes[f"csi.{plugin.id}.controller_calls"] = str(plugin.settings.controller_calls)
+                if seen.expansion:
+                    attributes[f"csi.{plugin.id}.expansion"] = "online" if "ONLINE" in seen.expansion else "offline"
             if seen.node:
                 nodes[plugin.id] = common | {"NodeInfo": _node_info(seen)}
         identity = self._registry.identity
         return {
-            **self._about(),
+            **about,
+            "Attributes": attributes,
             "ID": identity.id,
             "SecretID": identity.secret,
             "Status": "ready",

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import socket
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from volstore.common.settings import ConfigError, Setting, Table
 from volstore.node.reconcile.paths import BASE
 
 DEFAULT_SOCKET = Path("/run/volstore/node.sock")
+CONTROLLER_CALLS, MOST_CONTROLLER_CALLS = 128, 1000
 
 SETTINGS = (
     Setting("servers", "URL", str, "A server's URL; repeat it for each.", DEFAULT_ADDRESS, many=True, flag="--server"),
@@ -90,6 +92,16 @@ SETTINGS = (
         "node_only", "ID", str, "Don't use the controller of the plugin with this ID here.", "none", True, many=True
     ),
     Setting("controller_only", "ID", str, "Mount nothing here with the plugin with this ID.", "none", True, many=True),
+    Setting(
+        "controller_calls",
+        "ID=NUMBER",
+        str,
+        "The most calls at once to a plugin's controller, as ID=NUMBER; may be repeated.",
+        f"{CONTROLLER_CALLS} for each",
+        True,
+        many=True,
+        pairs=True,
+    ),
 )
 TABLE = Table(SETTINGS, "VOLSTORE_NODE_", flags_only=("config", "log_format"))
 NAMES = tuple(setting.name for setting in SETTINGS)
@@ -106,6 +118,7 @@ class PluginSettings:
     verify_mounts: bool = True
     controller: bool = True
     node: bool = True
+    controller_calls: int = CONTROLLER_CALLS
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +129,7 @@ class PluginChoices:
     unverified: frozenset[str]
     node_only: frozenset[str]
     controller_only: frozenset[str]
+    controller_calls: Mapping[str, int]
 
     def settings(self, id: str, socket: str) -> PluginSettings:
         return PluginSettings(
@@ -124,6 +138,7 @@ class PluginChoices:
             verify_mounts=id not in self.unverified,
             controller=id not in self.node_only,
             node=id not in self.controller_only,
+            controller_calls=self.controller_calls.get(id, CONTROLLER_CALLS),
         )
 
 
@@ -204,9 +219,18 @@ def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str 
     )
 
 
+def _controller_calls(text: str) -> tuple[str, int]:
+    plugin_id, _, number = text.partition("=")
+    if not plugin_id or not re.fullmatch("[1-9][0-9]{0,3}", number) or int(number) > MOST_CONTROLLER_CALLS:
+        raise ConfigError(f"controller_calls {text!r}: write it as ID=NUMBER, from 1 to {MOST_CONTROLLER_CALLS}")
+    return plugin_id, int(number)
+
+
 def _plugins(given: Mapping[str, Any]) -> tuple[dict[str, PluginSettings], PluginDirectory | None]:
-    chosen = {one.name: frozenset[str](given.get(one.name, ())) for one in fields(PluginChoices)}
-    choices = PluginChoices(**chosen)
+    lists = ("trust_read_only", "unverified", "node_only", "controller_only")
+    chosen = {name: frozenset[str](given.get(name, ())) for name in lists}
+    calls = dict(map(_controller_calls, given.get("controller_calls", ())))
+    choices = PluginChoices(**chosen, controller_calls=calls)
     if both := choices.node_only & choices.controller_only:
         raise ConfigError(f"plugin {min(both)} is in node_only and in controller_only: name it in one, or in neither")
     plugins: dict[str, PluginSettings] = {}
@@ -221,6 +245,6 @@ def _plugins(given: Mapping[str, Any]) -> tuple[dict[str, PluginSettings], Plugi
     directory = None
     if given.get("plugin_dir"):
         directory = PluginDirectory(Path(given["plugin_dir"]).absolute(), choices)
-    elif unknown := {id for ids in chosen.values() for id in ids} - plugins.keys():
+    elif unknown := {id for ids in (*chosen.values(), calls) for id in ids} - plugins.keys():
         raise ConfigError(f"no plugin {', '.join(sorted(unknown))} is given: give it, as ID=/path/of/csi.sock")
     return plugins, directory

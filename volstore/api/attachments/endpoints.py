@@ -180,7 +180,8 @@ def _awaited(state: State, operation: Operation) -> str:
     """The running call that holds a volume up: its own, or another of the plugin. "" while it rests after a failure."""
     if operation.not_before > state.log_time:
         return ""
-    running = next((one for one in state.attachments.calls_of(operation.plugin_id) if one.state == ASSIGNED), None)
+    calls = state.attachments.queue.running(operation.plugin_id)
+    running = state.attachments.call(calls.get(operation.external_id) or min(calls.values(), default=""))
     if running is None:
         return f"a node with a healthy controller of plugin {operation.plugin_id}, for operation {operation.id}"
     name = "ControllerPublishVolume" if running.kind == ATTACH else "ControllerUnpublishVolume"
@@ -188,7 +189,10 @@ def _awaited(state: State, operation: Operation) -> str:
     by = f"operation {running.id} on node {(node and node.name) or running.executor}"
     if running.id == operation.id:
         return f"{name} of plugin {operation.plugin_id} ({by})"
-    return f"{name} of another volume ({by}), as plugin {operation.plugin_id} gets one such call at a time"
+    if running.external_id == operation.external_id:
+        return f"{name} of this volume for another node ({by})"
+    most = "one such call" if len(calls) == 1 else f"{len(calls)} such calls"
+    return f"{name} of another volume ({by}), as plugin {operation.plugin_id} gets {most} at a time"
 
 
 def _secrets(state: State, row: Attachment) -> dict[str, str]:

@@ -43,6 +43,7 @@ from volstore.core.nodes.commands import (
     UpdateDrainV2,
     not_allowed,
 )
+from volstore.core.nodes.executors import as_no_executor
 from volstore.core.nodes.rows import Drain, Node, reported
 from volstore.core.state import State
 from volstore.core.store import tombstones
@@ -200,7 +201,8 @@ async def _vouched(call: Call, command: ReportNodeV2) -> ReportNodeV2:
     }
     if denied:
         call.warn("controllers_not_allowed", node=command.node.id, plugins=sorted(denied), reason=why)
-    node = replace(command.node, controller_plugins=command.node.controller_plugins | denied)
+    controllers = command.node.controller_plugins | denied
+    node = replace(command.node, controller_plugins=controllers, attributes=as_no_executor(command.node))
     return replace(command, node=node, trusted=False)
 
 

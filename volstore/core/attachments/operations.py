@@ -1,9 +1,9 @@
 """Controller calls: queued with the attachment that needs them, assigned at once if possible, repeated until they
 succeed.
 
-Everything is decided in `apply`: one entry has an outcome and all its consequences. Each plugin has one assigned call
-at a time. An attempt belongs to its node until it is reported, its lease ends or the node is fenced. Before that, no
-other node makes a call for the same volume.
+Everything is decided in `apply`: one entry has an outcome and all its consequences. A plugin has a few assigned calls
+at a time, each for another disk. An attempt belongs to its node until it is reported, its lease ends or the node is
+fenced. Before that, no other node makes a call for the same volume.
 """
 
 from __future__ import annotations
@@ -19,12 +19,15 @@ from volstore.core.attachments.rows import (
     DETACH,
     DETACHING,
     LEAVING,
+    NEVER,
     QUEUED,
     Attachment,
     AttemptResult,
     Operation,
     WatchedAttachment,
 )
+from volstore.core.nodes import executors
+from volstore.core.nodes.rows import controller_calls
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 
@@ -34,8 +37,8 @@ CALL_SECONDS = 120
 LEASE = (CALL_SECONDS + 30) * SECOND
 CONFIRM_AFTER = 6 * SECOND
 """Log time between a successful detach and the one that confirms it, if an earlier call may still run."""
-NEVER = 2**62
-"""The `not_before` of a call that the driver doesn't have. CSI forbids repeating it; a new driver may have it."""
+MOST_AT_ONCE = 16
+"""The most attaches and detaches of a plugin at once. A driver may take them in turn, and all must end in time."""
 DUE_AT_ONCE = 256
 """The most calls that one move of log time may start."""
 _SHOWN = 1024
@@ -114,16 +117,13 @@ def _queue(state: State, row: Attachment, kind: str) -> None:
 
 
 def assign(state: State, plugin_id: str) -> None:
-    """Assign the plugin's next due call to a node, unless another one is running or no node can make it."""
-    due: Operation | None = None
-    for call in state.attachments.calls_of(plugin_id):
-        if call.state == ASSIGNED:
+    """Assign the plugin's due calls to a node, oldest first, while it may have more and a node can make them."""
+    queue, most = state.attachments.queue, min(executors.at_once(state, plugin_id), MOST_AT_ONCE)
+    while (running := len(queue.running(plugin_id))) < most and (due := queue.oldest_due(plugin_id, state.log_time)):
+        node = state.node(executor_of(state, plugin_id) or "")
+        if node is None or (running and not controller_calls(node, plugin_id)):  # an older agent makes one at a time
             return
-        if due is None and call.not_before <= state.log_time:
-            due = call
-    executor = executor_of(state, plugin_id) if due is not None else None
-    if due is not None and executor is not None:
-        _begin_attempt(state, due, executor)
+        _begin_attempt(state, due, node.id)
 
 
 def _begin_attempt(state: State, due: Operation, executor: str) -> None:
@@ -142,15 +142,15 @@ def _begin_attempt(state: State, due: Operation, executor: str) -> None:
 
 def executor_of(state: State, plugin_id: str) -> str | None:
     """The first node, by ID, with an agent and a healthy controller of the plugin."""
-    return next((id for id, _ in state.controller_instances(plugin_id) if _can_call(state, id, plugin_id)), None)
+    controllers, _ = state.instances.node_ids(plugin_id)
+    return next((id for id in sorted(controllers) if _can_call(state, id, plugin_id)), None)
 
 
 def _can_call(state: State, node_id: str, plugin_id: str) -> bool:
-    node, host = state.node(node_id), state.attachments.host(node_id)
-    if node is None or node.status != "ready" or host is None or host.fenced:
+    node = state.node(node_id)
+    if node is None or not executors.can_call(state, node, plugin_id):
         return False
-    seen = node.controller_plugins.get(plugin_id)
-    info = seen.controller_info if seen is not None and seen.healthy else None
+    info = node.controller_plugins[plugin_id].controller_info
     return info is not None and info.supports_attach_detach
 
 
@@ -287,21 +287,15 @@ def _words(call: Operation, code: str, message: str) -> str:
 
 def follow_time(state: State) -> None:
     """Log time moved: end expired leases, and start due calls."""
-    due = 0
     plugins: dict[str, None] = {}
-    for call in list(state.attachments.calls):
-        if due == DUE_AT_ONCE:
-            break
-        if call.state == ASSIGNED and call.lease_until <= state.log_time:
+    for call in state.attachments.queue.passed(state.log_time)[:DUE_AT_ONCE]:
+        if call.state == ASSIGNED:
             row = state.attachments.get(call.attachment_key)
             if row is None:
                 raise ValueError("an operation's attachment is there as long as the operation is")
             _fail(state, replace(call, failures=0), row, "UNKNOWN", "its node didn't say how it ended")
-        elif call.state == QUEUED and 0 < call.not_before <= state.log_time:
-            state.attachments.put_call(replace(call, not_before=0), state.index)
         else:
-            continue
-        due += 1
+            state.attachments.put_call(replace(call, not_before=0), state.index)
         plugins[call.plugin_id] = None
     for plugin_id in plugins:
         assign(state, plugin_id)
@@ -312,7 +306,7 @@ def follow_node(state: State, node_id: str) -> None:
     node = state.node(node_id)
     if node is not None and state.attachments.host(node_id) is not None:
         for plugin_id in sorted(node.controller_plugins):
-            for call in [call for call in state.attachments.calls_of(plugin_id) if call.not_before == NEVER]:
+            for call in state.attachments.queue.barred(plugin_id):
                 state.attachments.put_call(replace(call, not_before=0), state.index)
             assign(state, plugin_id)
 

@@ -14,6 +14,8 @@ ATTACHING, ATTACHED, LEAVING, DETACHING = "attaching", "attached", "leaving", "d
 STATES = (ATTACHING, ATTACHED, LEAVING, DETACHING)
 ATTACH, DETACH = "attach", "detach"
 QUEUED, ASSIGNED = "queued", "assigned"
+NEVER = 2**62
+"""The `not_before` of a call that the driver doesn't have. CSI forbids repeating it; a new driver may have it."""
 
 AttachmentKey = tuple[str, str, str]
 """Plugin, external ID, node."""

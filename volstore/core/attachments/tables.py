@@ -9,6 +9,7 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
+from volstore.core.attachments.queue import CallQueue
 from volstore.core.attachments.rows import ASSIGNED, Attachment, AttachmentKey, Host, Loss, Operation, WatchedAttachment
 from volstore.core.events import Event, HostChanged
 from volstore.core.store.tables import Stored, Table, grown
@@ -29,7 +30,6 @@ class Attachments:
     __slots__ = (
         "_assigned",
         "_by_node",
-        "_by_plugin",
         "_by_volume",
         "_moved",
         "_nameless",
@@ -40,6 +40,7 @@ class Attachments:
         "hosts",
         "losses",
         "moved_floor",
+        "queue",
         "restored_at",
         "rows",
     )
@@ -54,7 +55,7 @@ class Attachments:
         self._note = note
         self._by_node: dict[str, dict[AttachmentKey, None]] = {}
         self._by_volume: dict[tuple[str, str], dict[AttachmentKey, None]] = {}
-        self._by_plugin: dict[str, dict[str, None]] = {}
+        self.queue = CallQueue(self.calls.rows)
         self._assigned: dict[str, dict[str, None]] = {}
         self._unlisted: dict[tuple[str, str], dict[str, None]] = {}
         self._nameless: dict[str, dict[str, None]] = {}
@@ -116,14 +117,9 @@ class Attachments:
     def assigned_to(self, node_id: str) -> list[Operation]:
         return [self.calls.rows[id] for id in self._assigned.get(node_id, ())]
 
-    def calls_of(self, plugin_id: str) -> Iterator[Operation]:
-        """Oldest first."""
-        return (self.calls.rows[id] for id in self._by_plugin.get(plugin_id, ()))
-
     def next_due(self) -> int | None:
         """The log time of the next retry or the next end of a lease."""
-        times = [call.lease_until if call.state == ASSIGNED else call.not_before for call in self.calls]
-        return min((time for time in times if time), default=None)
+        return self.queue.next_time()
 
     # Changes.
 
@@ -188,11 +184,11 @@ class Attachments:
             self.touch(one, index)
         if old is not None and old.state == ASSIGNED:
             _discard(self._assigned, old.executor, old.id)
-        self._index_call(call)
+        self._index_call(old, call)
 
     def remove_call(self, id: str, index: int) -> None:
         old = self.calls.remove(id)
-        _discard(self._by_plugin, old.plugin_id, id)
+        self.queue.follow(old, None)
         if old.state == ASSIGNED:
             _discard(self._assigned, old.executor, id)
             self.touch(old.executor, index)
@@ -210,8 +206,8 @@ class Attachments:
         self._by_node.setdefault(row.node_id, {})[row.key] = None
         self._by_volume.setdefault((row.plugin_id, row.external_id), {})[row.key] = None
 
-    def _index_call(self, call: Operation) -> None:
-        self._by_plugin.setdefault(call.plugin_id, {})[call.id] = None
+    def _index_call(self, old: Operation | None, call: Operation) -> None:
+        self.queue.follow(old, call)
         if call.state == ASSIGNED:
             self._assigned.setdefault(call.executor, {})[call.id] = None
 
@@ -221,7 +217,7 @@ class Attachments:
         yield Stored(self.losses, self._load_loss, bool(self.losses))
         yield Stored(self.hosts, lambda row: self._follow_host(None, self.hosts.load(row)), self.used)
         yield Stored(self.rows, lambda row: self._index(self.rows.load(row)), self.used)
-        yield Stored(self.calls, lambda row: self._index_call(self.calls.load(row)), self.used)
+        yield Stored(self.calls, lambda row: self._index_call(None, self.calls.load(row)), self.used)
 
     def _load_loss(self, encoded: bytes) -> None:
         self.restored(max(self.restored_at, self.losses.load(encoded).index))

@@ -218,6 +218,22 @@ def reported(node: Node) -> ReportedNode:
     )
 
 
+def calls_attribute(plugin_id: str) -> str:
+    """The attribute by which a node's agent says how many calls it makes at once to its controller of the plugin."""
+    return f"csi.{plugin_id}.controller_calls"
+
+
+def expansion_attribute(plugin_id: str) -> str:
+    """The attribute that is "offline" if the plugin can't expand a volume while a node has it."""
+    return f"csi.{plugin_id}.expansion"
+
+
+def controller_calls(node: Node, plugin_id: str) -> int:
+    """The number in that attribute; 0 if there is none."""
+    said = node.attributes.get(calls_attribute(plugin_id), "") if isinstance(node, ReportedNode) else ""
+    return int(said) if said.isascii() and said.isdecimal() and len(said) <= 4 else 0
+
+
 def full(seen: Fingerprint) -> FullFingerprint:
     """The fingerprint with all flags. Flags unknown to earlier levels are false."""
     if isinstance(seen, FullFingerprint):

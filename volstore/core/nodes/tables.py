@@ -4,14 +4,25 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Mapping
+from typing import TypeVar
 
 import msgspec
 
 from volstore.core.events import NodeChanged
-from volstore.core.nodes.rows import BUILT_IN_POOLS, DEFAULT_POOL, Fingerprint, Node, NodePool, ReportedNode
+from volstore.core.nodes.rows import (
+    BUILT_IN_POOLS,
+    DEFAULT_POOL,
+    Fingerprint,
+    Node,
+    NodePool,
+    ReportedNode,
+    controller_calls,
+)
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Ordered, grown, with_prefix
 from volstore.core.store.tombstones import NODE, POOL, Tombstones
+
+_Key = TypeVar("_Key", bound=Hashable)
 
 
 class NodePools:
@@ -169,7 +180,7 @@ class Instances:
     the nodes; the allocations themselves may be unreported.
     """
 
-    __slots__ = ("_by_allocation", "_controllers", "_nodes", "_providing", "_requiring")
+    __slots__ = ("_by_allocation", "_calls", "_controllers", "_nodes", "_providing", "_requiring")
 
     def __init__(self) -> None:
         self._controllers: dict[str, set[str]] = {}
@@ -177,6 +188,7 @@ class Instances:
         self._by_allocation: dict[str, Counter[str]] = {}
         self._providing: Counter[Hashable] = Counter()
         self._requiring: Counter[Hashable] = Counter()
+        self._calls: dict[str, Counter[int]] = {}
 
     def replace(self, old: Node | None, new: Node | None) -> None:
         """Update the index from a node's report `old` to `new`. The cost depends on the node's instances only."""
@@ -205,11 +217,19 @@ class Instances:
         """The number of the plugin's controllers that say that it needs one."""
         return self._requiring[plugin_id]
 
+    def least_calls(self, plugin_id: str) -> int:
+        """The least number of calls at once that any of the plugin's controllers is given; 1 if none states one."""
+        return min(self._calls.get(plugin_id, ()), default=1)
+
     def _count(self, node: Node, by: int) -> None:
         for plugin_id in {*node.controller_plugins, *node.node_plugins}:
             _add(self._providing, (plugin_id, provider_of(node, plugin_id)), by)
         for plugin_id, fingerprint in node.controller_plugins.items():
             _add(self._requiring, plugin_id, by * requires_controller(fingerprint))
+            if most := controller_calls(node, plugin_id):
+                _add(self._calls.setdefault(plugin_id, Counter()), most, by)
+                if not self._calls[plugin_id]:
+                    del self._calls[plugin_id]
         for plugins in (node.controller_plugins, node.node_plugins):
             for plugin_id, fingerprint in plugins.items():
                 if fingerprint.alloc_id:
@@ -237,7 +257,7 @@ class Instances:
         ]
 
 
-def _add(counts: Counter[Hashable], key: Hashable, by: int) -> None:
+def _add(counts: Counter[_Key], key: _Key, by: int) -> None:
     counts[key] += by
     if not counts[key]:
         del counts[key]

@@ -173,7 +173,7 @@ class Plugin:
         self.why_not = f"plugin {plugin_id} hasn't answered yet"
         self.driver = Driver(settings.socket)
         self.node_calls = asyncio.Semaphore(MOST_NODE_CALLS)
-        self.controller_calls = asyncio.Semaphore(1)
+        self.controller_calls = asyncio.Semaphore(settings.controller_calls)
         self._on_change = on_change
 
     def view(self) -> PluginView:
