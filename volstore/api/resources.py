@@ -10,6 +10,7 @@ from volstore.api.acl.policies import POLICIES
 from volstore.api.acl.roles import ROLES
 from volstore.api.acl.tokens import TOKENS
 from volstore.api.claims.allocations import ALLOCATIONS
+from volstore.api.classes import CLASSES
 from volstore.api.common.resource import Resource
 from volstore.api.host_volumes.endpoints import HOST_VOLUMES
 from volstore.api.host_volumes.group_claims import GROUP_CLAIMS
@@ -20,6 +21,7 @@ from volstore.api.nodes.pools import POOLS
 
 RESOURCES: tuple[Resource[Any], ...] = (
     ALLOCATIONS,
+    CLASSES,
     GROUP_CLAIMS,
     HOST_VOLUMES,
     METHODS,

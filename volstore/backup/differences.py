@@ -123,6 +123,7 @@ _KINDS: tuple[_Kind, ...] = (
     ),
     ("host volume", lambda state: state.host_volumes.all(), _in_namespace),
     ("host volume claim", lambda state: state.host_volumes.claims, _in_namespace),
+    ("class", lambda state: state.classes, lambda row: row.name),
     ("plugin", lambda state: state.plugins(), lambda row: row.id),
     ("node pool", lambda state: state.pools.all(), lambda row: row.name),
     ("node", lambda state: state.nodes(), lambda row: row.id),

@@ -9,6 +9,7 @@ TOPICS = (
     "Allocation",
     "CSIPlugin",
     "CSIVolume",
+    "Class",
     "HostVolume",
     "Namespace",
     "Node",

@@ -16,6 +16,7 @@ from volstore.core.backups.upload import Upload
 from volstore.core.claims.counts import Job
 from volstore.core.claims.rows import Allocation
 from volstore.core.claims.tables import Allocations
+from volstore.core.classes.rows import CLASS, VolumeClass
 from volstore.core.events import Event, PluginChanged, Restored, VolumeChanged
 from volstore.core.history.recorder import Recorder
 from volstore.core.host_volumes.tables import HostVolumes
@@ -83,6 +84,7 @@ class State:
         self.pools = self.node_rows.pools
         self.host_volumes = HostVolumes(self.tombstones, self.note)
         self.standbys = Standbys(self.tombstones, self.note)
+        self.classes = Rows(CLASS, "classes", VolumeClass, lambda row: row.name, self.tombstones, self.note)
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -103,6 +105,7 @@ class State:
         yield Stored(self.recorder.table, self.recorder.table.load, bool(self.recorder.table))
         yield Stored(self.recorder.bounds, self.recorder.bounds.load, bool(self.recorder.bounds))
         yield from self.standbys.stored()
+        yield Stored(self.classes, self.classes.load, bool(self.classes))
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

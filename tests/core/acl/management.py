@@ -20,6 +20,7 @@ from volstore.core.backups.commands import (
     RestoreForeignBackup,
 )
 from volstore.core.claims.commands import SweepClaims, SweepClaimsV2
+from volstore.core.classes.commands import DeleteClass, PutClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.history.commands import BoundHistory
 from volstore.core.legacy.commands import (
@@ -76,6 +77,8 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         RestoreForeignBackup,
         RestoreBackupV2,
         EndDrain,
+        PutClass,
+        DeleteClass,
         PutNodePool,
         DeleteNodePool,
     )

@@ -55,6 +55,8 @@ from volstore.core.claims.commands import (
     SweepClaims,
     SweepClaimsV2,
 )
+from volstore.core.classes.commands import DeleteClass, PutClass
+from volstore.core.classes.rows import VolumeClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import DECLARATIONS, Command, management_only
@@ -279,6 +281,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReportHostVolume("n1", HOST_VOLUME_ID), {"n1"}),
     (DeleteGroupClaim("c"), set()),
     (DeleteNodePool("gpu"), set()),
+    (PutClass(VolumeClass(name="fast", plugin_id="p")), set()),
+    (DeleteClass("fast"), set()),
     (DeleteNamespace("default"), set()),
     (PutJobPolicy("p", "", "", parse_policy(""), JobAcl("default")), set()),
     (PutAclRole("id", "role", "", ("read",), True), set()),

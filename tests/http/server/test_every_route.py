@@ -52,6 +52,7 @@ BODIES: dict[str, Any] = {
     "reportHostVolume": {"ID": HOST_VOLUME, "Path": "/srv/v"},
     "drainNode": {"DrainSpec": {"Deadline": 0}},
     "setNodeEligibility": {"Eligibility": "ineligible"},
+    "putClass": {"PluginID": "p"},
     "putNodePool": {"Description": "d"},
     "setHistoryBounds": {"Days": 7},
     "putNamedNodePool": {"Name": "v"},
@@ -70,6 +71,7 @@ async def prepare(api: Api) -> None:
     await api.register("v")
     await api.allocate("v")
     assert (await api.do("PUT", "/v1/namespace/v", json={}))[0] == 200
+    assert (await api.do("PUT", "/v1/class/v", json={"PluginID": "p"}))[0] == 200
     assert (await api.do("PUT", "/v1/node/pool/v", json={"Name": "v"}))[0] == 200
 
 

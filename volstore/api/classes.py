@@ -1,0 +1,235 @@
+"""The endpoints of classes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from operator import attrgetter
+from typing import Any
+
+from msgspec.structs import replace
+
+from volstore.api.acl.bodies import TtlSchema
+from volstore.api.acl.views import go_duration
+from volstore.api.common.filters import schema_of
+from volstore.api.common.resource import MANAGEMENT, Events, Resource
+from volstore.api.common.schemas import CAPABILITY, IDENTIFIER, MOUNT_OPTIONS, NAME, TEXT_MAP, TOPOLOGY_REQUEST
+from volstore.api.common.views import View
+from volstore.api.volumes.views import CapabilityView
+from volstore.core.acl.callers import Rights
+from volstore.core.classes.commands import DeleteClass, PutClass
+from volstore.core.classes.rows import CLASS, MANUAL, Schedule, VolumeClass
+from volstore.core.classes.use import usable_namespaces
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.rows import REDACTED, Topology
+from volstore.http.auth.rights import EVERY
+from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Reply
+from volstore.http.json.schema import REQUESTS, Boolean, Integer, ListOf, Nullable, Object
+from volstore.http.server.call import Call
+from volstore.http.server.commit import commit
+from volstore.http.server.declaration import Query, Read, Write
+
+
+class ScheduleView(View):
+    """Durations in Go's notation."""
+
+    every: str
+    keep: str
+
+
+class ClassMountOptionsView(View):
+    """Mount flags are hidden, as they may hold credentials."""
+
+    fs_type: str
+    mount_flags: list[str]
+
+
+class SegmentsView(View):
+    segments: dict[str, str]
+
+
+class ClassTopologiesView(View):
+    preferred: list[SegmentsView]
+    required: list[SegmentsView]
+
+
+class ClassView(View):
+    """Sizes are bytes, 0 for none. Of its secrets, only the keys are shown."""
+
+    capabilities: list[CapabilityView]
+    create_index: int
+    default_size: int
+    delete_on_remove: bool
+    description: str
+    failover: str
+    group: str
+    max_size: int
+    mode: str
+    modify_index: int
+    mount_options: ClassMountOptionsView | None
+    name: str
+    namespaces: list[str]
+    owner: str
+    parameters: dict[str, str]
+    plugin_id: str
+    prefix: str
+    secret_keys: list[str]
+    snapshot_schedule: ScheduleView | None
+    topologies: ClassTopologiesView | None
+
+
+def _segments(topologies: tuple[Topology, ...]) -> list[SegmentsView]:
+    return [SegmentsView(one.segments or {}) for one in topologies]
+
+
+def class_view(row: VolumeClass) -> ClassView:
+    options, request, schedule = row.mount_options, row.topologies, row.schedule
+    return ClassView(
+        capabilities=[CapabilityView(one.access_mode, one.attachment_mode) for one in row.capabilities],
+        create_index=row.create_index,
+        default_size=row.default_size,
+        delete_on_remove=row.delete_on_remove,
+        description=row.description,
+        failover=row.failover,
+        group=row.group,
+        max_size=row.max_size,
+        mode=row.mode,
+        modify_index=row.modify_index,
+        mount_options=None
+        if options is None
+        else ClassMountOptionsView(options.fs_type, [REDACTED] if options.mount_flags else []),
+        name=row.name,
+        namespaces=list(row.namespaces),
+        owner=row.owner,
+        parameters=row.parameters,
+        plugin_id=row.plugin_id,
+        prefix=row.prefix,
+        secret_keys=sorted(row.secrets),
+        snapshot_schedule=None
+        if schedule is None
+        else ScheduleView(go_duration(schedule.every), go_duration(schedule.keep)),
+        topologies=None
+        if request is None
+        else ClassTopologiesView(_segments(request.preferred), _segments(request.required)),
+    )
+
+
+def _command(secrets: dict[str, str] | None = None, failover: str = "", **members: Any) -> PutClass:
+    return PutClass(VolumeClass(secrets=secrets or {}, failover=failover or MANUAL, **members), secrets is None)
+
+
+SCHEDULE: Object[Schedule] = Object(Schedule, {"Every": ("every", TtlSchema()), "Keep": ("keep", TtlSchema())})
+BODY: Object[PutClass] = Object(
+    _command,
+    {
+        "Name": ("name", IDENTIFIER),
+        "Description": ("description", NAME),
+        "Namespaces": ("namespaces", ListOf(IDENTIFIER, most=256)),
+        "PluginID": ("plugin_id", IDENTIFIER),
+        "Parameters": ("parameters", TEXT_MAP),
+        "Secrets": ("secrets", Nullable(TEXT_MAP)),
+        "Capabilities": ("capabilities", ListOf(CAPABILITY, most=16)),
+        "MountOptions": ("mount_options", Nullable(MOUNT_OPTIONS)),
+        "Topologies": ("topologies", Nullable(TOPOLOGY_REQUEST)),
+        "DefaultSize": ("default_size", Integer(minimum=0)),
+        "MaxSize": ("max_size", Integer(minimum=0)),
+        "Owner": ("owner", IDENTIFIER),
+        "Group": ("group", IDENTIFIER),
+        "Mode": ("mode", IDENTIFIER),
+        "Prefix": ("prefix", IDENTIFIER),
+        "Failover": ("failover", IDENTIFIER),
+        "DeleteOnRemove": ("delete_on_remove", Boolean()),
+        "SnapshotSchedule": ("schedule", Nullable(SCHEDULE)),
+    },
+    passed=("SecretKeys", "CreateIndex", "ModifyIndex", *REQUESTS),
+)
+
+_MISSING = "missing class name"
+_DENIAL = "csi-list-volume, csi-read-volume, csi-mount-volume or csi-write-volume in a namespace that the class serves"
+
+CLASSES = Resource[VolumeClass](
+    kind=CLASS,
+    rows=lambda state: state.classes,
+    id=attrgetter("name"),
+    right=MANAGEMENT,
+    view=lambda state, row: class_view(row),
+    schema=schema_of(ClassView, "Class"),
+    missing_id=_MISSING,
+    not_found="class not found",
+    events=Events(topic="Class", right=MANAGEMENT),
+    search=None,
+)
+
+
+def _list(call: Call) -> Query:
+    """Without `namespace`, those of all namespaces: a class belongs to none."""
+    prefix, asked = call.query.text("prefix"), call.query.text("namespace") or EVERY
+
+    def visible(state: State) -> Iterator[VolumeClass]:
+        rights = call.caller.rights(state)
+        usable = None if rights.acl.management else usable_namespaces(state, rights)
+        if asked != EVERY:
+            usable = [asked] if usable is None or asked in usable else []
+        return iter([row for row in state.classes if usable is None or any(map(row.serves, usable))])
+
+    return CLASSES.list_where(call, lambda row: row.name.startswith(prefix), visible)
+
+
+def _uses_volumes(call: Call, state: State, rights: Rights) -> bool:
+    return bool(rights.node_secret_hash or usable_namespaces(state, rights))
+
+
+def _sees(call: Call, state: State, rights: Rights) -> bool:
+    row, usable = state.classes.get(call.ids[0]), usable_namespaces(state, rights)
+    return bool(usable) and (row is None or any(map(row.serves, usable)))
+
+
+async def _put(call: Call) -> Reply:
+    name, command = call.path_id(_MISSING), read_json(call.body, BODY)
+    if command.row.name not in ("", name):
+        raise ApiError(400, "validation: the class's name in the body is not the one in the path")
+    done = await commit(call, replace(command, row=replace(command.row, name=name)))
+    return done.reply()
+
+
+async def _delete(call: Call) -> Reply:
+    return (await commit(call, DeleteClass(call.path_id(_MISSING)))).reply()
+
+
+LIST = Read(
+    route="GET /v1/classes",
+    name="listClasses",
+    need=_uses_volumes,
+    denial=_DENIAL,
+    summary="List the classes that the caller may use; with a namespace, those that serve it",
+    answer=list[ClassView],
+    parameters=(PREFIX, *LISTING, *BLOCKING),
+    ask=_list,
+)
+READ = Read(
+    route="GET /v1/class/{id}",
+    name="readClass",
+    need=_sees,
+    denial=_DENIAL,
+    summary="Read one class",
+    answer=ClassView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=CLASSES.read,
+)
+PUT = Write(
+    route="PUT /v1/class/{id}",
+    name="putClass",
+    summary="Make or replace a class; without Secrets it keeps those that it has",
+    body=BODY,
+    reply=_put,
+)
+DELETE = Write(
+    route="DELETE /v1/class/{id}",
+    name="deleteClass",
+    summary="Remove a class that has no volumes",
+    statuses=(404,),
+    reply=_delete,
+)

@@ -1,0 +1,1 @@
+"""Classes: named recipes from which volumes are made."""

@@ -1,0 +1,111 @@
+"""The commands about classes. Only management tokens may send them: a class lends its secrets to others."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.classes.rows import VolumeClass
+from volstore.core.classes.rules import class_refusal
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.history.changes import REQUEST
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.rules import Refusal, quoted
+from volstore.core.state import State
+from volstore.core.volumes.rows import REDACTED, Capability
+
+MOST_CLASSES = 256
+_USUAL = (Capability("single-node-writer", "file-system"),)
+
+
+class PutClass(Command, frozen=True, tag="put-class"):
+    """Make or replace a class. `keep_secrets`: it keeps those that it has. It keeps its mount flags if they are given
+    as reads show them."""
+
+    row: VolumeClass
+    keep_secrets: bool = False
+
+
+def not_found(name: str) -> Refusal:
+    return Refusal(404, f"validation: class not found: {quoted(name)}; volstore class list shows those that exist")
+
+
+def _completed(command: PutClass, old: VolumeClass | None) -> VolumeClass:
+    """With defaults and with what it keeps. Secrets serve other namespaces only where the class says so."""
+    row = command.row
+    if old is not None and command.keep_secrets:
+        row = replace(row, secrets=old.secrets)
+    if old is not None and old.mount_options and row.mount_options and row.mount_options.mount_flags == (REDACTED,):
+        row = replace(row, mount_options=replace(row.mount_options, mount_flags=old.mount_options.mount_flags))
+    return replace(
+        row,
+        capabilities=row.capabilities or _USUAL,
+        namespaces=row.namespaces or ((DEFAULT_NAMESPACE,) if row.secrets else ("*",)),
+    )
+
+
+def _conflict(state: State, row: VolumeClass, old: VolumeClass | None) -> Refusal | None:
+    if row.mount_options is not None and REDACTED in row.mount_options.mount_flags:
+        return Refusal(400, f"validation: {REDACTED} stands for mount flags that reads hide: give the flags themselves")
+    if old is None and len(state.classes) >= MOST_CLASSES:
+        return Refusal(409, f"there are {MOST_CLASSES} classes, and {quoted(row.name)} would be one more")
+    for other in state.classes if row.prefix else ():
+        shorter, longer = sorted((row.prefix, other.prefix), key=len)
+        if other.name != row.name and shorter and longer.startswith(shorter):
+            return Refusal(
+                409,
+                f"class {quoted(other.name)} has the prefix {quoted(other.prefix)}: with {quoted(row.prefix)}, "
+                "a name could belong to both",
+            )
+    return None
+
+
+def _put_class(state: State, command: PutClass) -> Refusal | None:
+    old = state.classes.get(command.row.name)
+    row = _completed(command, old)
+    refusal = class_refusal(row) or _conflict(state, row, old)
+    if refusal is not None:
+        return refusal
+    if old is None:
+        state.classes.store(replace(row, create_index=state.index, modify_index=state.index))
+    elif (row := replace(row, create_index=old.create_index, modify_index=old.modify_index)) != old:
+        state.classes.store(replace(row, modify_index=state.index))
+    return None
+
+
+Declaration(
+    PutClass,
+    apply=_put_class,
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.row.name],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class DeleteClass(Command, frozen=True, tag="delete-class"):
+    name: str
+
+
+def _delete_class(state: State, command: DeleteClass) -> Refusal | None:
+    if state.classes.get(command.name) is None:
+        return not_found(command.name)
+    state.classes.delete(command.name, state.index)
+    return None
+
+
+Declaration(
+    DeleteClass,
+    apply=_delete_class,
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name],
+    fresh_time=None,
+    fall_back=None,
+)

@@ -1,0 +1,91 @@
+"""What makes a class or a schedule valid in any state."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from volstore.common.units import format_duration
+from volstore.core.classes.rows import FAILOVERS, Schedule, VolumeClass
+from volstore.core.rules import Refusal, id_refusal, quoted
+from volstore.core.volumes.rows import ACCESS_MODES_TODAY, ATTACHMENT_MODES, READER_AS_INIT_WRITES
+
+LONGEST_DESCRIPTION = 256
+SHORTEST_PERIOD = 10**9
+MOST_KEPT = 1000
+"""The most snapshots that a schedule may keep of one volume."""
+
+_NAME = re.compile(r"[0-9A-Za-z][-_.0-9A-Za-z]{0,127}").fullmatch
+_NAMESPACES = re.compile(r"[-*0-9A-Za-z]{1,128}").fullmatch
+_ACCOUNT = re.compile(r"[A-Z_a-z][-_.@0-9A-Za-z]{0,62}\$?").fullmatch
+_NUMBER = re.compile(r"0|[1-9][0-9]{0,9}").fullmatch
+_MODE = re.compile(r"[0-7]{3,4}").fullmatch
+_NO_ACCOUNT = 2**32 - 1
+_ACCESS_MODES = tuple(mode for mode in ACCESS_MODES_TODAY if mode != READER_AS_INIT_WRITES)
+
+
+def class_refusal(row: VolumeClass) -> Refusal | None:
+    """All faults of the class in one text."""
+    faults = [*_of_names(row), *_of_modes(row), *_of_sizes(row), *_of_root(row)]
+    if row.schedule is not None and (fault := schedule_fault(row.schedule)):
+        faults.append(fault)
+    return Refusal(400, f"validation: {'; '.join(faults[:10])}") if faults else None
+
+
+def schedule_fault(schedule: Schedule) -> str:
+    """Why the schedule is invalid; "" if it is valid."""
+    if schedule.every < SHORTEST_PERIOD:
+        return "a schedule needs a time between two snapshots (every), at least 1s"
+    every, keep = (format_duration(value / 10**9) for value in (schedule.every, schedule.keep))
+    if schedule.keep < schedule.every:
+        return f"a schedule needs a time for which snapshots stay (keep), at least the {every} between two"
+    if schedule.keep // schedule.every > MOST_KEPT:
+        return f"a snapshot every {every}, kept for {keep}, makes more than {MOST_KEPT} of each volume"
+    return ""
+
+
+def _of_names(row: VolumeClass) -> Iterator[str]:
+    allowed = "1 to 128 letters, digits, - _ and ., and begins with a letter or a digit"
+    if not _NAME(row.name):
+        yield f"invalid name {quoted(row.name)}: a class's has {allowed}"
+    if row.prefix and not _NAME(row.prefix):
+        yield f"invalid prefix {quoted(row.prefix)}: it has {allowed}"
+    if fault := id_refusal("plugin", row.plugin_id):
+        yield fault.removeprefix("validation: ")
+    if len(row.description) > LONGEST_DESCRIPTION:
+        yield f"description longer than {LONGEST_DESCRIPTION}"
+    for namespace in row.namespaces:
+        if not _NAMESPACES(namespace):
+            yield f"invalid namespace {quoted(namespace)}: give its name, in which * stands for any characters"
+    if row.failover not in FAILOVERS:
+        yield f"unknown failover {quoted(row.failover)}, one of: {', '.join(FAILOVERS)}"
+
+
+def _of_modes(row: VolumeClass) -> Iterator[str]:
+    for one in row.capabilities:
+        for kind, mode, known in (
+            ("access", one.access_mode, _ACCESS_MODES),
+            ("attachment", one.attachment_mode, ATTACHMENT_MODES),
+        ):
+            if mode not in known:
+                yield f"unknown {kind} mode {quoted(mode)}, one of: {', '.join(known)}"
+    if row.topologies and not all(one.segments for one in (*row.topologies.required, *row.topologies.preferred)):
+        yield "a topology is missing its segments"
+
+
+def _of_sizes(row: VolumeClass) -> Iterator[str]:
+    if min(row.default_size, row.max_size) < 0:
+        yield "a size is a number of bytes, at least 0"
+    elif 0 < row.max_size < row.default_size:
+        yield f"the default size ({row.default_size} bytes) is above the largest ({row.max_size} bytes)"
+
+
+def _of_root(row: VolumeClass) -> Iterator[str]:
+    for what, account in (("owner", row.owner), ("group", row.group)):
+        if account and not (_ACCOUNT(account) or (_NUMBER(account) and int(account) < _NO_ACCOUNT)):
+            yield f'invalid {what} {quoted(account)}: give a number like "999" or a name like "postgres"'
+    if row.mode and not _MODE(row.mode):
+        yield f'invalid mode {quoted(row.mode)}: give octal digits like "0750"'
+    has_files = any(one.attachment_mode == "file-system" for one in row.capabilities)
+    if (row.owner or row.group or row.mode) and not has_files:
+        yield "owner, group and mode are those of a file system's root, and no capability is a file-system"
