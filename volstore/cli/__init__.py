@@ -30,6 +30,7 @@ configuration, 130 interrupted.
 _COMMANDS = {
     "agent": "volstore.cli.agent:agent",
     "volume": "volstore.cli.volumes.commands:volume",
+    "class": "volstore.cli.classes:classes",
     "plugin": "volstore.cli.nodes.plugins:plugin",
     "node": "volstore.cli.nodes.commands:node",
     "namespace": "volstore.cli.namespaces:namespace",

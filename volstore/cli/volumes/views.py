@@ -108,6 +108,21 @@ def show_problems(client: SyncClient, item: dict[str, Any]) -> None:
             echo(f"* {printable(problem['Text'])}")
 
 
+def schedule_text(schedule: dict[str, Any] | None) -> str:
+    """A schedule of snapshots in words; "" for none."""
+    if not schedule or not schedule["Every"]:
+        return ""
+    return f"every {_period(schedule['Every'])}, kept for {_period(schedule['Keep'])}"
+
+
+def _period(duration: str) -> str:
+    """Go's `168h0m0s` as `7d`."""
+    from volstore.common.units import format_duration, parse_duration  # imported here, as it needs `decimal`
+
+    seconds = parse_duration(duration)
+    return format_duration(seconds) if seconds % 86400 else f"{seconds // 86400:.0f}d"
+
+
 def _mount_options(options: dict[str, Any] | None) -> str:
     """The server shows `[REDACTED]` in place of the flags."""
     if not options:

@@ -316,7 +316,7 @@ def _volume(items: Items) -> dict[str, Any]:
         raise FieldError('unknown volume type: there is no type; write type = "csi"')
     if not isinstance(kind.value, str) or kind.value.lower() != "csi":
         raise FieldError(f'unknown volume type {show(kind.value)}: it must be "csi"', kind.place)
-    volume = read_fields(items, _VOLUME, "a volume", any_case=True)
+    volume = read_fields(items, VOLUME, "a volume", any_case=True)
     del volume["type"]
     if not volume.get("ID"):
         raise FieldError('missing volume id: write id = "…"')
@@ -369,7 +369,7 @@ def _type(group: list[Item]) -> str | None:
     return decoded(one(group).value)
 
 
-def _switch(group: list[Item]) -> bool:
+def switch(group: list[Item]) -> bool:
     item = one(group)
     if not isinstance(item.value, bool):
         raise FieldError(f"{item.name} must be true or false, not {show(item.value)}", item.place)
@@ -377,7 +377,7 @@ def _switch(group: list[Item]) -> bool:
 
 
 # Names in files → names in the API. `topologies` is 0.11's, `access_mode` and `attachment_mode` 1.0's.
-_VOLUME: Schema = {
+VOLUME: Schema = {
     "type": ("type", _type),
     "id": ("ID", text),
     "name": ("Name", text),
@@ -394,13 +394,13 @@ _VOLUME: Schema = {
     "snapshot_id": ("SnapshotID", text),
     "mount_options": ("MountOptions", _mount_options),
     "secrets": ("Secrets", text_map),
-    _KEEP: (_KEEP, _switch),
+    _KEEP: (_KEEP, switch),
     "parameters": ("Parameters", text_map),
     "context": ("Context", text_map),
     "topologies": ("Topologies", _old_topologies),
     "topology_request": ("RequestedTopologies", _topology_request),
 }
-FILE_NAMES = {api_name: name for name, (api_name, _) in _VOLUME.items()}
+FILE_NAMES = {api_name: name for name, (api_name, _) in VOLUME.items()}
 """Maps the API's names of fields to those in files."""
 _MOUNT_OPTIONS: Schema = {"fs_type": ("FSType", written_text), "mount_flags": ("MountFlags", texts)}
 _CAPABILITY: Schema = {"access_mode": ("AccessMode", text), "attachment_mode": ("AttachmentMode", text)}

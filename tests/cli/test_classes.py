@@ -1,0 +1,83 @@
+"""`volstore class`, and the files that it reads."""
+
+import re
+
+import pytest
+
+from tests.cli.conftest import read, write
+
+FULL = """\
+class "fast" {
+  plugin_id = "dir"
+  max_size  = "2GiB"
+  owner     = 999
+  mode      = 0750
+  secrets { key = "hush" }
+  mount_options { mount_flags = ["password=hush"] }
+  topology_request { required { topology { segments { zone = "a" } } } }
+  snapshot_schedule { every = "6h", keep = "7d" }
+}
+"""
+
+
+@pytest.fixture
+async def registry(registries, monkeypatch):
+    made, url = await registries()
+    monkeypatch.setenv("VOLSTORE_ADDR", url)
+    return made
+
+
+async def test_a_class_is_applied_shown_copied_and_deleted(cli, registry):
+    applied = await cli("class", "apply", "-", stdin=FULL.encode())
+    assert (applied.code, applied.stdout) == (0, 'Successfully applied class "fast"!\n')
+    assert 'no node runs plugin "dir" yet' in applied.stderr
+    row = registry.state.classes.get("fast")
+    assert (row.owner, row.mode, row.max_size, row.secrets) == ("999", "0750", 2 << 30, {"key": "hush"})
+    shown = (await cli("class", "status", "fast")).stdout + (await cli("class", "list")).stdout
+    assert "every 6h, kept for 7d" in shown
+    assert "zone=a" in shown
+    assert "hush" not in shown
+    for arguments in (("status", "fast"), ("list",)):
+        answer = (await cli("class", *arguments, "--json")).stdout
+        assert (await cli("class", "apply", "-", stdin=answer.encode())).code == 0
+        assert registry.state.classes.get("fast") == row
+    assert (await cli("class", "delete", "fast")).code == 0
+    assert "No classes" in (await cli("class", "list")).stderr
+
+
+async def test_both_examples_are_one_class_and_the_commented_lines_are_valid(cli, registry):
+    for arguments in ((), ("--json",)):
+        assert (await cli("class", "init", *arguments)).code == 0
+    await cli("class", "apply", "class.hcl")
+    row = registry.state.classes.get("fast")
+    assert (await cli("class", "apply", "class.json")).code == 0
+    assert registry.state.classes.get("fast") == row
+    write("all.hcl", re.sub(r"(?m)^  # (?=[a-z_]+ +[={]|  |})", "  ", read("class.hcl")))
+    assert (await cli("class", "apply", "all.hcl")).code == 0
+    row = registry.state.classes.get("fast")
+    assert (row.prefix, row.group, row.namespaces, bool(row.schedule)) == ("fast-", "999", ("prod", "team-*"), True)
+
+
+@pytest.mark.parametrize(
+    ("text", "fault"),
+    [
+        ("", "there is no class in it"),
+        ('plugin_id = "p"', "stdin:1:1: plugin_id belongs inside a block"),
+        ('clas "a" {}', "did you mean class?"),
+        ('class { plugin_id = "p" }', "expected a block with a name"),
+        ('class "a" {}', "needs a plugin"),
+        ('class "a" {\n plugin = "p" }', "stdin:2:2: unexpected key plugin"),
+        ('class "a" { max_size = "big" }', "is not a size"),
+        ('class "a" { snapshot_schedule { every = 6 } }', "is not a duration"),
+        ('class "a" { delete_on_remove = "yes" }', "must be true or false"),
+        ('class "a" { plugin_id = "p", namespaces = [] }', "would serve no namespace"),
+        ('class "a" { plugin_id = "p" }\nclass "a" { plugin_id = "q" }', "is there twice"),
+        ('class "a" { plugin_id = "p", mode = "rwx" }', "invalid mode"),
+        ("[1]", "must be an object"),
+        ('{"Name": 1}', "missing class name"),
+    ],
+)
+async def test_a_bad_file_is_refused_with_its_fault(cli, registry, text, fault):
+    result = await cli("class", "apply", "-", stdin=text.encode())
+    assert (result.code, fault in result.stderr) == (1, True), result.stderr
+    assert not registry.state.classes

@@ -1,0 +1,225 @@
+"""`volstore class`: the recipes from which volumes are made."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import click
+
+from volstore.cli.common.arguments import Group, connected, output_options, read_file, reading
+from volstore.cli.common.output import (
+    Failed,
+    Form,
+    bytes_text,
+    complain,
+    echo,
+    failing,
+    fields,
+    table,
+    write_example,
+)
+from volstore.cli.common.paging import Paging, list_options
+from volstore.cli.volumes.views import schedule_text
+from volstore.client import ClientError, SyncClient, segment
+
+_SAMPLE_HCL = """\
+# A class for `volstore class apply`. Only plugin_id is required.
+class "fast" {
+  plugin_id    = "dir"
+  description  = "Disks for databases"
+  default_size = "1GiB"
+  max_size     = "100GiB"
+
+  # How its volumes can be used. This is the default.
+  capability {
+    access_mode     = "single-node-writer"
+    attachment_mode = "file-system"
+  }
+
+  # The root of a new volume. Numbers are the same on every host; names may not be.
+  # owner = "999"
+  # group = "999"
+  # mode  = "0750"
+
+  # For the plugin; its manual lists what it takes.
+  # parameters { type = "ssd" }
+  # secrets { password = "..." }
+  # mount_options {
+  #   fs_type     = "ext4"
+  #   mount_flags = ["noatime"]
+  # }
+
+  # Where it may be used. The default is all namespaces, or only "default" if it has secrets.
+  # namespaces = ["prod", "team-*"]
+
+  # snapshot_schedule {
+  #   every = "6h"
+  #   keep  = "7d"
+  # }
+
+  # Docker makes a volume of this class for an unknown name that begins so.
+  # prefix = "fast-"
+
+  # Whether `docker volume rm` and `podman volume rm` delete the disk.
+  # delete_on_remove = false
+
+  # "automatic" lets a standby take a volume from a host that is proven to be off.
+  # failover = "manual"
+}
+"""
+_SAMPLE_JSON = """\
+{
+  "class": {
+    "fast": {
+      "plugin_id": "dir",
+      "description": "Disks for databases",
+      "default_size": "1GiB",
+      "max_size": "100GiB",
+      "capability": [{"access_mode": "single-node-writer", "attachment_mode": "file-system"}]
+    }
+  }
+}
+"""
+
+
+@click.group("class", cls=Group)
+def classes() -> None:
+    """Manage classes: with one, a name and a size are enough to create a volume."""
+
+
+_NAME = click.argument("name", metavar="NAME")
+
+
+def _path(name: str) -> str:
+    if not name:
+        raise click.UsageError("NAME is empty")
+    return f"/v1/class/{segment(name)}"
+
+
+@classes.command(examples=["volstore class init", "volstore class init --json fast.json"])
+@click.argument("file", metavar="[FILE]", required=False, type=click.Path(allow_dash=True))
+@click.option("--json", "as_json", is_flag=True, help="Write JSON.")
+def init(file: str | None, as_json: bool) -> None:
+    """Write an example for `apply` to FILE; `-` is standard output.
+
+    The default is class.hcl or class.json.
+    """
+    path = Path(file or f"class.{'json' if as_json else 'hcl'}")
+    write_example(path, _SAMPLE_JSON if as_json else _SAMPLE_HCL, "class specification")
+
+
+@classes.command(examples=["volstore class apply class.hcl"])
+@click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
+@connected
+def apply(client: SyncClient, file: str) -> None:
+    """Create or replace the classes of a FILE ("-" is stdin), in HCL or JSON.
+
+    Existing volumes keep their parameters, secrets, modes and mount options. The largest size, the schedule, failover
+    and delete_on_remove change for them, too.
+    """
+    from volstore.formats.hcl import class_file
+
+    try:
+        found = class_file.parse(*read_file(file))
+    except class_file.ClassFileError as error:
+        raise Failed(f"Error decoding the class: {error}") from None
+    for one in found:
+        with failing(f'applying class "{one["Name"]}"'):
+            client.put(_path(one["Name"]), one)
+        echo(f'Successfully applied class "{one["Name"]}"!')
+        _warn_of_plugin(client, one.get("PluginID", ""))
+
+
+def _warn_of_plugin(client: SyncClient, plugin_id: str) -> None:
+    """A class may come before its plugin, but the name may also be mistyped."""
+    try:
+        known = [one["ID"] for one in client.get("/v1/plugins", type="csi")]
+    except ClientError as error:
+        complain(f"Warning: plugins can't be listed: {error}")
+        return
+    if plugin_id not in known:
+        others = f"; there are: {', '.join(known[:10])}" if known else ""
+        complain(f'Warning: no node runs plugin "{plugin_id}" yet{others}')
+
+
+def _size(number: int) -> str:
+    return bytes_text(number) if number else ""
+
+
+@classes.command("list", examples=["volstore class list"])
+@list_options
+@output_options
+@reading
+def list_classes(client: SyncClient, paging: Paging, form: Form) -> None:
+    """List the classes that you may use; with a namespace, those that serve it."""
+    with failing("querying classes"):
+        found = paging.fetch(client, "/v1/classes")
+    if form.prints(found):
+        return
+    if not found:
+        complain("No classes; volstore class init writes an example")
+        return
+    table(
+        ["Name", "Plugin ID", "Default Size", "Max Size", "Namespaces", "Description"],
+        [
+            [
+                *(one["Name"], one["PluginID"], _size(one["DefaultSize"]), _size(one["MaxSize"])),
+                *(", ".join(one["Namespaces"]), one["Description"]),
+            ]
+            for one in found
+        ],
+    )
+
+
+@classes.command(examples=["volstore class status fast"])
+@_NAME
+@output_options
+@reading
+def status(client: SyncClient, name: str, form: Form) -> None:
+    """Show a class, without its secrets and mount flags."""
+    with failing("querying class"):
+        found: dict[str, Any] = client.get(_path(name))
+    if form.prints(found):
+        return
+    options = found["MountOptions"] or {}
+    fields(
+        [
+            ("Name", found["Name"]),
+            ("Description", found["Description"]),
+            ("Plugin ID", found["PluginID"]),
+            ("Namespaces", ", ".join(found["Namespaces"])),
+            ("Default Size", _size(found["DefaultSize"])),
+            ("Max Size", _size(found["MaxSize"])),
+            ("File System", options.get("FSType")),
+            ("Mount Flags", ", ".join(options.get("MountFlags", ()))),
+            ("Secrets", ", ".join(found["SecretKeys"])),
+            *((name, found[name]) for name in ("Owner", "Group", "Mode", "Prefix", "Failover")),
+            ("Delete On Remove", found["DeleteOnRemove"]),
+            ("Snapshot Schedule", schedule_text(found["SnapshotSchedule"])),
+        ]
+    )
+    echo("\nCapabilities")
+    modes = [[one["AccessMode"], one["AttachmentMode"]] for one in found["Capabilities"]]
+    table(["Access Mode", "Attachment Mode"], modes)
+    if found["Parameters"]:
+        echo("\nParameters")
+        fields(sorted(found["Parameters"].items()))
+    places = [
+        [kind.lower(), ", ".join(f"{key}={value}" for key, value in sorted(one["Segments"].items()))]
+        for kind in ("Required", "Preferred")
+        for one in (found["Topologies"] or {}).get(kind, ())
+    ]
+    if places:
+        echo("\nTopologies")
+        table(["Request", "Segments"], places)
+
+
+@classes.command(examples=["volstore class delete fast"])
+@_NAME
+@connected
+def delete(client: SyncClient, name: str) -> None:
+    """Remove a class that has no volumes."""
+    with failing("deleting class"):
+        client.delete(_path(name))
+    echo(f'Successfully deleted class "{name}"!')
