@@ -44,12 +44,23 @@ class Claim(_Shape, frozen=True, kw_only=True):
     job_id: str = ""
 
 
+class Root(_Shape, frozen=True, kw_only=True):
+    """What users get of a disk's file system: a `subdirectory`, or its top. `owner` and `group` are numbers or names,
+    and `mode` is octal. Empty ones stay as they are."""
+
+    subdirectory: str = ""
+    owner: str = ""
+    group: str = ""
+    mode: str = ""
+
+
 class Attachment(_Shape, frozen=True, kw_only=True):
     """A physical volume that this node has, gets or loses. Only `attached` ones are staged and published.
 
     `staged`: as this node last reported it. `error`: why a controller's call for it failed, in words. `epoch` is the
     index at which the attachment was made. `code`: gRPC's name of that error, until the call is repeated. `awaits`: the
     controller's call that it waits for, in words. `namespace` and `volume_id`: the volume as which it came here.
+    `expand_to`: the disk has grown to so many bytes, and its file system must follow; 0 if nothing is pending.
     """
 
     plugin_id: str
@@ -70,6 +81,8 @@ class Attachment(_Shape, frozen=True, kw_only=True):
     awaits: str = ""
     namespace: str = ""
     volume_id: str = ""
+    expand_to: int = 0
+    root: Root | None = None
 
     def __repr__(self) -> str:
         return f"Attachment({self.plugin_id}, {self.external_id}, {self.state}, {self.claims})"
@@ -78,7 +91,8 @@ class Attachment(_Shape, frozen=True, kw_only=True):
 class Operation(_Shape, frozen=True, kw_only=True):
     """A controller call that the registry assigned to this node. `args` are the fields of the CSI request of `kind`.
 
-    It may be started only within `lease_ns` of sending the poll that brought it.
+    It may be started only within `lease_ns` of sending the poll that brought it. `kind` is `attach`, `detach`, or the
+    name of a CSI method. `long`: the call has no deadline but its lease, which the node renews.
     """
 
     id: str
@@ -88,6 +102,7 @@ class Operation(_Shape, frozen=True, kw_only=True):
     lease_ns: int
     args: dict[str, Any] = {}
     secrets: dict[str, str] = {}
+    long: bool = False
 
     def __repr__(self) -> str:
         return f"Operation({self.id}, attempt {self.attempt}, {self.kind}, {self.plugin_id})"
@@ -190,6 +205,15 @@ class Outcome(_Shape, frozen=True, kw_only=True, omit_defaults=True):
 
     def __repr__(self) -> str:
         return f"Outcome(attempt {self.attempt}, {self.code}, {self.message})"
+
+
+class Expansion(_Shape, frozen=True, kw_only=True):
+    """The result of growing a disk's file system to `capacity_bytes`, for `PUT /v1/node/:id/expansion`."""
+
+    plugin_id: str
+    external_id: str
+    capacity_bytes: int
+    error: str = ""
 
 
 class RegistryUnavailable(Exception):
