@@ -6,7 +6,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 
-.PHONY: setup run cluster drill test check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
+.PHONY: setup run cluster drill test test-hosts check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
 
@@ -37,6 +37,13 @@ drill: $(READY)
 test: export PYTHONDONTWRITEBYTECODE =
 test: $(READY)
 	$(BIN)/python -m pytest -n auto $(ARGS)
+
+# Hosts with a real systemd, dockerd and podman, in namespaces; as root on Debian. The first run builds their root file
+# system (1 GB) in ~/.cache/volstore-lab, or in the folder that LAB_CACHE names.
+test-hosts: export PYTHONDONTWRITEBYTECODE =
+test-hosts: $(READY)
+	$(BIN)/python -m tests.hosts.root
+	$(BIN)/python -m pytest -n 3 --dist loadfile tests/hosts $(ARGS)
 
 # For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
 # `make check AREA=node`. Without it: lint and types of everything, and the tests of registry, formats and API.
