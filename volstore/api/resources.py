@@ -18,6 +18,7 @@ from volstore.api.namespaces import NAMESPACES
 from volstore.api.nodes.endpoints import NODES
 from volstore.api.nodes.plugins import PLUGINS
 from volstore.api.nodes.pools import POOLS
+from volstore.api.standbys import STANDBYS
 
 RESOURCES: tuple[Resource[Any], ...] = (
     ALLOCATIONS,
@@ -32,5 +33,6 @@ RESOURCES: tuple[Resource[Any], ...] = (
     POOLS,
     ROLES,
     RULES,
+    STANDBYS,
     TOKENS,
 )

@@ -15,4 +15,5 @@ TOPICS = (
     "Node",
     "NodePool",
     "Operator",
+    "Standby",
 )

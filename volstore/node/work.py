@@ -137,6 +137,18 @@ class HostVolume(_Shape, frozen=True, kw_only=True):
         return f"HostVolume({self.namespace}/{self.name}, {self.id})"
 
 
+class Standby(_Shape, frozen=True, kw_only=True):
+    """This node's place in a volume's queue. `state`: "waiting", "called" or "holding". `holder`: the name of another
+    node that has the volume. `obstacle`: why this node can't take it, in words."""
+
+    namespace: str
+    volume_id: str
+    run_id: str
+    state: str
+    holder: str = ""
+    obstacle: str = ""
+
+
 class Work(_Shape, frozen=True, kw_only=True):
     """The registry's whole work for this node. `index` grows with every change. `held_ns`: how long the registry held
     the poll, so that leases can be counted from the answer. `restored_index`: the index of the registry's last restore;
@@ -149,6 +161,7 @@ class Work(_Shape, frozen=True, kw_only=True):
     revoked: list[Revoked] = []
     host_volumes: list[HostVolume] = []
     restored_index: int = 0
+    standbys: list[Standby] = []
 
 
 class TargetReport(_Shape, frozen=True, kw_only=True):

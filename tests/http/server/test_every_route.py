@@ -45,6 +45,8 @@ BODIES: dict[str, Any] = {
     "reportAllocations": {"Allocations": [stub("v"), stub("w")]},
     "claimVolume": {"AllocationID": "v", "Mode": "write"},
     "reportAttachments": {"BootID": "b", "WorkIndex": 1},
+    "joinQueue": {"VolumeID": "v", "BootID": "b", "RunID": "r"},
+    "moveVolume": {"NodeID": "v"},
     "reportOutcome": {"Attempt": 1, "Code": "OK"},
     "fenceNode": {"Reason": "r", "Force": True},
     "createHostVolume": {"Volume": {"Name": "new"}},
@@ -86,6 +88,7 @@ def path_of(route: Route, endpoint: Endpoint) -> str:
         "listPlugins": "?type=csi",
         "listExternalVolumes": "?plugin_id=plugin-id1",
         "detachVolume": "?node=gone",
+        "leaveQueue": "?volume_id=v&run_id=r",
         "readNodeMeta": "?node_id=v",
     }
     return path + query.get(endpoint.name, "")
@@ -97,6 +100,9 @@ async def test_every_operation_answers_as_documented(api: Api, route: Route, met
     if endpoint.name == "detachVolume":  # one that frees nothing is refused
         await api.allocate("w", NodeID="gone")
         assert (await api.claim("v", "w"))[0] == 200
+    if endpoint.name in ("joinQueue", "moveVolume"):
+        for what, name in (("status", "setNodeStatus"), ("attachments", "reportAttachments"), ("standby", "joinQueue")):
+            assert (await api.do("PUT", f"/v1/node/v/{what}", json=BODIES[name]))[0] == 200
     async with api.request(method, path_of(route, endpoint), json=BODIES.get(endpoint.name)) as response:
         text = await response.text()
         if endpoint.name in REFUSED:

@@ -25,6 +25,7 @@ from volstore.api.attachments.views import (
     OutcomeBody,
     ReportedView,
     RevokedView,
+    StandbyWorkView,
     TargetStatusView,
     UnexpectedBody,
     WorkView,
@@ -51,10 +52,11 @@ from volstore.core.backups.commands import ConfirmNodes
 from volstore.core.backups.restored import call_waits, waits
 from volstore.core.claims.rows import READ
 from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.standbys.rows import Standby
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.store.logtime import MAX_STEP
-from volstore.core.wording import for_people
+from volstore.core.wording import for_people, node_name
 from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import READ_VOLUME, Need
@@ -108,6 +110,7 @@ class ReadWork(Struct, frozen=True):
             operations=[_assigned(state, operation, self.log_now()) for operation in operations],
             restored_index=state.attachments.restored_at,
             revoked=[RevokedView(plugin_id=note.plugin_id, external_id=note.external_id) for note in host.revoked],
+            standbys=[_standby(state, row) for row in state.standbys.on_node(host.id)],
         )
         rows = [*attached, *(state.attachments.get(operation.attachment_key) for operation in operations)]
         secrets = [one.secrets for one in view.attachments] + [one.secrets for one in view.operations]
@@ -120,6 +123,17 @@ class ReadWork(Struct, frozen=True):
             self.audited.concerns(sorted(shown))
             await self.audited.attempted()
         return Reply(json=Json(encode(view)), headers={"Cache-Control": "no-store"})
+
+
+def _standby(state: State, row: Standby) -> StandbyWorkView:
+    return StandbyWorkView(
+        holder=node_name(state, row.holder),
+        namespace=row.namespace,
+        obstacle=row.obstacle,
+        run_id=row.run_id,
+        state=row.state,
+        volume_id=row.volume_id,
+    )
 
 
 def _host_volume(row: HostVolume) -> HostVolumeWorkView:

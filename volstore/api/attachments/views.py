@@ -96,6 +96,17 @@ class HostVolumeWorkView(_View, frozen=True, kw_only=True):
     todo: bool
 
 
+class StandbyWorkView(_View, frozen=True, kw_only=True):
+    """The node's place in a volume's queue, as in `GET /v1/standbys`. `Holder` is a node's name."""
+
+    holder: str
+    namespace: str
+    obstacle: str
+    run_id: str
+    state: str
+    volume_id: str
+
+
 class WorkView(_View, frozen=True, kw_only=True):
     """The whole work of a node agent. `HeldNs`: how long the query waited for this answer. `RestoredIndex`: the index
     of the last restore (0: never). The registry may not know earlier volumes.
@@ -108,6 +119,7 @@ class WorkView(_View, frozen=True, kw_only=True):
     operations: list[AssignedView]
     restored_index: int
     revoked: list[RevokedView]
+    standbys: list[StandbyWorkView]
 
 
 class _Body(_View, frozen=True, kw_only=True, forbid_unknown_fields=True):

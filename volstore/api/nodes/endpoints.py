@@ -79,6 +79,7 @@ NO_NODES = frozenset(
         "heartbeat",
         "host-volume",
         "purge",
+        "standby",
         "status",
         "volumes",
         "work",

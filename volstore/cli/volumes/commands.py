@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from volstore.cli.attachments.standbys import move, show_standbys
 from volstore.cli.claims import claim, detach, release
 from volstore.cli.common.arguments import complete_volume, connected, output_options, read_file, reading
 from volstore.cli.common.output import (
@@ -55,7 +56,7 @@ def volume() -> None:
     """
 
 
-for _command in (apply, claim, release, detach, export, history, *HOST_VOLUME_COMMANDS):
+for _command in (apply, claim, release, detach, export, history, move, *HOST_VOLUME_COMMANDS):
     volume.add_command(_command)
 
 _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
@@ -127,6 +128,8 @@ def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bo
             shown = find_volume(client, volume_id, list_matches=form.for_people)
             if not form.prints(shown):
                 show_volume(shown, short=short, verbose=verbose)
+                if not short:
+                    show_standbys(client, shown)
                 show_problems(client, shown)
                 if not short:
                     show_latest(client, shown)

@@ -108,9 +108,11 @@ def _concerned(state: State, events: Iterable[Event]) -> Iterator[Key]:
         elif isinstance(event, NodeChanged):
             nodes.add(event.id)
         elif isinstance(event, HostChanged):
+            keys = list(event.volumes)
             if event.standing:
                 nodes.add(event.id)
-            for key in event.volumes:
+                keys += [key for row in state.attachments.on_node(event.id) for key in row.volumes]
+            for key in keys:
                 yield key
                 if (volume := state.volume(*key)) is not None:
                     yield from ((alias.namespace, alias.id) for alias in state.sharing_disk(volume, _MOST_ALIASES))

@@ -1,0 +1,215 @@
+"""The endpoints of standbys: the queues of volumes, a node agent's joining and leaving, and moves."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from operator import attrgetter
+
+from msgspec import Struct
+
+from volstore.api.common.filters import schema_of
+from volstore.api.common.paging import Order
+from volstore.api.common.resource import Events, Resource, Right
+from volstore.api.common.schemas import IDENTIFIER, NAME
+from volstore.api.common.views import View
+from volstore.api.volumes.endpoints import MISSING_ID
+from volstore.core.acl.callers import Rights, may_mount
+from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
+from volstore.core.standbys.rows import CALLED, HOLDING, STANDBY, Standby
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.store.rows import RowChanged
+from volstore.core.wording import node_name
+from volstore.http.auth.rights import EVERY, READ_VOLUME, nothing
+from volstore.http.json.parameters import BLOCKING, LISTING, NAMESPACE, Parameter
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Reply
+from volstore.http.json.schema import Object, printable
+from volstore.http.server.call import Call
+from volstore.http.server.commit import commit
+from volstore.http.server.declaration import Query, Read, Write
+
+_READS = Right(READ_VOLUME)
+_MISSING_NODE = "missing node ID"
+
+
+class StandbyView(View):
+    """A `volstore run` on one node. `State`: waiting, called (it is its turn) or holding, since `Since` (nanoseconds
+    since 1970). `Obstacle`: why it couldn't take the volume now, or empty. `HolderID`: another node that has the
+    volume, or empty. The lowest `Place` is first."""
+
+    create_index: int
+    holder_id: str
+    id: str
+    modify_index: int
+    namespace: str
+    node_id: str
+    node_name: str
+    obstacle: str
+    place: int
+    since: int
+    state: str
+    volume_id: str
+
+
+def _view(state: State, row: Standby) -> StandbyView:
+    return StandbyView(
+        create_index=row.create_index,
+        holder_id=row.holder,
+        id=row.id,
+        modify_index=row.modify_index,
+        namespace=row.namespace,
+        node_id=row.node_id,
+        node_name=node_name(state, row.node_id),
+        obstacle=row.obstacle,
+        place=row.place,
+        since=row.since,
+        state=row.state,
+        volume_id=row.volume_id,
+    )
+
+
+def _summary(event: RowChanged[Standby]) -> str:
+    row = event.row
+    if event.new is None:
+        does = "left the queue of"
+    else:
+        does = {HOLDING: "holds", CALLED: "is called to take"}.get(row.state, "waits for")
+    why = f" ({row.obstacle})" if row.obstacle and event.new is not None else ""
+    return f"node {row.node_id[:8]} {does} volume {row.volume_id}{why}"
+
+
+def _key(token: str) -> tuple[str, str, int]:
+    place, _, rest = token.partition(".")
+    namespace, _, volume_id = rest.partition(".")
+    digits = place.removeprefix("-")
+    if not (digits.isascii() and digits.isdigit()) or len(digits) > 20:
+        raise ApiError(400, f'Invalid next_token: "{printable(token, 64)}"; give it back as it came')
+    return namespace, volume_id, int(place)
+
+
+STANDBYS = Resource[Standby](
+    kind=STANDBY,
+    rows=lambda state: state.standbys.rows,
+    id=attrgetter("id"),
+    namespace=attrgetter("namespace"),
+    right=_READS,
+    view=_view,
+    schema=schema_of(StandbyView, "Standby"),
+    order=Order(attrgetter("namespace", "volume_id", "place"), lambda key: f"{key[2]}.{key[0]}.{key[1]}", _key, True),
+    missing_id="missing standby ID",
+    not_found="standby not found",
+    events=Events(topic="Standby", right=_READS, keys=attrgetter("volume_id", "node_id"), summary=_summary),
+    search=None,
+)
+
+
+def _list(call: Call) -> Query:
+    namespace, volume_id, node_id = call.query.namespace, call.query.text("volume_id"), call.query.text("node_id")
+
+    def among(state: State) -> Iterable[Standby]:
+        if volume_id and namespace != EVERY:
+            return state.standbys.of_volume(namespace, volume_id)
+        return state.standbys.on_node(node_id) if node_id else state.standbys.rows
+
+    return STANDBYS.list_where(
+        call, lambda row: volume_id in ("", row.volume_id) and node_id in ("", row.node_id), among
+    )
+
+
+class _Joining(Struct, frozen=True):
+    namespace: str = "default"
+    volume_id: str = ""
+    boot_id: str = ""
+    run_id: str = ""
+
+
+class _Move(Struct, frozen=True):
+    node_id: str = ""
+
+
+_JOINING = Object(
+    _Joining,
+    {
+        "Namespace": ("namespace", NAME),
+        "VolumeID": ("volume_id", IDENTIFIER),
+        "BootID": ("boot_id", IDENTIFIER),
+        "RunID": ("run_id", IDENTIFIER),
+    },
+)
+_MOVE = Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
+
+
+async def _join(call: Call) -> Reply:
+    body = read_json(call.body, _JOINING)
+    command = JoinQueue(body.namespace, body.volume_id, call.path_id(_MISSING_NODE), body.boot_id, body.run_id)
+    return (await commit(call, command)).reply()
+
+
+async def _leave(call: Call) -> Reply:
+    volume_id, run_id = call.query.text("volume_id"), call.query.text("run_id")
+    if not volume_id or not run_id:
+        raise ApiError(400, "validation: volume_id and run_id name the standby that leaves")
+    command = LeaveQueue(call.query.namespace, volume_id, call.path_id(_MISSING_NODE), run_id)
+    return (await commit(call, command)).reply()
+
+
+async def _move(call: Call) -> Reply:
+    node_id = read_json(call.body, _MOVE).node_id
+    if not node_id:
+        raise ApiError(400, "validation: missing NodeID: it names the standby that gets the volume")
+    return (await commit(call, MoveVolume(call.query.namespace, call.path_id(MISSING_ID), node_id))).reply()
+
+
+def _some_node(call: Call, state: State, rights: Rights) -> bool:
+    return bool(rights.node_secret_hash)
+
+
+LIST = Read(
+    route="GET /v1/standbys",
+    name="listStandbys",
+    need=nothing,
+    summary="List the nodes that hold volumes by volstore run, or wait for them, in the order of their queues",
+    answer=list[StandbyView],
+    parameters=(
+        NAMESPACE,
+        Parameter("volume_id", "Only those of this volume."),
+        Parameter("node_id", "Only those on this node."),
+        *LISTING,
+        *BLOCKING,
+    ),
+    ask=_list,
+)
+JOIN = Write(
+    route="PUT /v1/node/{id}/standby",
+    name="joinQueue",
+    before_body=_some_node,
+    denial="the secret of the node, with csi-mount-volume in the node's own policy",
+    summary="Put a node at the end of a volume's queue",
+    statuses=(404,),
+    body=_JOINING,
+    reply=_join,
+)
+LEAVE = Write(
+    route="DELETE /v1/node/{id}/standby",
+    name="leaveQueue",
+    denial="the secret of the node",
+    summary="Take a node out of a volume's queue",
+    parameters=(
+        NAMESPACE,
+        Parameter("volume_id", "The volume.", required=True),
+        Parameter("run_id", "The RunID with which the node joined.", required=True),
+    ),
+    reply=_leave,
+)
+MOVE = Write(
+    route="PUT /v1/volume/csi/{id}/move",
+    name="moveVolume",
+    before_body=lambda call, state, rights: may_mount(rights, call.query.namespace),
+    denial='csi-mount-volume in {namespace} with plugin { policy = "read" }',
+    summary="Hand a volume over to one of its standbys",
+    parameters=(NAMESPACE,),
+    statuses=(404,),
+    body=_MOVE,
+    reply=_move,
+)

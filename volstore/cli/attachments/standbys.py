@@ -1,0 +1,97 @@
+"""`volstore volume move`, and the standbys in `volume status`."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import click
+
+from volstore.cli.common.arguments import Duration, SingleDash, complete_volume, connected
+from volstore.cli.common.output import Failed, ago, echo, failing, table
+from volstore.cli.common.short_ids import only_one
+from volstore.client import HttpError, SyncClient, segment
+from volstore.common.text import command_line
+
+_STANDBYS = "/v1/standbys"
+_LONGEST_WAIT = 30.0
+
+
+def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
+    """Print the holder and the standbys of a volume, if it has any."""
+    if not client.of_volstore:
+        return
+    with failing("querying standbys"):
+        try:
+            rows = client.get(_STANDBYS, volume_id=volume["ID"], namespace=volume["Namespace"])
+        except HttpError as error:
+            if error.status == 404:
+                return  # an older server, in the middle of an upgrade
+            raise
+    if rows:
+        echo("\nStandbys")
+        now = time.time()
+        rows.sort(key=lambda row: row["State"] != "holding")
+        table(
+            ["Node", "State", "Since", "Obstacle"],
+            [[row["NodeName"], row["State"], ago(row["Since"], now), row["Obstacle"]] for row in rows],
+        )
+
+
+@click.command(
+    "move", cls=SingleDash, short_help="Hand a volume over to a standby.", examples=["volstore volume move db1 host-b"]
+)
+@click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
+@click.argument("node", metavar="NODE")
+@click.option("--detach", is_flag=True, help="Don't wait until NODE has the volume.")
+@click.option(
+    "--wait", type=Duration(), default="5m", show_default=True, metavar="DURATION", help="Stop waiting after so long."
+)
+@connected
+def move(client: SyncClient, volume_id: str, node: str, detach: bool, wait: float) -> None:
+    """Move the service that `volstore run` runs on a volume to NODE (name or ID), which must be one of its standbys.
+
+    The holder stops its command, unmounts the volume, and becomes the last standby. This waits until NODE has claimed
+    the volume; its command starts once that is mounted.
+    """
+    if not volume_id or not node:
+        raise click.UsageError("ID and NODE must not be empty")
+    with failing("moving volume"):
+        node_id = _standby(client.get(_STANDBYS, volume_id=volume_id), node)
+        client.put(f"/v1/volume/csi/{segment(volume_id)}/move", {"NodeID": node_id})
+        if not detach:
+            _follow(client, volume_id, node_id, time.monotonic() + wait)
+    echo(f'Volume "{volume_id}" {"is being moved to" if detach else "is on"} node {node}')
+
+
+def _standby(rows: list[dict[str, Any]], given: str) -> str:
+    """The ID of the standby's node with this ID, name, or beginning of an ID; else `given`. Raises Failed."""
+    ids = [str(row["NodeID"]) for row in rows]
+    named = [id for id, row in zip(ids, rows, strict=True) if row["NodeName"] == given]
+    if given in ids:
+        return given
+    if len(named) > 1:
+        raise Failed(f'"{given}" matches multiple nodes: {", ".join(named)}; give the whole ID')
+    return named[0] if named else only_one("nodes", given, ids) or given
+
+
+def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> None:
+    """Wait until the node holds the volume. Raises Failed and ClientError."""
+    index, status = "0", command_line("volume status", volume_id)
+    while True:
+        seconds = max(0.001, min(until - time.monotonic(), _LONGEST_WAIT))
+        rows, headers = client.ask(
+            "GET", _STANDBYS, {"volume_id": volume_id, "index": index, "wait": f"{seconds:.3f}s"}
+        )
+        index = headers["X-Nomad-Index"]
+        mine = next((row for row in rows if row["NodeID"] == node_id), None)
+        if mine is None:
+            raise Failed(f"Error moving volume: volstore run has ended on that node; see its log, and {status}")
+        if mine["State"] == "holding":
+            return
+        if mine["Obstacle"]:
+            raise Failed(f"Error moving volume: the standby can't take it, as {mine['Obstacle']}; see {status}")
+        if other := next((row["NodeName"] for row in rows if row["State"] == "holding"), None):
+            raise Failed(f"Error moving volume: node {other} has got it meanwhile")
+        if time.monotonic() >= until:
+            raise Failed(f"Error moving volume: the time is over, and the move goes on; see {status}")
