@@ -64,6 +64,8 @@ class Settings(msgspec.Struct, kw_only=True):
     removes_trees: bool = False
     makes_parents: bool = False
     max_volumes: int = 0
+    whole_life: bool = False
+    """It also says that it has snapshots, clones, expansion, lists and usage."""
 
     @property
     def faults(self) -> Path:
@@ -120,10 +122,15 @@ class Faulty(DirPlugin):
         return {"name": "faulty.csi.test", "vendor_version": "N/A"}
 
     async def controller_get_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
-        return self._capabilities(["CREATE_DELETE_VOLUME", *([_ATTACHES] if self._settings.attaches else [])])
+        more = self._more(await super().controller_get_capabilities(request)) or ["CREATE_DELETE_VOLUME"]
+        return self._capabilities([*more, *([_ATTACHES] if self._settings.attaches else [])])
 
     async def node_get_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
-        return self._capabilities([_STAGES] if self._settings.stages else [])
+        more = [name for name in self._more(await super().node_get_capabilities(request)) if name != _STAGES]
+        return self._capabilities([*more, *([_STAGES] if self._settings.stages else [])])
+
+    def _more(self, answer: dict[str, Any]) -> list[str]:
+        return [one["rpc"]["type"] for one in answer["capabilities"]] if self._settings.whole_life else []
 
     def _capabilities(self, names: list[str]) -> dict[str, Any]:
         odd: list[Any] = [*names, "UNKNOWN", 77] if self._settings.odd_capabilities else []

@@ -2,13 +2,14 @@
 
 import asyncio
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.csi.world import needs_root
-from volstore.csi.dir_plugin import volumes
+from volstore.csi.dir_plugin import files, volumes
 from volstore.csi.dir_plugin.plugin import TOPOLOGY_KEY, DirPlugin
 from volstore.csi.dir_plugin.serving import Refusal
 from volstore.linux import mountinfo, syscalls
@@ -215,3 +216,107 @@ def overwrite(device: Path):
     with device.open("r+b", buffering=0) as file:
         file.write(b"x")
         os.fsync(file.fileno())
+
+
+# Capacity, copies and usage.
+
+
+FROM_SNAPSHOT, FROM_VOLUME = {"snapshot": {"snapshot_id": "s"}}, {"volume": {"volume_id": "v"}}
+
+
+async def test_a_directory_keeps_its_capacity_and_never_shrinks(csi):
+    made = await csi.create(capacity_range={"required_bytes": MIB})
+    assert made["capacity_bytes"] == MIB
+    assert await csi.refused("CreateVolume", capacity_range={"required_bytes": 2 * MIB}) == "ALREADY_EXISTS"
+    for least in (3 * MIB, MIB):
+        grown = await csi("ControllerExpandVolume", capacity_range={"required_bytes": least})
+        assert grown == {"capacity_bytes": 3 * MIB, "node_expansion_required": False}
+    assert await csi.refused("ControllerExpandVolume", capacity_range={"limit_bytes": MIB}) == "OUT_OF_RANGE"
+    await csi("DeleteVolume")
+    assert list(csi.root.iterdir()) == []
+
+
+async def test_a_snapshot_outlives_its_volume_and_copies_hold_what_their_source_held(csi):
+    await csi.create(capacity_range={"required_bytes": MIB})
+    (csi.root / "v" / "file").write_text("old")
+    (csi.root / "v" / "link").symlink_to("/nowhere")
+    taken = await csi("CreateSnapshot", name="s", source_volume_id="v")
+    (csi.root / "v" / "file").write_text("new")
+    assert await csi("CreateSnapshot", name="s", source_volume_id="v") == taken
+    assert await csi.refused("CreateSnapshot", name="s", source_volume_id="w") == "ALREADY_EXISTS"
+    clone = await csi.create("clone", volume_content_source=FROM_VOLUME)
+    await csi("DeleteVolume")
+    assert await csi.create("clone", volume_content_source=FROM_VOLUME) == clone
+    assert await csi.refused("CreateVolume", name="clone", volume_content_source=FROM_SNAPSHOT) == "ALREADY_EXISTS"
+    assert await csi.refused("CreateVolume", name="late", volume_content_source=FROM_VOLUME) == "NOT_FOUND"
+    restoring = {"name": "restored", "volume_content_source": FROM_SNAPSHOT}
+    assert await csi.refused("CreateVolume", **restoring, volume_capabilities=[BLOCK]) == "INVALID_ARGUMENT"
+    assert await csi.refused("CreateVolume", **restoring, capacity_range={"limit_bytes": 1}) == "OUT_OF_RANGE"
+    assert (await csi.create(**restoring))["capacity_bytes"] == MIB
+    assert [(csi.root / name / "file").read_text() for name in ("restored", "clone")] == ["old", "new"]
+    assert (csi.root / "restored" / "link").readlink() == Path("/nowhere")
+    assert await csi("ListSnapshots", source_volume_id="v") == {"entries": [taken]}
+    for name in ("restored", "clone"):
+        await csi("DeleteVolume", volume_id=name)
+        await csi("DeleteSnapshot", snapshot_id="s")
+    assert list(csi.root.iterdir()) == []
+
+
+async def test_half_a_copy_is_no_volume_and_its_source_stays_meanwhile(csi, monkeypatch):
+    await csi.create()
+    (csi.root / "v" / "file").write_text("whole")
+    copying = asyncio.Event()
+
+    async def half(source, target):
+        target.mkdir()
+        (target / "file").write_text("ha")
+        copying.set()
+        await asyncio.Event().wait()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(files, "copy", half)
+        clone = asyncio.create_task(csi.create("clone", volume_content_source=FROM_VOLUME))
+        await copying.wait()
+    assert await csi.refused("DeleteVolume") == await csi.refused("CreateVolume", name="clone") == "ABORTED"
+    assert len((await csi("ListVolumes"))["entries"]) == 1
+    shutil.copytree(csi.root / ".partial-clone", csi.root / "left")  # what kill -9 would leave
+    clone.cancel()
+    await asyncio.gather(clone, return_exceptions=True)
+    (csi.root / "left").rename(csi.root / ".partial-clone")
+    await csi.create("clone", volume_content_source=FROM_VOLUME)
+    assert (csi.root / "clone" / "file").read_text() == "whole"
+    assert not list(csi.root.glob(".[pd]*"))
+
+
+@needs_root
+async def test_a_mounted_block_device_is_copied_with_what_was_written_and_grows(csi):
+    await csi.create("v", BLOCK, capacity_range={"required_bytes": MIB})
+    disk = {"volume_id": "v.img", "volume_capability": BLOCK, "volume_path": str(csi.target)}
+    await csi("NodeStageVolume", **disk)
+    await csi("NodePublishVolume", **disk)
+    with csi.target.open("r+b", buffering=0) as device:
+        device.write(b"unsynced")
+        await csi.create("clone", BLOCK, volume_content_source={"volume": {"volume_id": "v.img"}})
+        assert (csi.root / "clone.img").read_bytes() == b"unsynced".ljust(MIB, b"\0")
+        larger = {"capacity_range": {"required_bytes": 2 * MIB}}
+        assert await csi.refused("NodeExpandVolume", **disk, **larger) == "OUT_OF_RANGE"
+        assert (await csi("ControllerExpandVolume", **disk, **larger))["node_expansion_required"]
+        await csi("NodeExpandVolume", **disk, **larger)
+        assert device.seek(0, os.SEEK_END) == 2 * MIB
+    await csi("NodeUnpublishVolume", **disk)
+    await csi("NodeUnstageVolume", **disk)
+
+
+@needs_root
+async def test_a_directory_says_what_it_uses_and_is_abnormal_beyond_its_capacity(csi):
+    await csi.create(capacity_range={"required_bytes": MIB})
+    assert await csi.refused("NodeGetVolumeStats", volume_path=str(csi.target)) == "NOT_FOUND"
+    await csi("NodePublishVolume")
+    for size, abnormal in ((MIB // 2, False), (2 * MIB, True)):
+        (csi.target / "file").write_bytes(os.urandom(size))
+        stats = await csi("NodeGetVolumeStats", volume_path=str(csi.target))
+        space, inodes = stats["usage"]
+        assert (space["total"], inodes["used"]) == (MIB, 2)
+        assert size <= space["used"] < size * 1.1
+        assert stats["volume_condition"].get("abnormal", False) == abnormal
+    await csi("NodeUnpublishVolume")

@@ -5,12 +5,16 @@ from __future__ import annotations
 import asyncio
 import os
 import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
+from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
-from volstore.csi.dir_plugin import volumes
+from volstore.csi.dir_plugin import files, volumes
 from volstore.csi.dir_plugin.serving import Answer, Refusal
-from volstore.csi.dir_plugin.volumes import Volumes, is_block, kind_of
+from volstore.csi.dir_plugin.snapshots import Snapshot, Snapshots, snapshot_id
+from volstore.csi.dir_plugin.volumes import Content, Range, Volumes, is_block, kind_of, size_of
 from volstore.linux import mountinfo, syscalls
 
 # Capabilities: the plugin delivers what CSI's VolumeCapability asks for, or refuses.
@@ -81,6 +85,7 @@ TOPOLOGY_KEY = f"{NAME}/node"
 _AFTER = "after:"
 """A page's token is this and the last ID, so it stays valid while volumes come and go."""
 _CONFIRMED = ("volume_capabilities", "volume_context", "parameters")
+_Item = TypeVar("_Item")
 
 
 class DirPlugin:
@@ -91,12 +96,15 @@ class DirPlugin:
 
     def __init__(self, root: Path, node_id: str, *, shared: bool = False) -> None:
         self.volumes = Volumes(root)
+        self.snapshots = Snapshots(root)
         self.node_id = node_id
         self.shared = shared
         self.stages = True
         """Whether callers must stage a volume first."""
         self._attaching = asyncio.Lock()
         """Held while loop devices change: two calls at once would attach a file twice."""
+        self._changed: set[str] = set()
+        self._read: list[str] = []
 
     def answers(self) -> dict[str, Answer]:
         """The served calls by name."""
@@ -109,12 +117,18 @@ class DirPlugin:
             "DeleteVolume": self.delete_volume,
             "ValidateVolumeCapabilities": self.validate_volume_capabilities,
             "ListVolumes": self.list_volumes,
+            "ControllerExpandVolume": self.controller_expand_volume,
+            "CreateSnapshot": self.create_snapshot,
+            "DeleteSnapshot": self.delete_snapshot,
+            "ListSnapshots": self.list_snapshots,
             "NodeGetCapabilities": self.node_get_capabilities,
             "NodeGetInfo": self.node_get_info,
             "NodeStageVolume": self.node_stage_volume,
             "NodeUnstageVolume": self.node_unstage_volume,
             "NodePublishVolume": self.node_publish_volume,
             "NodeUnpublishVolume": self.node_unpublish_volume,
+            "NodeExpandVolume": self.node_expand_volume,
+            "NodeGetVolumeStats": self.node_get_volume_stats,
         }
 
     async def get_plugin_info(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -124,16 +138,20 @@ class DirPlugin:
 
     async def get_plugin_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
         services = ["CONTROLLER_SERVICE"] + ([] if self.shared else ["VOLUME_ACCESSIBILITY_CONSTRAINTS"])
-        return {"capabilities": [{"service": {"type": service}} for service in services]}
+        expansion = {"volume_expansion": {"type": "ONLINE"}}
+        return {"capabilities": [*({"service": {"type": service}} for service in services), expansion]}
 
     async def probe(self, request: dict[str, Any]) -> dict[str, Any]:
         return {"ready": {"value": True}}
 
     async def controller_get_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
-        return _rpcs("CREATE_DELETE_VOLUME", "LIST_VOLUMES")
+        return _rpcs(
+            *("CREATE_DELETE_VOLUME", "LIST_VOLUMES", "CLONE_VOLUME", "EXPAND_VOLUME"),
+            *("CREATE_DELETE_SNAPSHOT", "LIST_SNAPSHOTS"),
+        )
 
     async def node_get_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
-        return _rpcs("STAGE_UNSTAGE_VOLUME")
+        return _rpcs("STAGE_UNSTAGE_VOLUME", "EXPAND_VOLUME", "GET_VOLUME_STATS", "VOLUME_CONDITION")
 
     async def node_get_info(self, request: dict[str, Any]) -> dict[str, Any]:
         return {"node_id": self.node_id, **({} if self.shared else {"accessible_topology": self._topology()})}
@@ -141,34 +159,83 @@ class DirPlugin:
     def _topology(self) -> dict[str, Any]:
         return {"segments": {TOPOLOGY_KEY: self.node_id}}
 
-    def _described(self, volume_id: str, size: int) -> dict[str, Any]:
+    def _described(self, path: Path) -> dict[str, Any]:
         reach = {} if self.shared else {"accessible_topology": [self._topology()]}
-        return {"volume": {"volume_id": volume_id, "capacity_bytes": size, **reach}}
+        return {"volume_id": path.name, "capacity_bytes": size_of(path), **reach}
 
     async def create_volume(self, request: dict[str, Any]) -> dict[str, Any]:
         name = _required(request, "name")
         kinds = {capability.block for capability in _capabilities(request)}
         if len(kinds) > 1:
             raise Refusal("INVALID_ARGUMENT", "a volume is a block device or a file system, not both")
-        if "volume_content_source" in request:
-            raise Refusal("INVALID_ARGUMENT", "a volume can't be made from another one here")
         if request.get("mutable_parameters"):
             raise Refusal("INVALID_ARGUMENT", "there are no mutable_parameters here")
-        wanted = request.get("capacity_range", {})
-        least, most = wanted.get("required_bytes", 0), wanted.get("limit_bytes", 0)
-        if min(least, most) < 0:
-            raise Refusal("INVALID_ARGUMENT", "capacity_range is negative")
-        if 0 < most < least:
-            raise Refusal("OUT_OF_RANGE", "limit_bytes is less than required_bytes")
+        block, wanted, source = kinds.pop(), _range(request), request.get("volume_content_source")
         requisite = request.get("accessibility_requirements", {}).get("requisite")
         if requisite and not self.shared and self.node_id not in map(_node_of, requisite):
             raise Refusal("RESOURCE_EXHAUSTED", f"volumes are made on {self.node_id} only, which isn't requisite")
-        return self._described(*self.volumes.create(name, block=kinds.pop(), least=least, most=most))
+        origin, find = self._source(source) if source is not None else ("", lambda: None)
+        with self._changing(*(f"volume {id}" for id in volumes.ids_for(name)), reading=origin):
+            path = self.volumes.made(name, block=block, wanted=wanted, source=origin)
+            path = path or await self.volumes.create(name, block=block, wanted=wanted, source=origin, content=find())
+        return {"volume": self._described(path) | ({"content_source": source} if source else {})}
+
+    def _source(self, source: dict[str, Any]) -> tuple[str, Callable[[], Content | None]]:
+        """The source in words, and a way to find it: it may be gone by the time at which a call is repeated."""
+        if "snapshot" in source:
+            id = _required(source["snapshot"], "snapshot_id")
+            return f"snapshot {id}", partial(self.snapshots.content, id)
+        id = _volume_id(source.get("volume", {}))
+        return _volume(id), partial(self.volumes.content, id)
+
+    @contextmanager
+    def _changing(self, *changed: str, reading: str = "") -> Iterator[None]:
+        """Nothing else changes or copies what a call changes, and nothing changes what it copies. Raises Refusal."""
+        for one in (*changed, reading):
+            if one in self._changed or (one in changed and one in self._read):
+                raise Refusal("ABORTED", f"another call about {one} is running")
+        self._changed.update(changed)
+        self._read.append(reading)
+        try:
+            yield
+        finally:
+            self._changed.difference_update(changed)
+            self._read.remove(reading)
 
     async def delete_volume(self, request: dict[str, Any]) -> dict[str, Any]:
-        async with self._attaching:
-            self.volumes.delete(_volume_id(request))
+        volume_id = _volume_id(request)
+        with self._changing(_volume(volume_id)):
+            async with self._attaching if volume_id.endswith(".img") else nullcontext():
+                await self.volumes.delete(volume_id)
         return {}
+
+    async def controller_expand_volume(self, request: dict[str, Any]) -> dict[str, Any]:
+        volume_id, wanted = _volume_id(request), _range(request)
+        if not any(wanted):
+            raise Refusal("INVALID_ARGUMENT", "capacity_range is missing")
+        path = self.volumes.find(volume_id)
+        with self._changing(_volume(volume_id)):
+            self.volumes.expand(path, wanted)
+        return {"capacity_bytes": size_of(path), "node_expansion_required": is_block(path)}
+
+    async def create_snapshot(self, request: dict[str, Any]) -> dict[str, Any]:
+        id, volume_id = snapshot_id(_required(request, "name")), _required(request, "source_volume_id")
+        with self._changing(f"snapshot {id}", reading=_volume(volume_id)):
+            made = self.snapshots.get(id) or await self.snapshots.create(id, volume_id, self.volumes.content(volume_id))
+        if made.volume_id != volume_id:
+            raise Refusal("ALREADY_EXISTS", f"{id} is a snapshot of {made.volume_id}")
+        return _snapshot(made)
+
+    async def delete_snapshot(self, request: dict[str, Any]) -> dict[str, Any]:
+        id = _required(request, "snapshot_id")
+        with self._changing(f"snapshot {id}"):
+            await self.snapshots.delete(id)
+        return {}
+
+    async def list_snapshots(self, request: dict[str, Any]) -> dict[str, Any]:
+        id, volume_id = request.get("snapshot_id"), request.get("source_volume_id")
+        found = [self.snapshots.get(id)] if id else self.snapshots.all()
+        return _page(request, {one.id: one for one in found if one and volume_id in (None, one.volume_id)}, _snapshot)
 
     async def validate_volume_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
         volume_id = _volume_id(request)
@@ -181,15 +248,8 @@ class DirPlugin:
         return {"confirmed": {name: request[name] for name in _CONFIRMED if name in request}}
 
     async def list_volumes(self, request: dict[str, Any]) -> dict[str, Any]:
-        most, token = request.get("max_entries", 0), request.get("starting_token") or _AFTER
-        if most < 0:
-            raise Refusal("INVALID_ARGUMENT", "max_entries is negative")
-        if not token.startswith(_AFTER):
-            raise Refusal("ABORTED", "starting_token is none of this plugin: begin again without one")
-        left = [(id, size) for id, size in self.volumes.all() if id > token.removeprefix(_AFTER)]
-        page = left[: most or None]
-        more = {"next_token": _AFTER + page[-1][0]} if len(page) < len(left) else {}
-        return {"entries": [self._described(*one) for one in page], **more}
+        found = {path.name: path for path in self.volumes.all()}
+        return _page(request, found, lambda path: {"volume": self._described(path)})
 
     async def node_stage_volume(self, request: dict[str, Any]) -> dict[str, Any]:
         volume_id = _volume_id(request)
@@ -234,6 +294,36 @@ class DirPlugin:
         _volume_id(request)
         _hide(_path(request, "target_path"))
         return {}
+
+    async def node_expand_volume(self, request: dict[str, Any]) -> dict[str, Any]:
+        volume_id, shown, wanted = _volume_id(request), _required(request, "volume_path"), _range(request)
+        path = self.volumes.find(volume_id)
+        _must_be_mounted(shown)
+        if 0 < size_of(path) < wanted.least:
+            raise Refusal("OUT_OF_RANGE", f"{path.name} has {size_of(path)} bytes: the controller must expand it first")
+        async with self._attaching:
+            await volumes.follow_size(path)
+        return {"capacity_bytes": size_of(path)}
+
+    async def node_get_volume_stats(self, request: dict[str, Any]) -> dict[str, Any]:
+        volume_id = _volume_id(request)
+        _must_be_mounted(_required(request, "volume_path"))
+        try:
+            path = self.volumes.find(volume_id)
+        except Refusal:
+            return {"volume_condition": {"abnormal": True, "message": f"{volume_id} was removed while it was mounted"}}
+        size = size_of(path)
+        if is_block(path):
+            return {"usage": [{"unit": "BYTES", "total": size}], "volume_condition": {}}
+        (used, inodes), holder = await asyncio.to_thread(files.measure, path), os.statvfs(path)
+        room = holder.f_bavail * holder.f_frsize
+        room = max(0, min(room, size - used)) if size else room
+        usage = [
+            {"unit": "BYTES", "total": size or used + room, "used": used, "available": room},
+            {"unit": "INODES", "total": inodes + holder.f_favail, "used": inodes, "available": holder.f_favail},
+        ]
+        outgrown = {"abnormal": True, "message": f"it holds more than its capacity of {size} bytes"}
+        return {"usage": usage, "volume_condition": outgrown if 0 < size < used else {}}
 
     def _fitting(self, volume_id: str, capability: Capability) -> Path:
         """The volume of a request. It must be of the requested kind."""
@@ -284,6 +374,45 @@ def _hide(target: Path) -> None:
         target.rmdir()
     else:
         target.unlink(missing_ok=True)
+
+
+def _must_be_mounted(point: str) -> None:
+    if "\0" in point or not mountinfo.read().at(str(Path(point).parent.resolve() / Path(point).name)):
+        raise Refusal("NOT_FOUND", f"nothing is published at {point}")
+
+
+def _volume(volume_id: str) -> str:
+    """In words. A name gives a directory or a block device, so both have the same."""
+    return f"volume {volume_id.removesuffix('.img')}"
+
+
+def _snapshot(one: Snapshot) -> dict[str, Any]:
+    seconds, nanos = divmod(one.created, 10**9)
+    described = {"snapshot_id": one.id, "source_volume_id": one.volume_id, "size_bytes": one.size, "ready_to_use": True}
+    return {"snapshot": described | {"creation_time": {"seconds": seconds, "nanos": nanos}}}
+
+
+def _page(request: dict[str, Any], items: dict[str, _Item], entry: Callable[[_Item], object]) -> dict[str, Any]:
+    """The answer to a list's request. `items` are by ID, in order."""
+    most, token = request.get("max_entries", 0), request.get("starting_token") or _AFTER
+    if most < 0:
+        raise Refusal("INVALID_ARGUMENT", "max_entries is negative")
+    if not token.startswith(_AFTER):
+        raise Refusal("ABORTED", "starting_token is none of this plugin: begin again without one")
+    left = [id for id in items if id > token.removeprefix(_AFTER)]
+    page = left[: most or None]
+    more = {"next_token": _AFTER + page[-1]} if len(page) < len(left) else {}
+    return {"entries": [entry(items[id]) for id in page], **more}
+
+
+def _range(request: dict[str, Any]) -> Range:
+    stated = request.get("capacity_range", {})
+    wanted = Range(stated.get("required_bytes", 0), stated.get("limit_bytes", 0))
+    if min(wanted) < 0:
+        raise Refusal("INVALID_ARGUMENT", "capacity_range is negative")
+    if 0 < wanted.most < wanted.least:
+        raise Refusal("OUT_OF_RANGE", "limit_bytes is less than required_bytes")
+    return wanted
 
 
 def _rpcs(*names: str) -> dict[str, Any]:
