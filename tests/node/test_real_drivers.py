@@ -14,7 +14,7 @@ from grpclib.server import Server
 
 from tests.replay import REFERENCE
 from volstore.csi import messages
-from volstore.csi.calls import CODEC, CallFailed, Driver, _secrets, shown
+from volstore.csi.calls import CODEC, CallFailed, Driver, secrets_in, shown
 from volstore.csi.dir_plugin.serving import Answer, Refusal, Served, listen
 from volstore.node.plugins.plugins import take_fingerprint
 from volstore.node.reconcile.operations import _request
@@ -105,7 +105,7 @@ def test_a_service_that_is_not_advertised_is_not_called() -> None:
 @pytest.mark.parametrize("spelled", [json.dumps, repr, quote, str.strip])
 def test_a_quoted_secret_is_blanked_out(spelled: Callable[[str], str]) -> None:
     secret = 'horse "ä" \\ staple\n'
-    assert "horse" not in shown(spelled(secret), tuple(_secrets({"secrets": {"key": secret}})))
+    assert "horse" not in shown(spelled(secret), secrets_in({"secrets": {"key": secret}}))
 
 
 @pytest.mark.parametrize("rpcs", [frozenset(), frozenset({"PUBLISH_READONLY"})])

@@ -8,7 +8,7 @@ import os
 import socket
 import stat
 import struct
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, NamedTuple, cast
 from urllib.parse import quote
 
@@ -214,7 +214,7 @@ class Driver:
         self._channel = _UnixChannel(path)
 
     async def call(
-        self, name: str, request: Mapping[str, Any], *, timeout_seconds: float, known: Collection[str] = ()
+        self, name: str, request: Mapping[str, Any], *, timeout_seconds: float | None, known: Collection[str] = ()
     ) -> dict[str, Any]:
         """The answer of one of `messages.CALLS`. Raises CallFailed, after `timeout_seconds` at the latest. `known`:
         secrets that the driver may have from earlier calls.
@@ -222,7 +222,7 @@ class Driver:
         Cancelling it cancels the call on the wire; the driver may still execute it.
         """
         call = messages.CALLS[name]
-        secrets = tuple(_secrets({"secrets": known, "request": request}))
+        secrets = secrets_in({"secrets": known, "request": request})
         if self._channel.stops:
             self._channel = _UnixChannel(self.path)
         channel, sent = self._channel, False
@@ -243,7 +243,7 @@ class Driver:
             answered = error.status not in (Status.DEADLINE_EXCEEDED, Status.CANCELLED)
             raise CallFailed(name, code, shown(error.message or "", secrets), answered=answered) from None
         except TimeoutError:
-            text = f"no answer within {timeout_seconds:g} s"
+            text = f"no answer within {timeout_seconds or 0:g} s"
             raise CallFailed(name, "DEADLINE_EXCEEDED" if sent else NOT_SENT, text, answered=not sent) from None
         except WireError as error:
             raise CallFailed(name, "INTERNAL", shown(f"the driver's answer can't be read: {error}", secrets)) from None
@@ -300,7 +300,7 @@ def _spellings(secret: str) -> set[str]:
     return {text for text in found if len(text) >= _SHORTEST_SECRET}
 
 
-def _secrets(request: Mapping[str, Any]) -> Iterator[str]:
+def secrets_in(request: Mapping[str, Any]) -> tuple[str, ...]:
     """The values of all fields that may contain secrets, longest first."""
     found: set[str] = set()
 
@@ -321,6 +321,9 @@ def _secrets(request: Mapping[str, Any]) -> Iterator[str]:
                 gather(item)
             elif isinstance(item, Mapping):
                 look(item)
+            elif name == "volume_capabilities":
+                for capability in item:
+                    look(capability)
 
     look(request)
-    return iter(sorted(found, key=len, reverse=True))
+    return tuple(sorted(found, key=len, reverse=True))

@@ -26,6 +26,9 @@ from volstore.node.host import state_dir
 from volstore.node.host.device_links import DeviceLinks
 from volstore.node.host.host import Host, Refused, read_boot_id
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir, load_identity, machine
+from volstore.node.lifecycle.attempts import TakenAttempts
+from volstore.node.lifecycle.expansion import Expansions
+from volstore.node.lifecycle.operations import VolumeOperations
 from volstore.node.plugins.host_volumes import HostVolumePlugins, HostVolumes
 from volstore.node.plugins.plugins import Discovery, Plugins
 from volstore.node.reconcile.observe import PUBLISHED
@@ -80,7 +83,9 @@ async def run(settings: NodeSettings) -> None:
             registration.changed()
 
     making = HostVolumePlugins(settings.host_volumes_dir, settings.host_volume_plugin_dir, identity.id)
-    host_volumes = HostVolumes(registry, registry, making, changed)
+    taken = TakenAttempts(settings.state_dir / "attempts.json")
+    operations = VolumeOperations(registry, registry, lambda id: reconciler.plugins.get(id), taken)
+    host_volumes = HostVolumes(operations, registry, making, changed)
 
     def about() -> dict[str, Any]:
         return {
@@ -96,7 +101,7 @@ async def run(settings: NodeSettings) -> None:
     facts = attributes()
     await host_volumes.fingerprint()
     links = DeviceLinks(settings.device_dir, host.paths)
-    reconciler = Reconciler(
+    reconciler: Reconciler = Reconciler(
         host, store, plugins, host_volumes, registry, boot_id=read_boot_id(), on_report=links.follow
     )
     registration = Registration(registry, reconciler.plugins.all, about)
@@ -127,6 +132,8 @@ async def run(settings: NodeSettings) -> None:
             reconciler.run(),
             registration.run(),
             host_volumes.run(),
+            operations.run(),
+            Expansions(reconciler, registry.expansion).run(),
             mounting.run(),
             control.serve(_tell_systemd),
         ]

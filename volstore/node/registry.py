@@ -25,7 +25,7 @@ from volstore.client.over_aiohttp import OverAiohttp
 from volstore.common.text_files import Unreadable, parse_token, read_text
 from volstore.linux.children import TookTooLong, ask_child
 from volstore.node.host.state_dir import Identity
-from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
+from volstore.node.work import Expansion, HostReport, Outcome, RegistryUnavailable, Work
 
 POLL_SECONDS = 60.0
 """Seconds for which the registry holds a poll without news."""
@@ -169,12 +169,25 @@ class Registry:
         if answer.status in (400, 413) and outcome.result:
             # Repeating it can't help. With this code the registry knows that the call may have had its effect.
             message = f"the registry refuses the driver's answer: {answer.text.strip()[:_TEXT]}"
-            return await self.outcome(operation_id, Outcome(attempt=outcome.attempt, code="INTERNAL", message=message))
+            code = "RESOURCE_EXHAUSTED" if "entries" in outcome.result else "INTERNAL"  # a list has no effect
+            return await self.outcome(operation_id, Outcome(attempt=outcome.attempt, code=code, message=message))
         if answer.status == 409:
             log.info("outcome_superseded", operation=operation_id, reason=answer.text.strip()[:_TEXT])
             return False
         self._must_be_known(answer)
         return True
+
+    async def renew(self, operation_id: str, attempt: int) -> float | None:
+        answer = await self.ask("PUT", f"/v1/operation/{segment(operation_id)}/lease", {"Attempt": attempt})
+        if answer.status == 409:
+            return None
+        self._must_be_known(answer)
+        return float(answer.json["LeaseNs"]) / 1e9
+
+    async def expansion(self, result: Expansion) -> None:
+        answer = await self.ask("PUT", self._own("expansion"), result)
+        if answer.status != 409:  # which says that it isn't asked for any more
+            self._must_be_known(answer)
 
     async def host_volume(self, id: str, **outcome: Any) -> None:
         """Report the result for a host volume. Raises Refused and RegistryUnavailable."""

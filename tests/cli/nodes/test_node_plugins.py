@@ -41,7 +41,8 @@ async def test_a_plugin_is_asked_who_it_is(running: object, cli: Cli) -> None:
     lines = shown.stdout.splitlines()
     assert lines[0].split("  ")[0] == "ID"
     assert lines[1].split()[:2] == ["dirs", "dir.csi.volstore"]
-    assert "dirs can: create delete volume, list volumes, stage unstage volume" in lines
+    (can,) = (line.removeprefix("dirs can: ").split(", ") for line in lines if line.startswith("dirs can: "))
+    assert {"create delete volume", "list volumes", "stage unstage volume", "get volume stats"} < set(can)
     assert "dirs is at: dir.csi.volstore/node=h1" in lines
 
 

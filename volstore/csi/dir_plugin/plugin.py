@@ -104,7 +104,7 @@ class DirPlugin:
         self._attaching = asyncio.Lock()
         """Held while loop devices change: two calls at once would attach a file twice."""
         self._changed: set[str] = set()
-        self._read: list[str] = []
+        self._copied: list[str] = []
 
     def answers(self) -> dict[str, Answer]:
         """The served calls by name."""
@@ -192,15 +192,15 @@ class DirPlugin:
     def _changing(self, *changed: str, reading: str = "") -> Iterator[None]:
         """Nothing else changes or copies what a call changes, and nothing changes what it copies. Raises Refusal."""
         for one in (*changed, reading):
-            if one in self._changed or (one in changed and one in self._read):
+            if one in self._changed or (one in changed and one in self._copied):
                 raise Refusal("ABORTED", f"another call about {one} is running")
         self._changed.update(changed)
-        self._read.append(reading)
+        self._copied.append(reading)
         try:
             yield
         finally:
             self._changed.difference_update(changed)
-            self._read.remove(reading)
+            self._copied.remove(reading)
 
     async def delete_volume(self, request: dict[str, Any]) -> dict[str, Any]:
         volume_id = _volume_id(request)

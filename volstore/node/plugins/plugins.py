@@ -174,6 +174,10 @@ class Plugin:
         self.driver = Driver(settings.socket)
         self.node_calls = asyncio.Semaphore(MOST_NODE_CALLS)
         self.controller_calls = asyncio.Semaphore(settings.controller_calls)
+        self.slow_calls = asyncio.Semaphore(max(1, settings.controller_calls - 1))
+        """Calls that may take hours need one of these first, so that a place stays for attaches."""
+        self.slow_driver = Driver(settings.socket)
+        """Their own connection: a driver may limit the calls on each."""
         self._on_change = on_change
 
     def view(self) -> PluginView:
@@ -239,6 +243,7 @@ class Plugin:
 
     def close(self) -> None:
         self.driver.close()
+        self.slow_driver.close()
 
 
 class Plugins:

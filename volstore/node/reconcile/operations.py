@@ -85,10 +85,8 @@ class Operations:
         the volume was detached.
         """
         for operation in operations:
-            text = "this node's agent was started again, and may have made the call before"
-            outcome = Outcome(attempt=operation.attempt, code="UNKNOWN", message=text, unanswered=True)
             key = (operation.id, operation.attempt)
-            self._running[key] = asyncio.create_task(self._tell(operation, outcome))
+            self._running[key] = asyncio.create_task(tell(self._reports, operation, disowned(operation)))
 
     async def close(self) -> None:
         for task in self._running.values():
@@ -108,19 +106,7 @@ class Operations:
         if outcome is None:
             log.warning("operation_lease_over", operation=operation.id, attempt=operation.attempt, kind=operation.kind)
             return
-        await self._tell(operation, outcome)
-
-    async def _tell(self, operation: Operation, outcome: Outcome) -> None:
-        log.info("operation_ended", operation=operation.id, attempt=operation.attempt, code=outcome.code)
-        failures = 0
-        while True:
-            try:
-                await self._reports.outcome(operation.id, outcome)
-            except RegistryUnavailable:
-                failures += 1
-                await asyncio.sleep(RETRY.after(failures))
-            else:
-                return
+        await tell(self._reports, operation, outcome)
 
     async def _outcome(self, operation: Operation, lease: _Lease) -> Outcome | None:
         """The call's outcome; None if its lease or a fence ended it before the call: another node may have it."""
@@ -134,8 +120,12 @@ class Operations:
         request = _request(operation, plugin.fingerprint.controller_rpcs)
         failures = 0
         while True:
-            # Take the plugin's slot first: waiting for it must not block the volume's other calls.
-            async with plugin.controller_calls, self._lock(_key(operation)):
+            async with contextlib.AsyncExitStack() as held:
+                # Take the plugin's slot first: waiting for it must not block the volume's other calls.
+                if not await _in_time(held, plugin.controller_calls, lease.left(self._clock()) / 2):
+                    text = f"plugin {operation.plugin_id} is busy with as many calls as controller_calls allows"
+                    return Outcome(attempt=operation.attempt, code=NOT_SENT, message=text)
+                await held.enter_async_context(self._lock(_key(operation)))
                 left = lease.left(self._clock())
                 if left <= 0 or (operation.id, operation.attempt) not in self._listed:
                     return None
@@ -154,6 +144,26 @@ class Operations:
             await asyncio.sleep(pause)
 
 
+def disowned(operation: Operation) -> Outcome:
+    """The outcome of an attempt that an earlier node agent may have made."""
+    text = "this node's agent was started again, and may have made the call before"
+    return Outcome(attempt=operation.attempt, code="UNKNOWN", message=text, unanswered=True)
+
+
+async def tell(reports: Reports, operation: Operation, outcome: Outcome) -> None:
+    """Report an outcome until the registry has it."""
+    log.info("operation_ended", operation=operation.id, attempt=operation.attempt, code=outcome.code)
+    failures = 0
+    while True:
+        try:
+            await reports.outcome(operation.id, outcome)
+        except RegistryUnavailable:
+            failures += 1
+            await asyncio.sleep(RETRY.after(failures))
+        else:
+            return
+
+
 def _unfit(operation: Operation, plugin: Plugin | None) -> tuple[str, str] | None:
     """A code and a text if the operation is impossible here with any arguments."""
     if plugin is None:
@@ -167,6 +177,16 @@ def _unfit(operation: Operation, plugin: Plugin | None) -> tuple[str, str] | Non
     if GATE not in plugin.fingerprint.controller_rpcs:
         return "UNIMPLEMENTED", f"plugin {operation.plugin_id} doesn't attach volumes (it lacks {GATE})"
     return None
+
+
+async def _in_time(held: contextlib.AsyncExitStack, slots: asyncio.Semaphore, seconds: float) -> bool:
+    """Whether a slot came free in time. A lease that ends in silence would leave the registry in doubt."""
+    try:
+        async with asyncio.timeout(seconds):
+            await held.enter_async_context(slots)
+    except TimeoutError:
+        return False
+    return True
 
 
 def _request(operation: Operation, rpcs: frozenset[str]) -> dict[str, Any]:

@@ -330,6 +330,14 @@ class Reconciler:
             volume.hurry()
         return volume.lock
 
+    @contextlib.asynccontextmanager
+    async def calling(self, key: VolumeKey, what: str) -> AsyncIterator[None]:
+        """Surrounds a call to the node's driver between two steps of a volume. Raises as `Volume.calling` does."""
+        async with (volume := self._volume(key)).lock:
+            volume.hurried = False
+            async with volume.calling(what):
+                yield
+
     def _plugin_changed(self, plugin_id: str) -> None:
         plugin = self.plugins.get(plugin_id)
         reason = plugin.why_not if plugin is not None else "it isn't configured any more"

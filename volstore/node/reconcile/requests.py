@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from volstore.node.reconcile.paths import Paths
+from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import Record
 from volstore.node.work import BLOCK_DEVICE, Attachment
 
@@ -51,6 +51,19 @@ def publish(desired: Attachment, record: Record, paths: Paths, item: str, rpcs: 
     if "STAGE_UNSTAGE_VOLUME" not in rpcs:
         del request["staging_target_path"]
     return request
+
+
+def expand(desired: Attachment, key: VolumeKey, paths: Paths, item: str, rpcs: frozenset[str]) -> dict[str, Any]:
+    return stats(key, paths, item, rpcs) | {
+        "capacity_range": {"required_bytes": desired.expand_to},
+        "volume_capability": capability(desired, rpcs),
+        "secrets": desired.secrets,
+    }
+
+
+def stats(key: VolumeKey, paths: Paths, item: str, rpcs: frozenset[str]) -> dict[str, Any]:
+    staging = {"staging_target_path": paths.staging(key)} if "STAGE_UNSTAGE_VOLUME" in rpcs else {}
+    return {"volume_id": key.external_id, "volume_path": paths.target(key, item), **staging}
 
 
 def unpublish(record: Record, paths: Paths, item: str) -> dict[str, Any]:

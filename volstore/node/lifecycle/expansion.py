@@ -1,0 +1,116 @@
+"""Grows what this node has of a volume after its disk has grown: at once if it is mounted, else at its next mount."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import Awaitable, Callable
+
+import structlog
+
+from volstore.csi.calls import CallFailed
+from volstore.csi.codes import BACKOFFS, NOT_SENT, UNKNOWN, classify
+from volstore.node.reconcile import requests
+from volstore.node.reconcile.operations import RETRY
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.reconcile.reconciler import Reconciler
+from volstore.node.reconcile.record import DONE
+from volstore.node.reconcile.worker import CALL_SECONDS
+from volstore.node.work import Expansion, RegistryUnavailable
+
+_CALL = "NodeExpandVolume"
+_NOT_AGAIN = ("FAILED_PRECONDITION", "UNIMPLEMENTED")
+"""CSI forbids repeating the call after these. The next mount tries again."""
+
+log = structlog.get_logger()
+
+
+class Expansions:
+    """`report` tells the registry a result, and raises RegistryUnavailable."""
+
+    def __init__(self, reconciler: Reconciler, report: Callable[[Expansion], Awaitable[None]]) -> None:
+        self._reconciler = reconciler
+        self._report = report
+        self._begun: dict[VolumeKey, tuple[tuple[int, str], asyncio.Task[None]]] = {}
+        """The size and target of each volume's last expansion, while the registry asks for one."""
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                asked = {key: one for key, one in self._reconciler.wanted.items() if one.expand_to}
+                for key, (begun, task) in list(self._begun.items()):
+                    if task.done() and (key not in asked or begun != self._due(key)):
+                        del self._begun[key]
+                for key in asked.keys() - self._begun.keys():
+                    if (due := self._due(key)) is not None:
+                        self._begun[key] = due, tasks.create_task(self._follow(key))
+                await self._reconciler.news()
+
+    def _due(self, key: VolumeKey) -> tuple[int, str] | None:
+        """The size that is asked for, and an allocation with a writable target."""
+        desired, record = self._reconciler.wanted.get(key), self._reconciler.records.get(key)
+        if desired is None or record is None or not desired.expand_to:
+            return None
+        for claim in desired.claims:
+            target = record.targets.get(claim.allocation_id)
+            if target and target.progress.phase == DONE and not target.read_only and not claim.released:
+                return desired.expand_to, claim.allocation_id
+        return None
+
+    async def _follow(self, key: VolumeKey) -> None:
+        """Call and report until the size that is asked for has its final answer, or no target is left."""
+        failures, settled, told = 0, None, None
+        while (due := self._due(key)) not in (None, settled):
+            assert due is not None
+            failed = await self._call(key, due)
+            if failed is not None and self._due(key) != due:
+                continue
+            result = Expansion(
+                plugin_id=key.plugin_id, external_id=key.external_id, capacity_bytes=due[0], error=str(failed or "")
+            )
+            if result != told:
+                await self._tell(told := result)
+            if failed is None or failed.code in _NOT_AGAIN:
+                failures, settled = 0, due
+                continue
+            failures += 1
+            pause = BACKOFFS.get(classify(_CALL, failed.code), BACKOFFS[UNKNOWN]).after(failures)
+            await self._rest(key, due, pause)
+
+    async def _rest(self, key: VolumeKey, due: tuple[int, str], seconds: float) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while self._due(key) == due:
+                    await self._reconciler.news()
+
+    async def _call(self, key: VolumeKey, due: tuple[int, str]) -> CallFailed | None:
+        try:
+            async with self._reconciler.calling(key, f"{_CALL} of plugin {key.plugin_id}"):
+                plugin = self._reconciler.plugins.get(key.plugin_id)
+                if self._due(key) != due:
+                    return CallFailed(_CALL, NOT_SENT, "the volume has left, or has grown again")
+                if plugin is None or plugin.fingerprint is None or plugin.why_not:
+                    return CallFailed(_CALL, NOT_SENT, self._reconciler.plugins.view(key.plugin_id).why_not)
+                if "EXPAND_VOLUME" in (rpcs := plugin.fingerprint.node_rpcs):
+                    desired = self._reconciler.wanted[key]
+                    request = requests.expand(desired, key, self._reconciler.paths, due[1], rpcs)
+                    known = tuple(desired.publish_context.values())
+                    await plugin.driver.call(_CALL, request, timeout_seconds=CALL_SECONDS, known=known)
+        except CallFailed as error:
+            return error
+        except TimeoutError:
+            return CallFailed(_CALL, "CANCELLED", "a forced unmount has ended it")
+        return None
+
+    async def _tell(self, result: Expansion) -> None:
+        say = log.warning if result.error else log.info
+        say("expansion_ended", volume=result.external_id, bytes=result.capacity_bytes, error=result.error)
+        for failures in itertools.count(1):
+            try:
+                await self._report(result)
+            except RegistryUnavailable:
+                await asyncio.sleep(RETRY.after(failures))
+            else:
+                break

@@ -1,0 +1,214 @@
+"""The controller calls of volume operations, such as CreateVolume. The servers decide what follows from each.
+
+An attempt is one call, and lasts as long as the servers renew its lease. Its outcome says what is certain: NOT_SENT
+only if no call was made, and `unanswered` while the driver may still be at it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Container
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+from msgspec.structs import replace
+
+from volstore.csi.calls import CallFailed, secrets_in, shown
+from volstore.csi.codes import NOT_SENT
+from volstore.node.lifecycle.attempts import Attempt, TakenAttempts
+from volstore.node.plugins.plugins import Fingerprint, Plugin
+from volstore.node.reconcile.operations import CALLS, RETRY, disowned, tell
+from volstore.node.reconcile.requests import known_mode
+from volstore.node.reconcile.worker import CALL_SECONDS
+from volstore.node.work import Operation, Outcome, RegistryUnavailable, Reports, Work, WorkSource
+
+_CHANGES = {
+    "CreateVolume": "CREATE_DELETE_VOLUME",
+    "DeleteVolume": "CREATE_DELETE_VOLUME",
+    "ControllerExpandVolume": "EXPAND_VOLUME",
+    "CreateSnapshot": "CREATE_DELETE_SNAPSHOT",
+    "DeleteSnapshot": "CREATE_DELETE_SNAPSHOT",
+}
+_QUESTIONS = {"ValidateVolumeCapabilities": "", "ListVolumes": "LIST_VOLUMES", "ListSnapshots": "LIST_SNAPSHOTS"}
+_SOURCES = {"snapshot": "CREATE_DELETE_SNAPSHOT", "volume": "CLONE_VOLUME"}
+"""The capability that a controller must advertise for each call, and for each source of a new volume."""
+
+
+class Leases(Reports, Protocol):
+    async def renew(self, operation_id: str, attempt: int) -> float | None:
+        """The seconds for which the attempt is this node's, from now; None if it is over. Raises
+        RegistryUnavailable."""
+
+
+@dataclass(slots=True)
+class _Lease:
+    """`until`: seconds on the monotonic clock. `unlisted`: the work lacks the attempt. `called`: the driver may have
+    the call."""
+
+    until: float
+    unlisted: asyncio.Event = field(default_factory=asyncio.Event)
+    called: bool = False
+
+
+class VolumeOperations:
+    """A WorkSource decorator that takes the volume operations out of the work. `plugin` finds a plugin by its ID."""
+
+    def __init__(
+        self,
+        source: WorkSource,
+        registry: Leases,
+        plugin: Callable[[str], Plugin | None],
+        taken: TakenAttempts,
+        *,
+        call_seconds: float = CALL_SECONDS,
+    ) -> None:
+        self._source = source
+        self._registry = registry
+        self._plugin = plugin
+        self._taken = taken
+        self._call_seconds = call_seconds
+        self._running: dict[Attempt, tuple[asyncio.Task[None], _Lease]] = {}
+        self._new: asyncio.Queue[tuple[list[Operation], float, int]] = asyncio.Queue()
+
+    async def poll(self, index: int) -> Work:
+        sent_at = time.monotonic()
+        work = await self._source.poll(index)
+        ours = [one for one in work.operations if one.kind not in CALLS]
+        self._new.put_nowait((ours, sent_at + work.held_ns / 1e9, work.restored_index))
+        return replace(work, operations=[one for one in work.operations if one.kind in CALLS]) if ours else work
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            before: int | None = None
+            while True:
+                operations, leased_at, restored = await self._new.get()
+                listed = {(one.id, one.attempt): one for one in operations}
+                # A restored registry may list attempts again that have ended long ago.
+                unknown = self._taken.inherited is None if before is None else restored != before
+                self._take(tasks, listed, leased_at, old=listed.keys() if unknown else self._taken.inherited or ())
+                before = restored
+
+    def _take(
+        self, tasks: asyncio.TaskGroup, listed: dict[Attempt, Operation], leased_at: float, *, old: Container[Attempt]
+    ) -> None:
+        """`old`: the attempts whose calls may have been made before."""
+        changes = frozenset(key for key, one in listed.items() if one.kind in _CHANGES)
+        ended = {key: disowned(listed[key]) for key in changes if key in old}
+        try:
+            self._taken.note(changes)
+        except OSError as error:
+            text = f"this node can't write to its state_dir: {error.strerror}"
+            ended = {key: _not_sent(listed[key], text) for key in changes} | ended
+        for key, operation in listed.items():
+            if key not in self._running:
+                lease = _Lease(leased_at + operation.lease_ns / 1e9)
+                self._running[key] = tasks.create_task(self._attempt(operation, lease, ended.get(key))), lease
+        for key in self._running.keys() - listed.keys():
+            task, lease = self._running[key]
+            lease.unlisted.set()
+            if task.done():
+                del self._running[key]
+
+    async def _attempt(self, operation: Operation, lease: _Lease, outcome: Outcome | None) -> None:
+        if outcome is None:
+            calling = asyncio.create_task(self._call(operation, lease))
+            holding = asyncio.create_task(self._hold(operation, lease))
+            try:
+                await asyncio.wait((calling, holding), return_when=asyncio.FIRST_COMPLETED)
+                outcome = calling.result() if calling.done() else _given_up(operation, lease, holding.result())
+            finally:
+                calling.cancel()
+                holding.cancel()
+        await tell(self._registry, operation, outcome)
+
+    async def _hold(self, operation: Operation, lease: _Lease) -> str:
+        """Renew the lease until it is lost. Returns why."""
+        failures = 0
+        while (left := lease.until - time.monotonic()) > 0:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(min(left, RETRY.after(failures)) if failures else left / 2):
+                    await lease.unlisted.wait()
+            lease.unlisted.clear()
+            asked_at = time.monotonic()
+            try:
+                async with asyncio.timeout(lease.until - asked_at):
+                    seconds = await self._registry.renew(operation.id, operation.attempt)
+            except (RegistryUnavailable, TimeoutError):
+                failures += 1
+                continue
+            if seconds is None:
+                return "the servers have ended the attempt"
+            lease.until, failures = asked_at + seconds, 0
+        return "no server has renewed its lease"
+
+    async def _call(self, operation: Operation, lease: _Lease) -> Outcome:
+        plugin = self._plugin(operation.plugin_id)
+        if plugin is None:
+            return _not_sent(operation, f"this node has no plugin {operation.plugin_id}")
+        async with contextlib.AsyncExitStack() as slots:
+            if operation.kind in _CHANGES:
+                await slots.enter_async_context(plugin.slow_calls)
+                await slots.enter_async_context(plugin.controller_calls)
+            if plugin.why_not or plugin.fingerprint is None:
+                return _not_sent(operation, plugin.why_not)
+            if why_not := _lacking(operation, plugin.fingerprint):
+                return _not_sent(operation, why_not)
+            if time.monotonic() >= lease.until:  # this process may have stood still
+                return _not_sent(operation, "its lease ended before the call")
+            request = _request(operation, plugin.fingerprint)
+            lease.called = True
+            try:
+                answer = await plugin.slow_driver.call(
+                    operation.kind, request, timeout_seconds=None if operation.long else self._call_seconds
+                )
+            except CallFailed as error:
+                gone = error.code == "UNAVAILABLE" and await plugin.slow_driver.ended()
+                unanswered = not error.answered and not gone
+                return Outcome(attempt=operation.attempt, code=error.code, message=error.text, unanswered=unanswered)
+        if "message" in answer:
+            answer["message"] = shown(answer["message"], secrets_in(request))
+        return Outcome(attempt=operation.attempt, code="OK", result=answer)
+
+
+def _not_sent(operation: Operation, why: str) -> Outcome:
+    return Outcome(attempt=operation.attempt, code=NOT_SENT, message=why)
+
+
+def _given_up(operation: Operation, lease: _Lease, why: str) -> Outcome:
+    if not lease.called:
+        return _not_sent(operation, why)
+    return Outcome(attempt=operation.attempt, code="CANCELLED", message=why, unanswered=True)
+
+
+def _lacking(operation: Operation, plugin: Fingerprint) -> str:
+    """Why the call mustn't be made here; "" if it may. Some drivers die of a call that they don't advertise."""
+    needed = (_CHANGES | _QUESTIONS).get(operation.kind)
+    if needed is None:
+        return f"this node agent doesn't know operations of the kind {operation.kind!r}"
+    if not plugin.controller:
+        return f"this node has no controller of plugin {operation.plugin_id}"
+    sources = operation.args.get("volume_content_source") or ()
+    missing = {needed, *(_SOURCES.get(source, source) for source in sources)} - {""} - plugin.controller_rpcs
+    return f"plugin {operation.plugin_id} lacks {' and '.join(sorted(missing))}" if missing else ""
+
+
+def _request(operation: Operation, plugin: Fingerprint) -> dict[str, Any]:
+    """The CSI request, with access modes that the controller knows, and a topology only if it has one."""
+
+    def known(capability: dict[str, Any]) -> dict[str, Any]:
+        mode = known_mode(capability["access_mode"]["mode"], plugin.controller_rpcs)
+        return {**capability, "access_mode": {"mode": mode}}
+
+    request = dict(operation.args)
+    if operation.kind != "ListVolumes":
+        request["secrets"] = operation.secrets
+    if request.get("volume_capability"):
+        request["volume_capability"] = known(request["volume_capability"])
+    if request.get("volume_capabilities"):
+        request["volume_capabilities"] = [known(one) for one in request["volume_capabilities"]]
+    if "VOLUME_ACCESSIBILITY_CONSTRAINTS" not in plugin.plugin_services:
+        request.pop("accessibility_requirements", None)
+    return request
