@@ -25,6 +25,7 @@ _FENCE = re.compile(r"(; |, or, )if that host is off for good[:,] volstore node 
 _ENDING = re.compile(r"volstore (node (?:fence|drain) -off) (\S+)(?= ends that)")
 _CANCEL = re.compile(r"volstore node cancel (op-\d+-\d+)")
 _MOVING = re.compile(r"\bnode (\S+) gets it (attached|detached)")
+_HAS = re.compile(r"\bnode (\S+) has it for allocation ([\w-]+(?:, [\w-]+)*)")
 _FULL = re.compile(r"has the (\d+) volumes that (\S+) takes there")
 _TOPOLOGY = re.compile(r"volume (\S+) can't be reached from node (\S+): its topology")
 _NODE = re.compile(r"(?<!volstore )\bnode (\S+)(?!\S| \((?:up|down)\))")
@@ -57,6 +58,12 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
     def moving(found: re.Match[str]) -> str:
         return f"it is still being {'attached to' if found[2] == 'attached' else 'detached from'} node {found[1]}"
 
+    def has(found: re.Match[str]) -> str:
+        holders = map(state.allocation, found[2].split(", "))
+        stop = all(one is not None and one.desired_status == "stop" for one in holders)
+        return f"node {found[1]} is about to release it for allocation {found[2]}" if stop else found[0]
+
+    text = _HAS.sub(has, text)
     text = _FREEING.sub(r"\1 -- \2", text)
     text = _FENCE.sub(fence, text)
     text = _ENDING.sub(lambda found: command_line(found[1], found[2]), text)

@@ -19,11 +19,16 @@ from volstore.common.libraries import UnfitLibrary, check_node_agent
 from volstore.csi.sockets import make_room
 from volstore.linux import mountinfo, syscalls
 from volstore.linux.children import pidfd_open
+from volstore.node.frontends.claiming import Allocations, Claiming
 from volstore.node.frontends.control import Control
+from volstore.node.frontends.hold_claims import ThisBoot
+from volstore.node.frontends.hold_store import HoldStore
+from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.unmounts import Unmounts
 from volstore.node.host import state_dir
 from volstore.node.host.device_links import DeviceLinks
+from volstore.node.host.hold_paths import HoldPaths
 from volstore.node.host.host import Host, Refused, read_boot_id
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir, load_identity, machine
 from volstore.node.lifecycle.attempts import TakenAttempts
@@ -101,15 +106,22 @@ async def run(settings: NodeSettings) -> None:
     facts = attributes()
     await host_volumes.fingerprint()
     links = DeviceLinks(settings.device_dir, host.paths)
-    reconciler: Reconciler = Reconciler(
-        host, store, plugins, host_volumes, registry, boot_id=read_boot_id(), on_report=links.follow
-    )
+    boot_id = read_boot_id()
+    allocations = Allocations(registry, settings.name, boot_id)
+    source = ThisBoot(host_volumes, allocations)
+    reconciler: Reconciler = Reconciler(host, store, plugins, source, registry, boot_id=boot_id, on_report=links.follow)
     registration = Registration(registry, reconciler.plugins.all, about)
-    mounting = Mounting(reconciler, registry, lambda: registration.problem, settings.name, Unmounts(settings.state_dir))
+    claiming = Claiming(registry, allocations, lambda: registration.problem)
+    mounting = Mounting(reconciler, claiming, Unmounts(settings.state_dir))
+    try:
+        holds = Holds(reconciler, mounting, claiming, HoldStore(settings.state_dir / "holds"), HoldPaths(host), boot_id)
+    except (RecordStoreError, OSError) as error:
+        raise CannotRun(str(error)) from None
     reconciler.is_expected = mounting.is_expected
     control = Control(
         settings.socket,
         mounting,
+        holds,
         lambda: {
             "NodeID": identity.id,
             "Registered": registration.registered.is_set() and not registration.problem,
@@ -135,6 +147,7 @@ async def run(settings: NodeSettings) -> None:
             operations.run(),
             Expansions(reconciler, registry.expansion).run(),
             mounting.run(),
+            holds.run(),
             control.serve(_tell_systemd),
         ]
         if settings.plugin_dir is not None:

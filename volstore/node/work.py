@@ -14,7 +14,14 @@ ATTACHING, ATTACHED, LEAVING, DETACHING = "attaching", "attached", "leaving", "d
 FILE_SYSTEM, BLOCK_DEVICE = "file-system", "block-device"
 READ, WRITE = "read", "write"
 
+HOLD_SUFFIX = "-00000000401d"
+"""The end of the ID of each allocation that a node's holds share."""
+
 _CAPITALS = {"id": "ID", "ids": "IDs", "fs": "FS", "ns": "Ns"}
+
+
+def is_hold(allocation_id: str) -> bool:
+    return allocation_id.endswith(HOLD_SUFFIX)
 
 
 def _go_name(name: str) -> str:

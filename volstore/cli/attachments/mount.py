@@ -23,6 +23,14 @@ SOCKET_VARIABLE = "VOLSTORE_NODE_SOCKET"
 DEFAULT_SOCKET = "/run/volstore/node.sock"
 
 
+class NoAgent(Failed):
+    """`broke_off`: it had taken the request."""
+
+    def __init__(self, message: str, *, broke_off: bool) -> None:
+        super().__init__(message)
+        self.broke_off = broke_off
+
+
 def socket_option(function: Callable[..., Any]) -> Callable[..., Any]:
     return click.option(
         "--socket",
@@ -58,12 +66,13 @@ def ask(path: Path, request: dict[str, Any]) -> Iterator[dict[str, Any]]:
                     if "Done" in said:
                         return
         except OSError as error:
-            raise Failed(
-                f"Error: no node agent answers at {path} ({error.strerror or error}): start it with volstore node run"
+            raise NoAgent(
+                f"Error: no node agent answers at {path} ({error.strerror or error}): start it with volstore node run",
+                broke_off=isinstance(error, ConnectionResetError),
             ) from None
         except ValueError:
             raise Failed(f"Error: the program at {path} is no node agent") from None
-    raise Failed("Error: the node agent broke off its answer; see its log, and repeat")
+    raise NoAgent("Error: the node agent broke off its answer; see its log, and repeat", broke_off=True)
 
 
 def answer(path: Path, request: dict[str, Any]) -> Any:
@@ -72,6 +81,20 @@ def answer(path: Path, request: dict[str, Any]) -> Any:
     for said in ask(path, request):
         found = said.get("Done", found)
     return found
+
+
+def first_use(volume_class: str, size: str) -> dict[str, Any]:
+    """The fields of a request that creates a missing volume. Raises UsageError."""
+    if size and not volume_class:
+        raise click.UsageError("a size is for a volume that is created from a class: name the class, too")
+    if not size:
+        return {"Class": volume_class}
+    from volstore.common.units import parse_size  # imported here, as most commands need no `decimal`
+
+    try:
+        return {"Class": volume_class, "Size": parse_size(size)}
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
 
 
 # The commands.
@@ -90,7 +113,10 @@ _wait = click.option(
 
 
 @click.command(
-    "mount", cls=SingleDash, short_help="Mount a volume on this host.", examples=["volstore mount db1 /srv/db"]
+    "mount",
+    cls=SingleDash,
+    short_help="Mount a volume on this host.",
+    examples=["volstore mount db1 /srv/db", "volstore mount db2 /srv/db2 --class fast --size 10GiB"],
 )
 @click.argument("volume")
 @click.argument("path")
@@ -99,6 +125,10 @@ _wait = click.option(
 )
 @click.option("--mode", default="", metavar="MODE", help="One of the volume's access modes, as single-node-writer.")
 @click.option("--attachment", type=click.Choice(["file-system", "block-device"]), help="If the volume can be both.")
+@click.option(
+    "--class", "volume_class", default="", metavar="CLASS", help="Create it from this class if it is missing."
+)
+@click.option("--size", default="", metavar="SIZE", help="Its size then, as 10GiB.  [default: the class's]")
 @click.option(
     "--job", default="mount", show_default=True, help="The job that uses it: writers of one job share a volume."
 )
@@ -111,6 +141,8 @@ def mount(
     read_only: bool,
     mode: str,
     attachment: str | None,
+    volume_class: str,
+    size: str,
     job: str,
     wait: float,
     namespace: str,
@@ -130,6 +162,7 @@ def mount(
         "ReadOnly": read_only,
         "AccessMode": mode,
         "AttachmentMode": attachment,
+        **first_use(volume_class, size),
         "Job": job,
         "Wait": wait,
         "Namespace": namespace,
@@ -162,17 +195,41 @@ def unmount(what: str, force: bool, wait: float, namespace: str, socket_path: Pa
 @polled
 @socket_option
 def mounts(paging: Paging, form: Form, socket_path: Path) -> None:
-    """List the volumes that are claimed or mounted on this host."""
+    """List the volumes that are claimed or mounted on this host, and the containers and other holds that use them."""
     found = paging.choose(answer(socket_path, {"Do": "mounts"}))
     if form.prints(found):
         return
     if not found:
         echo("No mount matches" if paging.filter else "Nothing is mounted")
     else:
-        table(
-            ["Volume", "Namespace", "Path", "Mode", "State", "Error"],
-            [[one[key] for key in ("Volume", "Namespace", "Path", "Mode", "State", "Error")] for one in found],
-        )
+        columns = ["Volume", "Namespace", "Path", "Mode", "State", "Error"]
+        if any(one.get("Holds") or not one.get("Permanent", True) for one in found):
+            columns.insert(-1, "Held By")
+        table(columns, [[row[key] for key in columns] for one in found for row in _rows(one)])
+
+
+@click.command(
+    "release", cls=SingleDash, short_help="Release the volumes of all holds.", examples=["volstore node release"]
+)
+@click.option(
+    "--wait", type=Duration(), default="25s", show_default=True, metavar="DURATION", help="Give up after so long."
+)
+@socket_option
+def release(wait: float, socket_path: Path) -> None:
+    """Release the volumes that containers, fstab and `volstore run` hold on this host, and wait until their users have
+    let go. Permanent mounts stay. The unit volstore-holds.service runs this at a shutdown.
+    """
+    _show(ask(socket_path, {"Do": "release-holds", "Wait": wait}))
+
+
+def _rows(claim: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    """One for a permanent mount or an unused claim, and one for each hold."""
+    holds, permanent = claim.get("Holds", ()), claim.get("Permanent", True)
+    if permanent or not holds:
+        yield claim | {"Held By": "permanent" if permanent else "nobody"}
+    for hold in holds:
+        name = f"container {hold['ID'][:12]}" if hold["Kind"] == "container" else hold["Kind"]
+        yield claim | hold | {"Held By": name, "Error": hold["Error"] or claim["Error"]}
 
 
 def _show(said: Iterator[dict[str, Any]]) -> None:

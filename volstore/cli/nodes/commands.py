@@ -8,7 +8,8 @@ from typing import Any
 
 import click
 
-from volstore.cli.attachments.mount import own_node, own_node_id
+from volstore.cli.attachments.fstab import mount_helper, umount_helper
+from volstore.cli.attachments.mount import own_node, own_node_id, release
 from volstore.cli.attachments.node_agent import COMMANDS, node_wait
 from volstore.cli.common.arguments import Group, complete_ids, output_options, reading
 from volstore.cli.common.output import Form, echo, failing, fields, only_match, table
@@ -29,6 +30,9 @@ def node() -> None:
 node.add_command(node_plugins)
 node.add_command(pool)
 node.add_command(node_wait)
+node.add_command(release)
+node.add_command(mount_helper)
+node.add_command(umount_helper)
 for _command in (*COMMANDS, *DRAINS):
     node.add_command(_command)
 

@@ -9,12 +9,13 @@ import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Any, TypeVar
 
 from volstore.client import segment
 from volstore.csi.codes import Backoff
 from volstore.node.registry import Refused, Registry
-from volstore.node.work import READ, WRITE, Claim, RegistryUnavailable
+from volstore.node.work import HOLD_SUFFIX, READ, WRITE, Claim, RegistryUnavailable, is_hold
 
 # The allocations of `volstore mount`: each mount is one of this node's own.
 #
@@ -29,7 +30,8 @@ _TASK = "mount"
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
     """A requested mount. An empty `path`: only at the node agent's own target. `wait`: the time limit in seconds.
-    Empty modes: the first of the volume's that fit."""
+    Empty modes: the first of the volume's that fit. `volume_class`: create the volume from it if it doesn't exist, with
+    `size` bytes or the class's default. `for_holds`: it is the claim that this boot's holds share."""
 
     namespace: str
     volume: str
@@ -39,31 +41,51 @@ class Wanted:
     wait: float = 0
     access_mode: str = ""
     attachment_mode: str = ""
+    volume_class: str = ""
+    size: int = 0
+    for_holds: bool = False
 
 
 def wanted_by(claim: Claim) -> Wanted:
-    read_only = claim.mode == READ
     return Wanted(
-        namespace=claim.namespace, volume=claim.volume_id, path=claim.path, read_only=read_only, job=claim.job_id
+        namespace=claim.namespace,
+        volume=claim.volume_id,
+        path=claim.path,
+        read_only=claim.mode == READ,
+        job=claim.job_id,
+        for_holds=is_hold(claim.allocation_id),
     )
 
 
 class Allocations:
     """Its requests raise Refused and RegistryUnavailable."""
 
-    def __init__(self, registry: Registry, node_name: str) -> None:
+    def __init__(self, registry: Registry, node_name: str, boot_id: str) -> None:
         self._registry = registry
+        self._boot_id = boot_id
         self._node_name = node_name
         self._began: dict[str, int] = {}
         """When the running ones began, in nanoseconds since 1970."""
 
     def id(self, wanted: Wanted) -> str:
-        """The same for the same volume, path and node, so that a repeated request joins the first."""
-        parts = (self._registry.identity.id, wanted.namespace, wanted.volume, wanted.path)
-        return str(uuid.uuid5(_SPACE, "\0".join(parts)))
+        """The same for the same volume, path and node, so that a repeated request joins the first. That of holds
+        differs in each boot, so that their end needs no record."""
+        volume = self._registry.identity.id, wanted.namespace, wanted.volume
+        if not wanted.for_holds:
+            return _uuid(*volume, wanted.path)
+        return _uuid(*volume, self._boot_id, READ if wanted.read_only else WRITE)[: -len(HOLD_SUFFIX)] + HOLD_SUFFIX
 
-    async def start(self, id: str, wanted: Wanted) -> None:
-        await self._put(id, wanted, self._began.get(id) or time.time_ns(), running=True)
+    def is_own(self, id: str, wanted: Wanted) -> bool:
+        """Whether this node's agent made it, and no scheduler."""
+        return is_hold(id) or id == self.id(wanted)
+
+    def has_ended(self, claim: Claim) -> bool:
+        """Whether it is the claim of an earlier boot's holds."""
+        return is_hold(claim.allocation_id) and claim.allocation_id != self.id(wanted_by(claim))
+
+    async def start(self, id: str, wanted: Wanted, *, stopping: bool = False) -> None:
+        """`stopping`: its claim is about to be released, so other nodes should wait for that."""
+        await self._put(id, wanted, self._began.get(id) or time.time_ns(), running=True, stopping=stopping)
 
     async def complete(self, id: str, wanted: Wanted) -> None:
         await self._put(id, wanted, self._began.get(id) or time.time_ns(), running=False)
@@ -75,12 +97,12 @@ class Allocations:
         found = {}
         for one in (await self._registry.done("GET", path)).json or ():
             wanted = _mount_of(one)
-            if wanted is not None and one["ID"] == self.id(wanted) and one["ClientStatus"] == "running":
+            if wanted is not None and self.is_own(one["ID"], wanted) and one["ClientStatus"] == "running":
                 found[one["ID"]] = wanted
                 self._began.setdefault(one["ID"], one["CreateTime"])
         return found
 
-    async def _put(self, id: str, wanted: Wanted, began: int, *, running: bool) -> None:
+    async def _put(self, id: str, wanted: Wanted, began: int, *, running: bool, stopping: bool = False) -> None:
         now = time.time_ns()
         task = {"State": "running" if running else "dead", "StartedAt": _date(began)}
         stub = {
@@ -94,12 +116,17 @@ class Allocations:
             "TaskGroup": wanted.volume,
             "TaskStates": {_TASK: task if running else {**task, "FinishedAt": _date(now)}},
             "ClientStatus": "running" if running else "complete",
-            "DesiredStatus": "run" if running else "stop",
+            "DesiredStatus": "run" if running and not stopping else "stop",
             "CreateTime": began,
             "ModifyTime": now,
         }
         await self._registry.done("PUT", "/v1/allocations", {"Allocations": [stub]})
         self._began[id] = began
+
+
+@lru_cache(maxsize=4096)  # each change of the work asks for them
+def _uuid(*parts: str) -> str:
+    return str(uuid.uuid5(_SPACE, "\0".join(parts)))
 
 
 def _group(wanted: Wanted) -> dict[str, Any]:
@@ -132,8 +159,16 @@ def _date(nanoseconds: int) -> str:
 T = TypeVar("T")
 
 _RETRY = Backoff(0.5, 5)
+_HOLDS_RETRY = Backoff(0.2, 0.5)
+"""An engine gives a mount only seconds."""
+_TOLD_SECONDS = 0.3
+"""The time that a node agent needs to tell the registry that a volume's last hold has ended."""
 _FINAL = re.compile(r"unschedulable: (the volume can't be used as |access modes? |volume \S+ can't be reached from )")
 """Conflicts that no other claim's end resolves: the volume lacks the mode, or is out of this node's reach."""
+_SHUT = re.compile(r"node .* is (drained|fenced)")
+_TAKEN = re.compile(r"volume max claim reached|cannot change attachment mode")
+_LEAVES = re.compile(r"\bup\) (is unmounting it|is about to release it)|is still being detached from")
+"""Holds wait for a volume that somebody else has only if it leaves there."""
 
 
 class Failed(Exception):
@@ -159,32 +194,45 @@ class Claiming:
 
     def __init__(self, registry: Registry, allocations: Allocations, problem: Callable[[], str]) -> None:
         self._registry = registry
-        self._allocations = allocations
-        self._problem = problem
+        self.allocations = allocations
+        self.problem = problem
 
     async def claim(
-        self, wanted: Wanted, allocation_id: str, deadline: float, *, resume: bool = False
+        self,
+        wanted: Wanted,
+        allocation_id: str,
+        deadline: float,
+        *,
+        resume: bool = False,
+        leaves_here: Callable[[], bool] = lambda: False,
     ) -> AsyncIterator[Step]:
-        """`resume`: take back its release. Raises Failed."""
-        failures, said = 0, ""
+        """`resume`: take back its release. `leaves_here`: whether another claim on the volume is being unmounted on
+        this node. Raises Failed."""
+        failures, said, was_taken = 0, "", False
         failed: type[Failed] = NothingMade
         while True:
             try:
-                if problem := self._problem():  # no node agent would handle a claim on an unknown node
+                if problem := self.problem():  # no node agent would handle a claim on an unknown node
                     raise RegistryUnavailable(problem)
                 before, failed = failed, Failed
                 try:
-                    await self._allocations.start(allocation_id, wanted)
+                    await self.allocations.start(allocation_id, wanted)
                 except Refused as error:
                     if error.status == 403:
                         raise before(self._lacks_policy(wanted)) from None
                     failed = before
                     raise
-                index = await self._claim(wanted, allocation_id, resume=resume)
+                index = await self._claim_or_create(wanted, allocation_id, resume=resume)
             except Refused as error:
-                if error.status != 409 or _FINAL.match(str(error)):
+                if error.status != 409 or _FINAL.match(str(error)) or (wanted.for_holds and _SHUT.match(str(error))):
                     raise failed(str(error)) from None
                 why = str(error)
+                if wanted.for_holds and _TAKEN.match(why) and not _LEAVES.search(why) and not leaves_here():
+                    if was_taken:
+                        raise failed(why) from None
+                    was_taken = True  # its last use there may have ended a moment ago
+                    await asyncio.sleep(_TOLD_SECONDS)
+                    continue
             except RegistryUnavailable as error:
                 why = f"the registry can't be asked: {error}"
             else:
@@ -196,13 +244,39 @@ class Claiming:
             if why != said:
                 said = why
                 yield Step("waits", why)
-            await asyncio.sleep(min(_RETRY.after(failures), max(0.1, deadline - asyncio.get_running_loop().time())))
+            pause = (_HOLDS_RETRY if wanted.for_holds else _RETRY).after(failures)
+            await asyncio.sleep(min(pause, max(0.1, deadline - asyncio.get_running_loop().time())))
 
     def _lacks_policy(self, wanted: Wanted) -> str:
         return (
             f"Permission denied: this node needs a policy named node-{self._registry.identity.id} that grants "
             f'csi-mount-volume in namespace "{wanted.namespace}"'
         )
+
+    async def _claim_or_create(self, wanted: Wanted, allocation_id: str, *, resume: bool) -> int:
+        try:
+            return await self._claim(wanted, allocation_id, resume=resume)
+        except Refused as error:
+            if not wanted.volume_class or error.status != 404:
+                raise
+        await self._create(wanted, detach=False)
+        return await self._claim(wanted, allocation_id, resume=resume)
+
+    async def create(self, wanted: Wanted) -> None:
+        """Have the volume created from its class, unless it exists. Doesn't wait for the plugin. Raises Failed."""
+        try:
+            await self._create(wanted, detach=True)
+        except Refused as error:
+            raise Failed(str(error)) from None
+        except RegistryUnavailable as error:
+            raise Failed(f"the registry can't be asked: {error}") from None
+
+    async def _create(self, wanted: Wanted, *, detach: bool) -> None:
+        volume = {"ID": wanted.volume, "Class": wanted.volume_class, "RequestedCapacityMin": wanted.size}
+        parameters = {"namespace": wanted.namespace, "node_id": self._registry.identity.id, "if_missing": "true"}
+        parameters |= {"detach": "true"} if detach else {}
+        path = f"/v1/volume/csi/{segment(wanted.volume)}/create"
+        await self._registry.done("PUT", path, {"Volumes": [volume]}, parameters=parameters)
 
     async def _claim(self, wanted: Wanted, allocation_id: str, *, resume: bool) -> int:
         body = {
@@ -226,11 +300,11 @@ class Claiming:
 
     async def complete(self, wanted: Wanted, allocation_id: str) -> None:
         """End the allocation. Raises Failed."""
-        await self._again(lambda: self._allocations.complete(allocation_id, wanted))
+        await self._again(lambda: self.allocations.complete(allocation_id, wanted))
 
     async def running(self) -> dict[str, Wanted]:
         """As `Allocations.running`. Raises Failed."""
-        return await self._again(self._allocations.running)
+        return await self._again(self.allocations.running)
 
     async def _release(self, wanted: Wanted, allocation_id: str, *, force: bool) -> int:
         try:

@@ -9,26 +9,34 @@ import contextlib
 import grp
 import json
 import os
+import socket
+import struct
 from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
 from typing import Any
 
 from volstore.csi.sockets import make_room
+from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Failed, Step, Wanted
-from volstore.node.frontends.mounting import Claimed, Mounting
-from volstore.node.work import READ
+from volstore.node.frontends.hold_store import FSTAB, RUN, HoldKey
+from volstore.node.frontends.holds import Holds
+from volstore.node.frontends.mounting import Mounting
+from volstore.node.host import hold_users
+from volstore.node.work import READ, is_hold
 
 LONGEST_LINE = 64 * 1024
 GROUP = "volstore"
 MODE = 0o660
+_PEER = struct.Struct("3i")
 
 
 class Control:
     """`status` returns the answer to a `status` request. It keeps no state."""
 
-    def __init__(self, path: Path, mounting: Mounting, status: Callable[[], dict[str, Any]]) -> None:
+    def __init__(self, path: Path, mounting: Mounting, holds: Holds, status: Callable[[], dict[str, Any]]) -> None:
         self._path = path
         self._mounting = mounting
+        self._holds = holds
         self._status = status
 
     async def serve(self, ready: Callable[[], None]) -> None:
@@ -77,17 +85,18 @@ class Control:
     async def _do(self, asked: dict[str, Any], reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         match asked.get("Do"):
             case "mount":
-                wanted = Wanted(
-                    namespace=str(asked.get("Namespace") or "default"),
-                    volume=str(asked["Volume"]),
-                    path=str(asked.get("Path") or ""),
-                    read_only=bool(asked.get("ReadOnly")),
-                    job=str(asked.get("Job") or "mount"),
-                    wait=float(asked.get("Wait", 300)),
-                    access_mode=str(asked.get("AccessMode") or ""),
-                    attachment_mode=str(asked.get("AttachmentMode") or ""),
+                await self._tell(self._mounting.mount(_wanted(asked)), reader, writer)
+            case "hold":
+                await self._tell(self._take(asked, writer), reader, writer)
+            case "watch-hold":
+                await self._tell(self._holds.watch(self._key(asked)), reader, writer)
+            case "end-hold":
+                steps = self._holds.end_and_wait(
+                    self._key(asked), at_once=bool(asked.get("AtOnce")), wait=float(asked.get("Wait", 300))
                 )
-                await self._tell(self._mounting.mount(wanted), reader, writer)
+                await self._tell(steps, reader, writer)
+            case "release-holds":
+                await self._tell(self._holds.release_all(float(asked.get("Wait", 25))), reader, writer)
             case "unmount":
                 steps = self._mounting.unmount(
                     str(asked["What"]),
@@ -105,7 +114,41 @@ class Control:
             case other:
                 await _say(writer, {"Failed": f"this node agent can't do {other!r}"})
 
+    def _key(self, asked: dict[str, Any]) -> HoldKey:
+        """The hold that a request names. Without a volume, that at its path."""
+        kind = asked["Kind"]
+        if kind not in (FSTAB, RUN):
+            raise ValueError(f"a hold's Kind is {FSTAB} or {RUN}")
+        key = HoldKey(kind, str(asked["ID"]), str(asked.get("Namespace") or "default"), str(asked.get("Volume") or ""))
+        there = None if key.volume else self._holds.at(str(asked["Path"]))
+        return there if there is not None and there.kind == kind else key
+
+    def _take(self, asked: dict[str, Any], writer: asyncio.StreamWriter) -> AsyncGenerator[Step]:
+        """The hold belongs to the client's process."""
+        peer = writer.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
+        key, wanted, owner = self._key(asked), _wanted(asked), hold_users.process(_PEER.unpack(peer)[0])
+        cgroup = str(asked.get("Cgroup") or "")
+        if owner is None:
+            raise ValueError("the node agent doesn't see its process: run it on the host, not in a container")
+        if cgroup and not hold_users.is_own_cgroup(cgroup):
+            raise ValueError(f"{cgroup!r} is no cgroup of volstore's")
+        if not wanted.volume or (key.kind == FSTAB and not wanted.path):
+            raise ValueError("its volume or its path is missing")
+        return self._holds.take(key, wanted, owner=owner, cgroup=cgroup)
+
     def _mounts(self) -> list[dict[str, Any]]:
+        held: dict[str, list[dict[str, Any]]] = {}
+        for hold in self._holds.every():
+            held.setdefault(hold.allocation_id, []).append(
+                {
+                    "Kind": hold.key.kind,
+                    "ID": hold.key.id,
+                    "Path": hold.path or hold.directory,
+                    "Mode": "ro" if hold.read_only else "rw",
+                    "Count": hold.count,
+                    "Error": self._holds.problem_of(hold),
+                }
+            )
         listed = [
             {
                 "Volume": claim.volume_id,
@@ -117,8 +160,10 @@ class Control:
                 "ExternalID": one.external_id,
                 "AllocationID": claim.allocation_id,
                 "Error": self._mounting.problem_of(Claimed(one, claim, target)),
+                "Permanent": not is_hold(claim.allocation_id),
+                "Holds": held.get(claim.allocation_id, []),
             }
-            for one, claim, target in self._mounting.claims()
+            for one, claim, target in self._mounting.claims.all()
         ]
         return listed + [
             {
@@ -131,6 +176,8 @@ class Control:
                 "ExternalID": key.external_id,
                 "AllocationID": item,
                 "Error": why,
+                "Permanent": not is_hold(item),
+                "Holds": held.get(item, []),
             }
             for (key, item, target), why in self._mounting.unclaimed()
         ]
@@ -151,6 +198,21 @@ class Control:
         finally:
             hung_up.cancel()
             telling.cancel()
+
+
+def _wanted(asked: dict[str, Any]) -> Wanted:
+    return Wanted(
+        namespace=str(asked.get("Namespace") or "default"),
+        volume=str(asked["Volume"]),
+        path=str(asked.get("Path") or ""),
+        read_only=bool(asked.get("ReadOnly")),
+        job=str(asked.get("Job") or "mount"),
+        wait=float(asked.get("Wait", 300)),
+        access_mode=str(asked.get("AccessMode") or ""),
+        attachment_mode=str(asked.get("AttachmentMode") or ""),
+        volume_class=str(asked.get("Class") or ""),
+        size=int(asked.get("Size") or 0),
+    )
 
 
 async def _say_all(steps: AsyncGenerator[Step], writer: asyncio.StreamWriter) -> None:

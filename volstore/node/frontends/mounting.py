@@ -9,23 +9,24 @@ import asyncio
 import contextlib
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
-from typing import Any, NamedTuple, TypeVar
+from functools import partial
+from typing import Any, TypeVar
 
 import structlog
 
 from volstore.common.text import command_line
 from volstore.linux import mountinfo
-from volstore.node.frontends.claiming import Allocations, Claiming, Failed, NothingMade, Step, Wanted, wanted_by
+from volstore.node.frontends.claimed import Claimed, Claims
+from volstore.node.frontends.claiming import Claiming, Failed, NothingMade, Step, Wanted, wanted_by
 from volstore.node.frontends.unmounts import Unmounts
 from volstore.node.host import host, user_path
 from volstore.node.reconcile import orphans
 from volstore.node.reconcile.observe import COMING, PUBLISHED, UNPUBLISHING
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
-from volstore.node.reconcile.record import DONE, STARTED, Target
+from volstore.node.reconcile.record import DONE, Target
 from volstore.node.reconcile.steps import STAGING
-from volstore.node.registry import Registry
-from volstore.node.work import ATTACHED, READ, Attachment, Claim, TargetReport
+from volstore.node.work import ATTACHED, READ, Attachment, Claim, is_hold
 
 T = TypeVar("T")
 
@@ -40,18 +41,6 @@ _FIRST_WORK_SECONDS = 2.0
 """The least seconds for which a mount waits until a new node agent knows its claims."""
 
 log = structlog.get_logger()
-
-
-class Claimed(NamedTuple):
-    """A claim on this node, with the state of its target."""
-
-    attachment: Attachment
-    claim: Claim
-    target: TargetReport | None
-
-    @property
-    def key(self) -> VolumeKey:
-        return VolumeKey(self.attachment.plugin_id, self.attachment.external_id)
 
 
 class _Reasons:
@@ -81,19 +70,16 @@ class _Reasons:
 
 
 class Mounting:
-    """`problem`: why this node's registration failed, "" if it didn't."""
-
-    def __init__(
-        self, reconciler: Reconciler, registry: Registry, problem: Callable[[], str], node_name: str, unmounts: Unmounts
-    ) -> None:
+    def __init__(self, reconciler: Reconciler, claiming: Claiming, unmounts: Unmounts) -> None:
         self._unmounts = unmounts
         self._reconciler = reconciler
-        self._problem = problem
-        self._allocations = Allocations(registry, node_name)
-        self._claiming = Claiming(registry, self._allocations, problem)
-        self._claims: dict[str, list[Claimed]] = {}
-        self._claims_of: tuple[object, object] = (None, None)
-        """The work and the report that `_claims` shows."""
+        self._allocations = claiming.allocations
+        self._claiming = claiming
+        self.claims = Claims(reconciler)
+        self.holders: Callable[[str], str] = lambda allocation_id: ""
+        """Names the holds that use an allocation's claim; "" if there are none."""
+        self._ending: Counter[str] = Counter()
+        """The number of running unmounts, by allocation."""
         self._asking: Counter[str] = Counter()
         """The number of running mount requests, by allocation."""
         self._made: dict[str, bool] = {}
@@ -131,61 +117,22 @@ class Mounting:
         self._own |= running
 
     def _complete_ended(self) -> None:
-        for _, claim, _ in self.claims():
+        for _, claim, _ in self.claims.all():
             id = claim.allocation_id
-            if id not in self._own and id == self._allocations.id(wanted := wanted_by(claim)):
+            if id not in self._own and self._allocations.is_own(id, wanted := wanted_by(claim)):
                 self._own[id] = wanted
         for id, wanted in list(self._own.items()):
-            if self._find(id) is None and id not in self._asking and self._set_up(id) is None:
+            if self.claims.find(id) is None and id not in self._asking and not self.claims.is_set_up(id):
                 self._complete(id, wanted)
         for id in self._unmounts:
-            if self._find(id) is None and id not in self._undoing and not self._is_on_record(id):
+            if self.claims.find(id) is None and id not in self._undoing and not self.claims.targets(id):
                 self._unmounts.discard(id)
 
     def _complete(self, allocation_id: str, wanted: Wanted) -> asyncio.Task[None]:
         self._own.pop(allocation_id, None)
-        return _once(self._completing, allocation_id, lambda: self._claiming.complete(wanted, allocation_id))
+        return once(self._completing, allocation_id, lambda: self._claiming.complete(wanted, allocation_id))
 
     # Reads.
-
-    def claims(self) -> list[Claimed]:
-        """All claims on this node."""
-        return [one for some in self._by_allocation().values() for one in some]
-
-    def _by_allocation(self) -> dict[str, list[Claimed]]:
-        """Built once for each change, as all waiting callers look at it then."""
-        work, seen = self._reconciler.work, self._reconciler.seen
-        if work is not self._claims_of[0] or seen is not self._claims_of[1]:
-            targets = {
-                (volume.plugin_id, volume.external_id, target.allocation_id): target
-                for volume in (seen.attachments if seen else ())
-                for target in volume.targets
-            }
-            self._claims, self._claims_of = {}, (work, seen)
-            for one in work.attachments if work else ():
-                for claim in one.claims:
-                    target = targets.get((one.plugin_id, one.external_id, claim.allocation_id))
-                    self._claims.setdefault(claim.allocation_id, []).append(Claimed(one, claim, target))
-        return self._claims
-
-    def _find(self, allocation_id: str, wanted: Wanted | None = None) -> Claimed | None:
-        """A claim of an allocation. A scheduler's may have several: `wanted` names the volume."""
-        for one in self._by_allocation().get(allocation_id, ()):
-            if wanted is None or (one.claim.namespace, one.claim.volume_id) == (wanted.namespace, wanted.volume):
-                return one
-        return None
-
-    def _is_held(self, allocation_id: str) -> bool:
-        found = self._find(allocation_id)
-        return found is not None and not found.claim.released
-
-    def _set_up(self, allocation_id: str) -> Target | None:
-        """The allocation's target, if it is set up, or is being set up, whatever the registry says."""
-        targets = (record.targets.get(allocation_id) for record in self._reconciler.records.values())
-        return next((one for one in targets if one is not None and one.progress.phase in (STARTED, DONE)), None)
-
-    def _is_on_record(self, allocation_id: str) -> bool:
-        return any(allocation_id in record.targets for record in self._reconciler.records.values())
 
     def is_expected(self, target: Target) -> bool:
         """Whether `volstore mount` gave the path its volume, and no user here has asked to end that. A scheduler stops
@@ -235,7 +182,14 @@ class Mounting:
                 while self._reconciler.work is None:
                     await self._reconciler.news()
         except TimeoutError:
-            raise Failed(f"no server has said yet what is claimed here: {self._problem()}") from None
+            raise Failed(f"no server has said yet what is claimed here: {self._claiming.problem()}") from None
+
+    async def first_work(self, seconds: float) -> AsyncIterator[Step]:
+        """As `_heard`, with the reason for waiting."""
+        if self._reconciler.work is None:
+            if problem := self._claiming.problem():
+                yield Step("waits", f"the registry can't be asked: {problem}")
+            await self._heard(max(seconds, _FIRST_WORK_SECONDS))
 
     async def _news(self, seconds: float = _LOOK_SECONDS) -> None:
         """Wait for a change, but not so long that a slow call goes unnoticed."""
@@ -261,16 +215,14 @@ class Mounting:
                 raise Failed(f"{wanted.volume} is mounted at {path}, but {fault}")
             yield Step("path", path)
             return
-        if self._reconciler.work is None:
-            if problem := self._problem():
-                yield Step("waits", f"the registry can't be asked: {problem}")
-            await self._heard(max(wanted.wait, _FIRST_WORK_SECONDS))
-        was_sealed = self._find(allocation_id) is not None or await self._check_path(wanted.path, allocation_id)
+        async for step in self.first_work(wanted.wait):
+            yield step
+        was_sealed = self.claims.find(allocation_id) is not None or await self._check_path(wanted.path, allocation_id)
         while task := self._undoing.get(allocation_id) or self._completing.get(allocation_id):
             await asyncio.wait((task,), timeout=max(_LOOK_SECONDS, deadline - asyncio.get_running_loop().time()))
             if not task.done():
                 raise Failed("an earlier mount there is still being undone: volstore mounts shows how far that is")
-        found, was_mounted = self._find(allocation_id), self._set_up(allocation_id) is not None
+        found, was_mounted = self.claims.find(allocation_id), self.claims.is_set_up(allocation_id)
         held = found is not None and not found.claim.released
         if found is not None and held:
             _must_agree(wanted, "claimed", read_only=found.claim.mode == READ)
@@ -281,7 +233,10 @@ class Mounting:
         claimed, index, failure = held, 0, None
         try:
             if not held:
-                async for step in self._claiming.claim(wanted, allocation_id, deadline, resume=found is not None):
+                leaves = partial(self._leaves, wanted, allocation_id)
+                async for step in self._claiming.claim(
+                    wanted, allocation_id, deadline, resume=found is not None, leaves_here=leaves
+                ):
                     claimed, index = step.kind == "step", step.index
                     if claimed:
                         self._unmounts.discard(allocation_id)
@@ -295,6 +250,26 @@ class Mounting:
             undoing = self._leave(wanted, allocation_id, stored=not isinstance(failure, NothingMade))
         if failure is not None:
             raise Failed(f"{failure}{await self._left(allocation_id, undoing, claimed=claimed)}")
+
+    def _leaves(self, wanted: Wanted, allocation_id: str) -> bool:
+        """Whether another claim on the volume is being unmounted here."""
+        found = self.claims.of_volume(wanted.namespace, wanted.volume)
+        return any(claim.released and claim.allocation_id != allocation_id for _, claim, _ in found)
+
+    def is_permanent(self, claim: Claim) -> bool:
+        """Whether `volstore mount` made it."""
+        return claim.allocation_id == self._allocations.id(wanted_by(claim))
+
+    def stays(self, claim: Claim) -> bool:
+        """Whether it isn't released, and no running request may release it."""
+        id = claim.allocation_id
+        return not claim.released and not any(id in some for some in (self._made, self._undoing, self._ending))
+
+    async def follow(self, found: Claimed, deadline: float) -> AsyncIterator[Step]:
+        """Wait until a claim that somebody else made is mounted. Raises Failed."""
+        self._reconciler.try_again(found.key)
+        async for step in self._come_up(found.claim.allocation_id, 0, deadline):
+            yield step
 
     def _leave(self, wanted: Wanted, allocation_id: str, *, stored: bool) -> asyncio.Task[str] | None:
         """A request ends. Returns the task that undoes its mount, if that must be undone."""
@@ -316,12 +291,12 @@ class Mounting:
             ]
             return COMING if COMING in said else ""
 
-        return _once(self._undoing, allocation_id, undo)
+        return once(self._undoing, allocation_id, undo)
 
     async def _left(self, allocation_id: str, undoing: asyncio.Task[str] | None, *, claimed: bool) -> str:
         """What is left of a failed mount, as the end of its error's text."""
         if undoing is None:
-            return "; the claim stays, and the node agent goes on trying" if self._is_held(allocation_id) else ""
+            return "; the claim stays, and the node agent goes on trying" if self.claims.is_taken(allocation_id) else ""
         await asyncio.wait((undoing,), timeout=UNDO_SECONDS)
         if not undoing.done():
             return "; it is still being undone: volstore mounts shows how far that is"
@@ -333,23 +308,27 @@ class Mounting:
 
     def _there(self, allocation_id: str) -> tuple[str, Target] | None:
         """The mount and its path, if an earlier request has completed it and it stays."""
-        if self._reconciler.work is not None and not self._is_held(allocation_id):
+        if self._reconciler.work is not None and not self.claims.is_taken(allocation_id):
             return None
-        for record in self._reconciler.records.values():
-            target = record.targets.get(allocation_id)
-            if target is not None and target.progress.phase == DONE:
-                path = target.path or self._reconciler.paths.target(record.key, allocation_id)
-                return (path, target) if mountinfo.read().at(path) else None
+        if allocation_id in self._undoing:
+            return None
+        for key, target in self.claims.targets(allocation_id).items():
+            if target.progress.phase == DONE:
+                point = target.path or self._reconciler.paths.target(key, allocation_id)
+                return (point, target) if mountinfo.read().at(point) else None
         return None
+
+    def must_be_unclaimed(self, path: str) -> None:
+        """Raises Failed if a claim has this path."""
+        for _, claim, _ in self.claims.at(path) if path else ():
+            doing = "is still being unmounted" if claim.released else "is claimed"
+            raise Failed(f"{path} is taken: volume {claim.volume_id} {doing} there")
 
     async def _check_path(self, path: str, allocation_id: str) -> bool:
         """Returns whether an earlier mount has left it sealed. Raises Failed unless it is free."""
-        for _, claim, _ in self.claims():
-            if path and claim.path == path:
-                doing = "is still being unmounted" if claim.released else "is claimed"
-                raise Failed(f"{path} is taken: volume {claim.volume_id} {doing} there")
+        self.must_be_unclaimed(path)
         # If an earlier node agent mounted a volume there, it is on record, and this one joins it.
-        if not path or self._is_on_record(allocation_id):
+        if not path or self.claims.targets(allocation_id):
             return bool(path)
         try:
             await user_path.check_place(path, self._reconciler.paths.base)
@@ -361,7 +340,7 @@ class Mounting:
         """Follow a claim that the registry took at `index`. Nothing is awaited between a look and the wait for news."""
         reasons, told, listed = _Reasons(self._reconciler), set[str](), False
         while True:
-            found = self._find(allocation_id)
+            found = self.claims.find(allocation_id)
             if found is not None and not found.claim.released:
                 listed = True
                 if name := next((name for name in self._reached(found) if name not in told), None):
@@ -444,12 +423,7 @@ class Mounting:
     async def unmount(self, what: str, namespace: str, *, force: bool, wait: float) -> AsyncGenerator[Step]:
         """Unmount `what`, a path or a volume's ID. Raises Failed; an unmount that has begun goes on."""
         await self._heard(wait)
-        found = [
-            claim
-            for one, claim, _ in self.claims()
-            if what in (claim.path, self.shown_at(one, claim))
-            or (claim.volume_id, claim.namespace) == (what, namespace)
-        ]
+        found = self._named(what, namespace)
         left = [] if found else orphans.named(self._reconciler, what, namespace)
         places = [claim.path or claim.allocation_id for claim in found] + [one.target.path or one.item for one in left]
         if not places:
@@ -457,6 +431,8 @@ class Mounting:
         if len(places) > 1:
             raise Failed(f"volume {what} is mounted more than once ({', '.join(places)}): give the path")
         reasons = _Reasons(self._reconciler)
+        if found and not force and (holders := self.holders(found[0].allocation_id)):
+            raise Failed(f"volume {found[0].volume_id} is in use here by {holders}: end that first")
         if found:
             self._note_unmount(wanted_by(found[0]), found[0].allocation_id)
             steps = self._end(wanted_by(found[0]), found[0].allocation_id, reasons, force=force)
@@ -474,12 +450,19 @@ class Mounting:
         except TimeoutError:
             if not released:
                 raise Failed("no server answers, so it isn't released and stays mounted: try again later") from None
-            back = bool(found) and self._set_up(found[0].allocation_id) is not None
+            back = bool(found) and self.claims.is_set_up(found[0].allocation_id)
             hint = ", unless you take that back by volstore mount" if back else ""
             raise Failed(f"{reasons.last()}; the node agent goes on trying{hint}") from None
         finally:
-            if not released and self._is_held(found[0].allocation_id):
+            if not released and self.claims.is_taken(found[0].allocation_id):
                 self._unmounts.discard(found[0].allocation_id)
+
+    def _named(self, what: str, namespace: str) -> list[Claim]:
+        """The claims at a path, or of a volume. That of holds counts only if it is alone."""
+        found = self.claims.at(what) if what.startswith("/") else self.claims.of_volume(namespace, what)
+        if not found and what.startswith(self._reconciler.paths.base):
+            found = [one for one in self.claims.at("") if self.shown_at(one.attachment, one.claim) == what]
+        return [one.claim for one in found if not is_hold(one.claim.allocation_id)] or [one.claim for one in found]
 
     async def _remove(self, key: VolumeKey | None, item: str, reasons: _Reasons, *, force: bool) -> AsyncIterator[Step]:
         """The end of an unmount: a claim ends with its target, and the volume is unstaged after that."""
@@ -496,12 +479,44 @@ class Mounting:
         yield Step("step", "unmounted")
 
     async def _end(self, wanted: Wanted, allocation_id: str, reasons: _Reasons, *, force: bool) -> AsyncIterator[Step]:
-        found = self._find(allocation_id, wanted)
-        key = found.key if found else None
-        index = await self._claiming.release(wanted, allocation_id, force=force)
-        yield Step("step", "released")
+        found = self.claims.find(allocation_id, (wanted.namespace, wanted.volume))
+        self._ending[allocation_id] += 1
+        try:
+            index = await self._claiming.release(wanted, allocation_id, force=force)
+            yield Step("step", "released")
+            async for step in self._go(
+                wanted, allocation_id, found.key if found else None, index, reasons, force=force
+            ):
+                yield step
+        finally:
+            self._ending[allocation_id] -= 1
+            if not self._ending[allocation_id]:
+                del self._ending[allocation_id]
+
+    async def release(self, wanted: Wanted, allocation_id: str) -> None:
+        """Release a claim, and wait until the node agent's work shows that. Raises Failed."""
+        index = await self._claiming.release(wanted, allocation_id, force=False)
+        while not self._knows(index):
+            await self._reconciler.news()
+
+    async def gone(self, found: Claimed, deadline: float) -> AsyncIterator[Step]:
+        """Follow a released claim until nothing of it is left here. Raises Failed."""
+        reasons, claim = _Reasons(self._reconciler), found.claim
+        steps = self._go(wanted_by(claim), claim.allocation_id, found.key, 1, reasons, force=False)
+        try:
+            async with asyncio.timeout_at(deadline):
+                async for step in steps:
+                    yield step
+        except TimeoutError:
+            raise Failed(f"{reasons.last()}; the node agent goes on trying") from None
+
+    async def _go(
+        self, wanted: Wanted, allocation_id: str, key: VolumeKey | None, index: int, reasons: _Reasons, *, force: bool
+    ) -> AsyncIterator[Step]:
+        """Follow a claim that the registry released at `index`."""
+        volume = wanted.namespace, wanted.volume
         # Older work may not include the claim yet.
-        while (found := self._find(allocation_id, wanted)) is not None or not self._knows(index):
+        while (found := self.claims.find(allocation_id, volume)) is not None or not self._knows(index):
             if found is not None:
                 key = found.key
                 if index and self._knows(index) and not found.claim.released:
@@ -528,7 +543,7 @@ def _must_agree(wanted: Wanted, state: str, *, read_only: bool) -> None:
         raise Failed(f"{wanted.volume} is {state} there already, {mode}: unmount it first")
 
 
-def _once(tasks: dict[str, asyncio.Task[T]], id: str, do: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
+def once(tasks: dict[str, asyncio.Task[T]], id: str, do: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
     """The allocation's task among `tasks`. It is started unless it runs, and leaves them at its end."""
 
     def ended(task: asyncio.Task[T]) -> None:

@@ -6,6 +6,7 @@ lie on a file system that hangs, so only children touch it.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import stat
@@ -55,6 +56,11 @@ async def is_missing(path: str) -> bool:
     return bool(await _at(path, _missing))
 
 
+async def check_directory(path: str) -> None:
+    """Raises Refused unless it is a directory, and no link to one."""
+    await _at(path, _directory)
+
+
 async def is_sealed(path: str) -> bool:
     """Raises Refused."""
     return bool(await _at(path, _sealed))
@@ -73,15 +79,21 @@ async def _at(path: str, call: Callable[[str], str | None]) -> str:
     return said
 
 
-async def show(host: Host, target: str, path: str, *, block: bool, read_only: bool) -> None:
-    """Make and seal the mount point, bind the target to it, and check the result. Raises Refused."""
-    origin, table = host.origin(target), host.table()
+async def show(host: Host, target: str, path: str, *, block: bool, read_only: bool, directory: str = "") -> None:
+    """Make and seal the mount point, bind the target or a `directory` in it there, and check the result. Raises
+    Refused."""
+    source = directory or target
+    origin, table = host.origin(source), host.table()
     if table.at(path):
         raise Refused(f"something else is mounted at {path} already")
     if table.at(target) and not table.shows(target):
         raise Refused(f"the plugin's mount at {target} is covered by a later mount above it")
-    _warn_if_unsealed(path, await _at(path, partial(_mount, target=target, block=block)))
+    _warn_if_unsealed(path, await _at(path, partial(_mount, source=source, inside=source != target, block=block)))
     shown = host.table().at(path)
+    if read_only and shown and shown[-1].origin == origin and not shown[-1].read_only:  # it shares a writer's target
+        with contextlib.suppress(Refused, OSError):  # the check below says so
+            await host.make_read_only(path)
+        shown = host.table().at(path)
     if not shown or shown[-1].origin != origin or (read_only and not shown[-1].read_only):
         await host.unmount_to(path, max(0, len(shown) - 1))
         raise Refused(f"{path} doesn't show the volume after it was mounted there")
@@ -152,8 +164,18 @@ def _check_place(path: str) -> None:
         raise _no_parent(path)
 
 
-def _mount(path: str, *, target: str, block: bool) -> str:
-    """Returns why the point couldn't be sealed, or ""."""
+def _directory(path: str) -> str:
+    """A name for the directory that no link can redirect."""
+    try:
+        return f"/proc/self/fd/{os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)}"
+    except NotADirectoryError:
+        raise Refused(f"{path} is a link or a file, where the volume's directory should be") from None
+
+
+def _mount(path: str, *, source: str, inside: bool, block: bool) -> str:
+    """Returns why the point couldn't be sealed, or "". `inside`: the source lies in the volume, whose users may have
+    put a link there."""
+    source = _directory(source) if inside else source
     _make(path, block=block)
     descriptor = _opened(path)
     _check_empty(path, descriptor, block=block)
@@ -165,7 +187,7 @@ def _mount(path: str, *, target: str, block: bool) -> str:
         raise
     try:
         # Mount by descriptor, so that nobody can insert a link between the check and the mount.
-        syscalls.bind(target, f"/proc/self/fd/{descriptor}")
+        syscalls.bind(source, f"/proc/self/fd/{descriptor}")
         # Mounts that a user makes inside must not appear at the driver's target and keep it busy.
         syscalls.make_private(path)
     except OSError as error:

@@ -41,7 +41,8 @@ class Progress(msgspec.Struct, frozen=True, kw_only=True):
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
     """One allocation's target. `path` is the user's; `bound`: the origin of our mount there. `made`: the node agent
-    made that directory or file. `sealed`: it has made it immutable, or has found that it can't."""
+    made that directory or file. `sealed`: it has made it immutable, or has found that it can't. `subdirectory`:
+    what users get of the volume, if not all of it."""
 
     allocation_id: str
     namespace: str
@@ -52,6 +53,11 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     bound: tuple[str, str] | None = None
     made: bool = False
     sealed: bool = False
+    subdirectory: str = ""
+
+    def directory(self, whole: str) -> str:
+        """The path of what users get, from that of the whole volume."""
+        return f"{whole.rstrip('/')}/{self.subdirectory}" if self.subdirectory else whole
 
 
 class Disk(msgspec.Struct, frozen=True, kw_only=True):

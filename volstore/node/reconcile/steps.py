@@ -17,7 +17,7 @@ from typing import NamedTuple
 from volstore.linux.mountinfo import MountTable
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.record import ABSENT, DONE, STARTED, UNDOING, PluginView, Progress, Record, Seen, Target
-from volstore.node.work import ATTACHED, LEAVING, READ, Attachment, Claim
+from volstore.node.work import ATTACHED, LEAVING, READ, Attachment, Claim, is_hold
 
 STAGE, UNSTAGE = "stage", "unstage"
 PUBLISH, UNPUBLISH = "publish", "unpublish"
@@ -234,10 +234,13 @@ def _set_up(
 
 
 def _other_writer(claim: Claim, desired: Attachment, record: Record) -> str | None:
-    """The allocation that must end before this one may write: drivers don't enforce that."""
+    """The allocation that must end before this one may write: drivers don't enforce that. A `volstore mount` may
+    come beside the holds of its node, unless the mode promises one mount."""
     if claim.mode == READ or desired.access_mode not in ONE_WRITER:
         return None
     for other in record.targets.values():
+        if desired.access_mode == "single-node-writer" and is_hold(other.allocation_id) != is_hold(claim.allocation_id):
+            continue
         if other.allocation_id != claim.allocation_id and not other.read_only and other.progress.phase != ABSENT:
             return other.allocation_id
     return None

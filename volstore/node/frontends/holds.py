@@ -1,0 +1,569 @@
+"""Holds: uses of a volume on this host that end with their user, and with the boot at the latest.
+
+A hold uses a claim that is here already, or the one that all holds of the volume share (hold_claims.py). Ending a hold
+never takes a volume from a user: the reconciler unmounts nothing that is still mounted or open somewhere.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from typing import NamedTuple
+from weakref import WeakValueDictionary
+
+import structlog
+from msgspec.structs import replace
+
+from volstore.node.frontends.claimed import Claimed
+from volstore.node.frontends.claiming import Claiming, Failed, Step, Wanted
+from volstore.node.frontends.hold_claims import LINGER_SECONDS, HoldClaims
+from volstore.node.frontends.hold_store import CONTAINER, FSTAB, RUN, Hold, HoldKey, HoldStore
+from volstore.node.frontends.mounting import Mounting, once
+from volstore.node.host import hold_users
+from volstore.node.host.hold_paths import HoldPaths
+from volstore.node.host.hold_users import Process
+from volstore.node.host.host import Refused
+from volstore.node.reconcile.reconciler import Reconciler
+from volstore.node.reconcile.record import DONE
+from volstore.node.work import FILE_SYSTEM, READ, is_hold
+
+UNUSED_SECONDS = 60.0
+"""Seconds without a user after which a container's hold ends. An engine that was killed never says so."""
+SEARCH_SECONDS = 10.0
+"""Seconds between two searches for those users."""
+LOOK_SECONDS = 1.0
+"""Seconds between two looks at holds' paths and processes, and between two tries to unmount a busy path."""
+_FENCED = "this node was fenced"
+
+log = structlog.get_logger()
+
+
+class _Busy(NamedTuple):
+    why: str
+    since: float
+
+
+class Holds:
+    """Raises OSError and RecordStoreError if the holds on disk can't be read."""
+
+    def __init__(
+        self,
+        reconciler: Reconciler,
+        mounting: Mounting,
+        claiming: Claiming,
+        store: HoldStore,
+        paths: HoldPaths,
+        boot_id: str,
+    ) -> None:
+        self._reconciler = reconciler
+        self._mounting = mounting
+        self._claims = mounting.claims
+        self.first_use = claiming
+        self._store = store
+        self._paths = paths
+        self._boot_id = boot_id
+        self._changed, self._ready = asyncio.Event(), asyncio.Event()
+        self._shared = HoldClaims(mounting, claiming, self._is_used, self._changed.set)
+        self._by_volume: dict[tuple[str, str], dict[HoldKey, Hold]] = {}
+        self._by_path: dict[str, HoldKey] = {}
+        self._uses: Counter[str] = Counter()
+        """The number of holds, and of requests for one, by allocation."""
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        """One request at a time works on a path."""
+        self._unused: dict[HoldKey, float] = {}
+        """Since when no user of a container's hold was found."""
+        self._ending: dict[HoldKey, float] = {}
+        """The holds whose users have ended them, with the seconds for which their claims shall stay."""
+        self._clearing: dict[str, asyncio.Task[None]] = {}
+        self._busy: dict[HoldKey, _Busy] = {}
+        self._watched: WeakValueDictionary[HoldKey, asyncio.Event] = WeakValueDictionary()
+        self._closing = 0
+        self._hurried = 0.0
+        found = store.load()
+        self._of_earlier_boots = [hold for hold in found if hold.boot_id != boot_id]
+        for hold in found:
+            if hold.boot_id == boot_id:
+                self._add(hold)
+        mounting.holders = self._holders
+
+    # Reads.
+
+    def get(self, key: HoldKey) -> Hold | None:
+        return self._by_volume.get((key.namespace, key.volume), {}).get(key)
+
+    def of(self, namespace: str, volume: str) -> list[Hold]:
+        return list(self._by_volume.get((namespace, volume), {}).values())
+
+    def every(self) -> list[Hold]:
+        return [hold for some in self._by_volume.values() for hold in some.values()]
+
+    def at(self, path: str) -> HoldKey | None:
+        return self._by_path.get(path)
+
+    def directory(self, namespace: str, volume: str) -> str:
+        """Where holds have the volume now; "" if they don't."""
+        holds = self._by_volume.get((namespace, volume), {}).values()
+        return next((hold.directory for hold in holds if self._claims.is_set_up(hold.allocation_id)), "")
+
+    def problem_of(self, hold: Hold) -> str:
+        return self._busy[hold.key].why if hold.key in self._busy else ""
+
+    def _is_used(self, allocation_id: str) -> bool:
+        return allocation_id in self._uses
+
+    def _holders(self, allocation_id: str) -> str:
+        found = self._claims.find(allocation_id)
+        if found is None or not self._is_used(allocation_id):
+            return ""
+        holds = self.of(found.claim.namespace, found.claim.volume_id)
+        return ", ".join([str(one) for one in holds if one.allocation_id == allocation_id][:3]) or "a waiting request"
+
+    def _why_lost(self, allocation_id: str) -> str:
+        """Why the volume is being taken from an allocation's holds; "" if it isn't."""
+        if self._is_revoked(allocation_id):
+            return _FENCED
+        found = self._claims.find(allocation_id)
+        if found is not None:
+            return "its claim was released" if found.claim.released else ""
+        return "it has left this node" if self._has_left(allocation_id) else ""
+
+    def _is_revoked(self, allocation_id: str) -> bool:
+        return any(key in self._reconciler.revoked for key in self._claims.targets(allocation_id))
+
+    def _has_left(self, allocation_id: str) -> bool:
+        known = self._reconciler.work is not None
+        return known and not self._claims.is_taken(allocation_id) and not self._claims.is_set_up(allocation_id)
+
+    # Taking.
+
+    async def take(
+        self, key: HoldKey, wanted: Wanted, *, owner: Process | None = None, cgroup: str = ""
+    ) -> AsyncGenerator[Step]:
+        """Take a hold. The last step's text is the volume's directory, or the path at which this has bound it. Raises
+        Failed. If this fails or is closed early, the volume is released as after any hold."""
+        deadline = asyncio.get_running_loop().time() + wanted.wait
+        await self._ready.wait()
+        if self._closing:
+            raise Failed("this host is shutting down")
+        try:
+            async with self._alone_at(wanted.path, deadline):
+                made = await self._check_path(key, wanted)
+                if (allocation_id := self._known(wanted)) is None:
+                    async for step in self._mounting.first_work(wanted.wait):
+                        yield step
+                    allocation_id = self._choose(wanted)
+                with self._using(allocation_id):
+                    async with contextlib.aclosing(self._mount(wanted, allocation_id, deadline)) as steps:
+                        async for step in steps:
+                            if step.kind != "path":
+                                yield step
+                    hold = await self._new(key, wanted, allocation_id, made=made)
+                    await self._begin(replace(hold, owner=owner, cgroup=cgroup))
+        except Refused as refusal:
+            raise Failed(str(refusal)) from None
+        except OSError as error:
+            raise Failed(f"volume {key.volume} can't be held: {error}") from None
+        yield Step("path", hold.path if key.kind == RUN and hold.path else hold.directory)
+
+    @contextlib.asynccontextmanager
+    async def _alone_at(self, path: str, deadline: float) -> AsyncIterator[None]:
+        lock = self._locks.setdefault(path, asyncio.Lock()) if path else asyncio.Lock()
+        try:
+            async with asyncio.timeout_at(max(deadline, asyncio.get_running_loop().time() + LOOK_SECONDS)):
+                await lock.acquire()
+        except TimeoutError:
+            raise Failed(f"another request is still at work on {path}") from None
+        try:
+            yield
+        finally:
+            lock.release()
+            self._changed.set()
+
+    @contextlib.contextmanager
+    def _using(self, allocation_id: str) -> Iterator[None]:
+        self._uses[allocation_id] += 1
+        try:
+            yield
+        finally:
+            self._unuse(allocation_id)
+
+    def _unuse(self, allocation_id: str) -> None:
+        self._uses[allocation_id] -= 1
+        if not self._uses[allocation_id]:
+            del self._uses[allocation_id]
+
+    async def _check_path(self, key: HoldKey, wanted: Wanted) -> bool:
+        """Returns whether the node agent makes the mount point, or has made it. Raises Failed and Refused."""
+        path, old = wanted.path, self.get(key)
+        if old is not None and old.path != path:
+            raise Failed(f"this ID is that of {old}")
+        if not path:
+            return False
+        self._mounting.must_be_unclaimed(path)
+        there = self.get(self._by_path[path]) if path in self._by_path else None
+        if there is None:
+            return await self._paths.check_place(path, empty=key.kind == RUN)
+        shown = self._paths.shows(path, there.origin)
+        if there.key != key and (shown or self._paths.lives(there.owner)):
+            raise Failed(f"{path} is taken: volume {there.key.volume} is held there")
+        if shown and there.read_only != wanted.read_only:
+            mode = "read-only" if there.read_only else "writable"
+            raise Failed(f"{key.volume} is mounted there already, {mode}: unmount it first")
+        if shown:
+            return there.made
+        await self._clear(there, LINGER_SECONDS)
+        return await self._paths.check_place(path, empty=key.kind == RUN)
+
+    def _known(self, wanted: Wanted) -> str | None:
+        """While no server has answered a new node agent: an allocation that other holds use, so it wasn't released."""
+        if self._reconciler.work is None:
+            for hold in self.of(wanted.namespace, wanted.volume):
+                if (wanted.read_only or not hold.read_only) and self._claims.is_set_up(hold.allocation_id):
+                    return hold.allocation_id
+        return None
+
+    def _choose(self, wanted: Wanted) -> str:
+        """The allocation of a claim that is here and fits, or else of a new one."""
+        found = self._claims.of_volume(wanted.namespace, wanted.volume)
+        for one in sorted(found, key=lambda one: (one.claim.mode != READ, not is_hold(one.claim.allocation_id))):
+            if self._fits(one, wanted):
+                return one.claim.allocation_id
+        return self.first_use.allocations.id(_claim_for(wanted))
+
+    def _fits(self, one: Claimed, wanted: Wanted) -> bool:
+        attachment, claim, _ = one
+        return (
+            (is_hold(claim.allocation_id) or self._mounting.is_permanent(claim))
+            and self._mounting.stays(claim)
+            and claim.allocation_id not in self._shared.releasing
+            and attachment.attachment_mode == FILE_SYSTEM
+            and wanted.access_mode in ("", attachment.access_mode)
+            and (wanted.read_only or claim.mode != READ)
+        )
+
+    async def _mount(self, wanted: Wanted, allocation_id: str, deadline: float) -> AsyncGenerator[Step]:
+        if self._reconciler.work is None:
+            return
+        if (found := self._claims.find(allocation_id)) is not None and self._fits(found, wanted):
+            async for step in self._mounting.follow(found, deadline):
+                yield step
+            return
+        clock = asyncio.get_running_loop().time
+        if (release := self._shared.releasing.get(allocation_id)) is not None:
+            await asyncio.wait((release,), timeout=max(LOOK_SECONDS, deadline - clock()))
+            if not release.done():
+                raise Failed("the volume is being released here, and no server answers")
+        rest = dataclasses.replace(_claim_for(wanted), wait=max(0.0, deadline - clock()))
+        async with contextlib.aclosing(self._mounting.mount(rest)) as steps:
+            async for step in steps:
+                yield step
+
+    async def _new(self, key: HoldKey, wanted: Wanted, allocation_id: str, *, made: bool) -> Hold:
+        for volume, on_record in self._claims.targets(allocation_id).items():
+            if on_record.progress.phase == DONE:
+                target = self._reconciler.paths.target(volume, allocation_id)
+                directory = on_record.directory(target)
+                return Hold(
+                    key=key,
+                    boot_id=self._boot_id,
+                    allocation_id=allocation_id,
+                    target=target,
+                    directory=directory,
+                    origin=await self._paths.origin(target, directory),
+                    read_only=wanted.read_only,
+                    path=wanted.path,
+                    made=made,
+                )
+        raise Failed(f"volume {key.volume} is being unmounted here: try again")
+
+    async def _begin(self, hold: Hold) -> None:
+        """The hold is on disk before its bind exists, so that the next node agent can remove that."""
+        if why := self._why_lost(hold.allocation_id):
+            raise Failed(f"volume {hold.key.volume} is being taken away: {why}")
+        old = self.get(hold.key)
+        if old is not None and hold.key.kind == CONTAINER:
+            hold = replace(hold, count=old.count + 1)
+        elif old is not None and old.origin != hold.origin and self._paths.shows(old.path, old.origin):
+            raise Failed(f"{old.path} shows an earlier mount of the volume: unmount it first")
+        self._store.write(hold)
+        if old is not None:
+            self._remove(old)
+        self._add(hold)
+        if hold.key.kind == RUN and hold.path and not self._paths.shows(hold.path, hold.origin):
+            self._ending[hold.key] = LINGER_SECONDS  # unless the bind succeeds
+            await self._paths.bind(hold.target, hold.directory, hold.path, read_only=hold.read_only)
+            del self._ending[hold.key]
+        log.info("hold_taken", kind=hold.key.kind, id=hold.key.id, volume=hold.key.volume, count=hold.count)
+
+    def _add(self, hold: Hold) -> None:
+        self._by_volume.setdefault((hold.key.namespace, hold.key.volume), {})[hold.key] = hold
+        self._uses[hold.allocation_id] += 1
+        if hold.path:
+            self._by_path[hold.path] = hold.key
+
+    def _remove(self, hold: Hold) -> None:
+        volume = hold.key.namespace, hold.key.volume
+        del self._by_volume[volume][hold.key]
+        if not self._by_volume[volume]:
+            del self._by_volume[volume]
+        self._unuse(hold.allocation_id)
+        self._by_path.pop(hold.path, None)
+        for facts in (self._unused, self._ending, self._busy):
+            facts.pop(hold.key, None)
+
+    # Ending.
+
+    def end(self, key: HoldKey, linger: float = LINGER_SECONDS) -> None:
+        """End a hold, or one of a container's mounts. One with a path ends once that is unmounted. `linger`: the
+        seconds for which a claim without other holds stays."""
+        if (hold := self.get(key)) is None:
+            return
+        if hold.count > 1:
+            hold = self._by_volume[key.namespace, key.volume][key] = replace(hold, count=hold.count - 1)
+            try:
+                self._store.write(hold)
+            except OSError as error:  # counts are only hints
+                log.warning("hold_not_written", id=key.id, reason=error.strerror)
+        elif hold.path:
+            self._ending[key] = linger
+            self._busy.pop(key, None)
+            self._changed.set()
+        else:
+            self._drop(hold, linger)
+
+    async def end_and_wait(self, key: HoldKey, *, at_once: bool, wait: float) -> AsyncGenerator[Step]:
+        """As `end`. `at_once`: also release a claim without other holds, and wait until it is gone. Raises Failed;
+        what has begun goes on."""
+        deadline = asyncio.get_running_loop().time() + wait
+        hold = self.get(key)
+        self.end(key, 0 if at_once else LINGER_SECONDS)
+        try:
+            async with asyncio.timeout_at(max(deadline, asyncio.get_running_loop().time() + LOOK_SECONDS)):
+                while key in self._ending:
+                    await self._news_of(key)
+        except TimeoutError:
+            why = self._busy[key].why if key in self._busy else "it is still being unmounted"
+            raise Failed(f"{why}; the node agent goes on trying") from None
+        yield Step("step", "ended")
+        found = self._claims.find(hold.allocation_id) if hold is not None and at_once else None
+        if found is not None and is_hold(id := found.claim.allocation_id) and not self._is_used(id):
+            async for step in self._release(found, deadline):
+                yield step
+
+    async def _release(self, found: Claimed, deadline: float) -> AsyncIterator[Step]:
+        release = self._shared.release(found.claim)
+        await asyncio.wait((release,), timeout=max(LOOK_SECONDS, deadline - asyncio.get_running_loop().time()))
+        if not release.done():
+            raise Failed("no server answers, so it isn't released yet; the node agent goes on trying")
+        release.result()
+        yield Step("step", "released")
+        try:
+            async for step in self._mounting.gone(found, deadline):
+                yield step
+        except Failed:
+            if not self._is_used(found.claim.allocation_id):  # otherwise a new hold has taken the release back
+                raise
+
+    def _drop(self, hold: Hold, linger: float) -> None:
+        self._remove(hold)
+        self._forget(hold)
+        if not self._is_used(hold.allocation_id):
+            self._shared.keep(hold.allocation_id, linger)
+            if (found := self._claims.find(hold.allocation_id)) is not None and found.claim.released:
+                self._reconciler.try_again(found.key)
+        self._tell(hold.key)
+        self._changed.set()
+
+    def _forget(self, hold: Hold) -> None:
+        log.info("hold_ended", kind=hold.key.kind, id=hold.key.id, volume=hold.key.volume)
+        try:
+            self._store.remove(hold.key)
+        except OSError as error:  # the next node agent finds it unused
+            log.warning("hold_not_removed", id=hold.key.id, reason=error.strerror)
+
+    async def _clear(self, hold: Hold, linger: float, *, sealed: bool = False) -> None:
+        """End a hold with a path, whose lock the caller has. Raises Refused and OSError."""
+        found = self._claims.find(hold.allocation_id)
+        force = found is not None and found.claim.force
+        await self._paths.unbind(hold.target, hold.path, hold.origin, made=hold.made, sealed=sealed, force=force)
+        self._drop(hold, linger)
+
+    async def watch(self, key: HoldKey) -> AsyncGenerator[Step]:
+        """Wait until the volume is being taken from a hold. The step's text says why; its kind is "revoked" if
+        another node may have the volume already."""
+        while not (why := self._why_over(self.get(key))):
+            await self._news_of(key)
+        yield Step("revoked" if why == _FENCED else "step", why)
+
+    def _why_over(self, hold: Hold | None) -> str:
+        if hold is None:
+            return "the hold has ended"
+        bound = hold.key.kind == RUN and hold.path and not self._is_locked(hold.path)
+        unmounted = bound and not self._paths.shows(hold.path, hold.origin)
+        return self._why_lost(hold.allocation_id) or (f"{hold.path} was unmounted" if unmounted else "")
+
+    async def _news_of(self, key: HoldKey) -> None:
+        event = self._watched.setdefault(key, asyncio.Event())
+        await event.wait()
+
+    def _tell(self, key: HoldKey) -> None:
+        if (event := self._watched.pop(key, None)) is not None:
+            event.set()
+
+    async def release_all(self, wait: float) -> AsyncGenerator[Step]:
+        """For a shutdown: release the claims of all holds, and wait until their users have let go. Raises Failed."""
+        deadline = asyncio.get_running_loop().time() + wait
+        self._closing += 1
+        try:
+            if self._by_volume or self._reconciler.records:
+                async for step in self._mounting.first_work(wait):
+                    yield step
+            found = [one for one in self._claims.at("") if is_hold(one.claim.allocation_id)]
+            problems = await asyncio.gather(*(self._why_not_gone(one, deadline) for one in found))
+        finally:
+            self._closing -= 1
+        if any(problems):
+            raise Failed("; ".join(filter(None, problems)))
+        yield Step("step", "released")
+
+    async def _why_not_gone(self, found: Claimed, deadline: float) -> str:
+        try:
+            async for _ in self._release(found, deadline):
+                pass
+        except Failed as error:
+            return f"volume {found.claim.volume_id}: {error}"
+        return ""
+
+    # What ends by itself.
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        try:
+            for hold in self._of_earlier_boots:
+                await self._tidy(hold)
+            self._ready.set()
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._follow_claims())
+                group.create_task(self._end_unused())
+                await self._keep_looking()
+        finally:
+            self._shared.stop()
+            for task in self._clearing.values():
+                task.cancel()
+
+    async def _tidy(self, hold: Hold) -> None:
+        try:
+            if hold.key.kind == RUN and hold.path:
+                await self._paths.give_back(hold.path, made=hold.made)
+        except Refused as refusal:
+            log.warning("mount_point_left", path=hold.path, reason=str(refusal))
+        self._forget(hold)
+
+    async def _follow_claims(self) -> None:
+        while True:
+            await self._reconciler.news()
+            self._changed.set()
+
+    async def _keep_looking(self) -> None:
+        clock = asyncio.get_running_loop().time
+        while True:
+            self._changed.clear()
+            holds = self.every()
+            for hold in holds:
+                self._look_at(hold, clock())
+            due = self._shared.look() - clock()
+            if self._closing:
+                self._hurry()
+            waits = self._closing or any(hold.key.kind != CONTAINER for hold in holds)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(min(due, LOOK_SECONDS if waits else UNUSED_SECONDS)):
+                    await self._changed.wait()
+
+    def _hurry(self) -> None:
+        """At a shutdown users stop at any moment, and the pauses after a busy volume would use up the time."""
+        now = asyncio.get_running_loop().time()
+        if now >= self._hurried + LOOK_SECONDS:
+            self._hurried = now
+            for one in self._claims.at(""):
+                if one.claim.released:
+                    self._reconciler.try_again(one.key)
+
+    def _is_locked(self, path: str) -> bool:
+        lock = self._locks.get(path)
+        return lock is not None and lock.locked()
+
+    def _look_at(self, hold: Hold, now: float) -> None:
+        key = hold.key
+        if key in self._watched and self._why_over(hold):
+            self._tell(key)
+        if not hold.path:
+            if self._is_orphaned(hold) or self._has_left(hold.allocation_id):
+                self._drop(hold, 0)
+        elif self._is_locked(hold.path) or (key in self._busy and now < self._busy[key].since + LOOK_SECONDS):
+            return
+        elif (linger := self._must_go(hold)) is not None:
+            once(self._clearing, hold.path, lambda: self._try_to_clear(hold, linger))
+
+    def _is_orphaned(self, hold: Hold) -> bool:
+        """Whether it is that of a `volstore run` that has died. Its command is killed then, and at a fence."""
+        if hold.key.kind != RUN:
+            return False
+        lives = self._paths.lives(hold.owner)
+        if lives and not self._is_revoked(hold.allocation_id):
+            return False
+        try:
+            if hold.cgroup:
+                hold_users.empty_cgroup(hold.cgroup)
+        except OSError as error:  # the volume stays for as long as the command uses it
+            log.warning("cgroup_not_emptied", cgroup=hold.cgroup, reason=error.strerror)
+        return not lives
+
+    def _must_go(self, hold: Hold) -> float | None:
+        """If a hold with a path must end: the seconds for which its claim stays."""
+        if self._is_orphaned(hold):
+            return 0
+        if hold.key in self._ending:
+            return self._ending[hold.key]
+        if hold.key.kind == FSTAB:
+            over = self._why_lost(hold.allocation_id) or not self._paths.shows(hold.path, hold.origin)
+            return LINGER_SECONDS if over and not self._paths.lives(hold.owner) else None
+        return 0 if self._is_revoked(hold.allocation_id) else None
+
+    async def _try_to_clear(self, hold: Hold, linger: float) -> None:
+        async with self._locks.setdefault(hold.path, asyncio.Lock()):
+            if self.get(hold.key) is not hold:
+                return
+            # Nobody here has asked for a drain or a fence: services are still set to start on that path.
+            taken = hold.key not in self._ending and bool(self._why_lost(hold.allocation_id))
+            try:
+                await self._clear(hold, linger, sealed=taken and hold.key.kind == FSTAB)
+            except (Refused, OSError) as error:
+                if self.problem_of(hold) != str(error):
+                    log.warning("hold_stays", path=hold.path, reason=str(error))
+                self._busy[hold.key] = _Busy(str(error), asyncio.get_running_loop().time())
+
+    async def _end_unused(self) -> None:
+        clock = asyncio.get_running_loop().time
+        while True:
+            await asyncio.sleep(SEARCH_SECONDS)
+            if not (holds := [hold for hold in self.every() if hold.key.kind == CONTAINER]):
+                continue
+            try:
+                used = await self._paths.in_use({hold.target for hold in holds})
+            except OSError as error:
+                log.warning("holds_not_checked", reason=str(error))
+                continue
+            for hold in holds:
+                if self.get(hold.key) is not hold:
+                    continue
+                if hold.target in used:
+                    self._unused.pop(hold.key, None)
+                elif clock() - self._unused.setdefault(hold.key, clock()) >= UNUSED_SECONDS:
+                    self._drop(hold, 0)
+
+
+def _claim_for(wanted: Wanted) -> Wanted:
+    return dataclasses.replace(wanted, path="", attachment_mode=FILE_SYSTEM, for_holds=True)

@@ -1,0 +1,63 @@
+"""What holds do on the host: check a volume's directory, bind it at a path, and take it away there."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from volstore.node.host import hold_users, user_path
+from volstore.node.host.hold_users import Process
+from volstore.node.host.host import Host, Refused
+
+Origin = tuple[str, str]
+
+
+class HoldPaths:
+    """Its coroutines raise Refused and OSError."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+
+    def shows(self, path: str, origin: Origin) -> bool:
+        return any(mount.origin == origin for mount in self._host.table().at(path))
+
+    def lives(self, owner: Process | None) -> bool:
+        return owner is not None and hold_users.process(owner.pid) == owner
+
+    async def in_use(self, targets: Collection[str]) -> set[str]:
+        return await hold_users.in_use(self._host.table(), self._host.paths.base, targets)
+
+    async def origin(self, target: str, directory: str) -> Origin:
+        """That of a directory which is about to be handed out. It must be the mounted volume's, and no link."""
+        await user_path.check_directory(directory)
+        if not self._host.table().shows(target):
+            raise Refused(f"its plugin has mounted nothing at {target}")
+        return self._host.origin(directory)
+
+    async def check_place(self, path: str, *, empty: bool) -> bool:
+        """Returns whether the mount point is missing. mount(8) may hide what is in a directory; the agent doesn't."""
+        if empty:
+            await user_path.check_place(path, self._host.paths.base)
+            return await user_path.is_missing(path)
+        user_path.check_path(path, self._host.paths.base)
+        if self._host.table().at(path):
+            raise Refused(f"something else is mounted at {path} already")
+        return False
+
+    async def bind(self, target: str, directory: str, path: str, *, read_only: bool) -> None:
+        await user_path.show(self._host, target, path, block=False, read_only=read_only, directory=directory)
+
+    async def unbind(self, target: str, path: str, origin: Origin, *, made: bool, sealed: bool, force: bool) -> None:
+        """`made`: remove the mount point. `sealed`: keep services that still expect the volume from writing there."""
+        if self.shows(path, origin):
+            if self._host.table().at(path)[-1].origin != origin:
+                raise Refused(f"something else is mounted over {path}: unmount that first")
+            if sealed:
+                await user_path.seal(path)
+            await user_path.hide(self._host, path, origin, detach=force and self._host.may_detach(path))
+        await user_path.hide_copies(self._host, target, path, origin)
+        if made or not sealed:
+            await self.give_back(path, made=made)
+
+    async def give_back(self, path: str, *, made: bool) -> None:
+        if not self._host.table().at(path):
+            await user_path.give_back(path, made=made)

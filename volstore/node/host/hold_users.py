@@ -1,0 +1,91 @@
+"""Finds out whether holds still have users: one that was killed can't say that it has ended."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from volstore.linux import namespaces, processes
+from volstore.linux.mountinfo import Mount, MountTable
+from volstore.linux.namespaces import Namespace
+
+_CGROUPS = "/sys/fs/cgroup/"
+
+
+class Process(NamedTuple):
+    """`began` is in ticks since the boot. It tells a process from a later one with the same ID."""
+
+    pid: int
+    began: int
+
+
+def process(pid: int) -> Process | None:
+    """None if it has ended."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    except (FileNotFoundError, ProcessLookupError):
+        return None
+    return None if fields[0] in (b"Z", b"X") else Process(pid, int(fields[19]))
+
+
+def is_own_cgroup(path: str) -> bool:
+    """Whether it is named like one that `volstore run` makes for its command."""
+    return path.startswith(_CGROUPS) and os.path.normpath(path) == path and Path(path).name.startswith("volstore")
+
+
+def empty_cgroup(path: str) -> None:
+    """Kill its processes, if it still exists. Raises OSError."""
+    if Path(path).exists():
+        Path(path, "cgroup.kill").write_text("1")
+
+
+async def in_use(table: MountTable, base: str, targets: Collection[str]) -> set[str]:
+    """The targets that a container has mounted, or in which a process has a file open. Raises OSError."""
+    by_origin: dict[tuple[str, str], list[str]] = {}
+    for target in targets:
+        for mount in table.at(target)[-1:]:
+            by_origin.setdefault(mount.origin, []).append(target)
+    at_home: dict[str, list[str]] = {target: [] for target in targets}
+    for mount in table:
+        for target in _shown_by(mount, by_origin):
+            at_home[target].append(mount.point)
+    used: set[str] = set()
+    async for namespace in namespaces.every():
+        if not namespace.is_home:
+            used.update(_mounted_in(namespace, base, by_origin, at_home))
+    if rest := set(targets) - used:
+        for files in (await processes.open_files()).values():
+            inside = (file.name for file in files if file.name.startswith(base))
+            used.update(path for name in inside for path in _upwards(name) if path in rest)
+    return used
+
+
+def _mounted_in(
+    namespace: Namespace, base: str, by_origin: dict[tuple[str, str], list[str]], at_home: dict[str, list[str]]
+) -> Iterator[str]:
+    """The targets that somebody has mounted there. Copies of the host's mounts don't count, nor a driver's sources."""
+    shown: dict[str, list[Mount]] = {}
+    for mount in namespace.mounts():
+        for target in _shown_by(mount, by_origin):
+            shown.setdefault(target, []).append(mount)
+    for target, mounts in shown.items():
+        copies = tuple(point.removeprefix(base) for point in at_home[target])
+        start = next((at for at, one in enumerate(mounts) if one.point.endswith(target.removeprefix(base))), None)
+        if start is not None and mounts[start].shared:  # the table is in the order of mounting
+            mounts = mounts[start:]  # the earlier ones are the driver's
+        if any(not (one.point.endswith(copies) and (start is not None or one.slave or one.shared)) for one in mounts):
+            yield target
+
+
+def _shown_by(mount: Mount, by_origin: dict[tuple[str, str], list[str]]) -> list[str]:
+    """The targets of which a mount shows all or a part."""
+    return [target for root in _upwards(mount.root) for target in by_origin.get((mount.device, root), ())]
+
+
+def _upwards(path: str) -> Iterator[str]:
+    while path not in ("", "/"):
+        yield path
+        path = path.rpartition("/")[0]
+    yield "/"
