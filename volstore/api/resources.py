@@ -12,6 +12,7 @@ from volstore.api.acl.tokens import TOKENS
 from volstore.api.claims.allocations import ALLOCATIONS
 from volstore.api.classes import CLASSES
 from volstore.api.common.resource import Resource
+from volstore.api.failover.endpoints import FENCE_DEVICES, FENCES, SETTINGS
 from volstore.api.host_volumes.endpoints import HOST_VOLUMES
 from volstore.api.host_volumes.group_claims import GROUP_CLAIMS
 from volstore.api.namespaces import NAMESPACES
@@ -23,6 +24,8 @@ from volstore.api.standbys import STANDBYS
 RESOURCES: tuple[Resource[Any], ...] = (
     ALLOCATIONS,
     CLASSES,
+    FENCE_DEVICES,
+    FENCES,
     GROUP_CLAIMS,
     HOST_VOLUMES,
     METHODS,
@@ -33,6 +36,7 @@ RESOURCES: tuple[Resource[Any], ...] = (
     POOLS,
     ROLES,
     RULES,
+    SETTINGS,
     STANDBYS,
     TOKENS,
 )

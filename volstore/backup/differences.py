@@ -22,7 +22,7 @@ _FORM = frozenset(("top_level", "own_modes", "empty", "has_controller"))
 """Fields that say how others were given, and that only some rows have."""
 _CLAIMS = frozenset(("read_claims", "write_claims", "past_claims"))
 _SECRET = frozenset(
-    ("secrets", "secret_hash", "sealed", "config", "key", "mount_flags", "volume_context", "publish_context")
+    ("secrets", "secret_hash", "sealed", "config", "key", "mount_flags", "volume_context", "publish_context", "options")
 )
 """Fields whose values are never shown, only that they changed."""
 _LONGEST = 120
@@ -127,6 +127,9 @@ _KINDS: tuple[_Kind, ...] = (
     ("plugin", lambda state: state.plugins(), lambda row: row.id),
     ("node pool", lambda state: state.pools.all(), lambda row: row.name),
     ("node", lambda state: state.nodes(), lambda row: row.id),
+    ("fence device", lambda state: state.failover.devices, lambda row: row.node_id),
+    ("volume's failover", lambda state: state.failover.volumes, lambda row: row.id),
+    ("setting", lambda state: (state.failover.pause,), lambda row: "failover"),
     ("allocation", lambda state: state.allocations(), lambda row: row.id),
     ("policy", lambda state: state.access.policies, lambda row: row.name),
     ("role", lambda state: state.access.roles, lambda row: row.id),

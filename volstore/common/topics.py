@@ -10,6 +10,8 @@ TOPICS = (
     "CSIPlugin",
     "CSIVolume",
     "Class",
+    "Fence",
+    "FenceDevice",
     "HostVolume",
     "Namespace",
     "Node",

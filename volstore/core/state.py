@@ -18,6 +18,7 @@ from volstore.core.claims.rows import Allocation
 from volstore.core.claims.tables import Allocations
 from volstore.core.classes.rows import CLASS, VolumeClass
 from volstore.core.events import Event, PluginChanged, Restored, VolumeChanged
+from volstore.core.failover.tables import Failover
 from volstore.core.history.recorder import Recorder
 from volstore.core.host_volumes.tables import HostVolumes
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, FullNamespace, Namespace
@@ -85,6 +86,7 @@ class State:
         self.host_volumes = HostVolumes(self.tombstones, self.note)
         self.standbys = Standbys(self.tombstones, self.note)
         self.classes = Rows(CLASS, "classes", VolumeClass, lambda row: row.name, self.tombstones, self.note)
+        self.failover = Failover(self.tombstones, self.note)
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -106,6 +108,7 @@ class State:
         yield Stored(self.recorder.bounds, self.recorder.bounds.load, bool(self.recorder.bounds))
         yield from self.standbys.stored()
         yield Stored(self.classes, self.classes.load, bool(self.classes))
+        yield from self.failover.stored()
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""
@@ -356,6 +359,7 @@ class State:
         removed = self._volumes.remove(namespace, id, self.index)
         self.recorder.volume(self, removed, None, None)
         self._events.append(VolumeChanged(removed, None))
+        self.failover.remove_setting(namespace, id, self.index)
 
     def put_plugin(self, plugin: Plugin) -> None:
         old = self._plugins.put(plugin)
@@ -387,6 +391,7 @@ class State:
         old = self.node_rows.delete(id, self.index)
         self.access.follow_node(old, None)
         self.timers.node_up(id)
+        self.failover.remove_device(id, self.index)
 
     def put_namespace(self, namespace: Namespace) -> None:
         """Add or replace; its `modify_index` must be the present index."""
@@ -493,6 +498,7 @@ class State:
             backup.timers.begin(backup.log_time, self.stamp)
         backup.restored_at = backup.index
         backup.attachments.restored(backup.index)
+        backup.failover.keep_fences(self.failover)
         backup.level = max(self.level, backup.level)
         backup.stamp = self.stamp
         backup.recorder.restored(backup)

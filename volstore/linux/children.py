@@ -19,8 +19,7 @@ import subprocess
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from dataclasses import dataclass
 from functools import lru_cache, partial
-from tempfile import TemporaryFile
-from typing import Any, TypeVar
+from typing import Any, BinaryIO, TypeVar
 
 from volstore.linux import syscalls
 
@@ -125,7 +124,7 @@ def _error(code: int) -> OSError:
 
 async def ask_child(call: Callable[[], bytes], *, timeout_seconds: float = TIMEOUT_SECONDS, about: str = "") -> bytes:
     """As `in_child`, with the call's result."""
-    with os.fdopen(syscalls.memory_file(), "w+b", buffering=0) as answer:
+    with _memory() as answer:
         await in_child(
             lambda: answer.write(call()), timeout_seconds=timeout_seconds, about=about, keep=[answer.fileno()]
         )
@@ -280,13 +279,20 @@ class Ended:
     err: str
 
 
-async def run(arguments: list[str], environment: Mapping[str, str], *, seconds: float) -> Ended:
-    """Raises OSError if it can't be started, TimeoutError if it doesn't end: it is killed then, with its children."""
-    with TemporaryFile() as out, TemporaryFile() as err:
+def _memory() -> BinaryIO:
+    return os.fdopen(syscalls.memory_file(), "w+b", buffering=0)
+
+
+async def run(arguments: list[str], environment: Mapping[str, str], *, seconds: float, text: bytes = b"") -> Ended:
+    """Raises OSError if it can't be started, TimeoutError if it doesn't end: it is killed then, with its children.
+    `text` is its standard input. Neither that nor its output touches a disk."""
+    with _memory() as given, _memory() as out, _memory() as err:
+        given.write(text)
+        given.seek(0)
         process = subprocess.Popen(  # noqa: ASYNC220 - asyncio's own would start a thread
             arguments,
             env=dict(environment),
-            stdin=subprocess.DEVNULL,
+            stdin=given,
             stdout=out,
             stderr=err,
             start_new_session=True,

@@ -15,10 +15,12 @@ from typing import Any
 
 import structlog
 
+from volstore.common.fence_devices import ATTRIBUTE
 from volstore.common.libraries import UnfitLibrary, check_node_agent
 from volstore.csi.sockets import make_room
 from volstore.linux import mountinfo, syscalls
 from volstore.linux.children import pidfd_open
+from volstore.node.fencing import FenceWork
 from volstore.node.frontends.claiming import Allocations, Claiming
 from volstore.node.frontends.control import Control
 from volstore.node.frontends.hold_claims import ThisBoot
@@ -34,6 +36,7 @@ from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStat
 from volstore.node.lifecycle.attempts import TakenAttempts
 from volstore.node.lifecycle.expansion import Expansions
 from volstore.node.lifecycle.operations import VolumeOperations
+from volstore.node.plugins.fence_programs import FencePrograms
 from volstore.node.plugins.host_volumes import HostVolumePlugins, HostVolumes
 from volstore.node.plugins.plugins import Discovery, Plugins
 from volstore.node.reconcile.observe import PUBLISHED
@@ -89,7 +92,8 @@ async def run(settings: NodeSettings) -> None:
 
     making = HostVolumePlugins(settings.host_volumes_dir, settings.host_volume_plugin_dir, identity.id)
     taken = TakenAttempts(settings.state_dir / "attempts.json")
-    operations = VolumeOperations(registry, registry, lambda id: reconciler.plugins.get(id), taken)
+    fencing = FenceWork(registry, FencePrograms(settings.fence_dir))
+    operations = VolumeOperations(fencing, registry, lambda id: reconciler.plugins.get(id), taken)
     host_volumes = HostVolumes(operations, registry, making, changed)
 
     def about() -> dict[str, Any]:
@@ -99,7 +103,7 @@ async def run(settings: NodeSettings) -> None:
             "NodeClass": settings.node_class,
             "NodePool": settings.node_pool,
             "Meta": dict(settings.meta),
-            "Attributes": {**facts, **host_volumes.attributes()},
+            "Attributes": {**facts, **host_volumes.attributes(), ATTRIBUTE: str(settings.fence_dir)},
             "HostVolumes": host_volumes.report(),
         }
 
@@ -117,6 +121,7 @@ async def run(settings: NodeSettings) -> None:
         holds = Holds(reconciler, mounting, claiming, HoldStore(settings.state_dir / "holds"), HoldPaths(host), boot_id)
     except (RecordStoreError, OSError) as error:
         raise CannotRun(str(error)) from None
+    fencing.got_device = registration.heartbeats.hurry
     reconciler.is_expected = mounting.is_expected
     control = Control(
         settings.socket,
@@ -146,6 +151,7 @@ async def run(settings: NodeSettings) -> None:
             host_volumes.run(),
             operations.run(),
             Expansions(reconciler, registry.expansion).run(),
+            fencing.run(),
             mounting.run(),
             holds.run(),
             control.serve(_tell_systemd),

@@ -1,4 +1,4 @@
-"""Reports this node, its plugins and their health to the registry, and sends heartbeats."""
+"""Reports this node, its plugins and their health to the registry."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ import structlog
 
 from volstore.common.text import shortened
 from volstore.csi.codes import Backoff
+from volstore.node.heartbeats import Heartbeats
 from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
@@ -42,6 +43,8 @@ class Registration:
         self._plugins = plugins
         self._about = about
         self._changed = asyncio.Event()
+        self.heartbeats = Heartbeats(registry, self._missed)
+        self._failure: RegistryUnavailable | None = None
         self.registered = asyncio.Event()
         self.problem = "this node hasn't registered yet"
         """Why the last registration failed; "" if it succeeded."""
@@ -49,15 +52,25 @@ class Registration:
     def changed(self) -> None:
         self._changed.set()
 
+    def _missed(self, error: RegistryUnavailable) -> None:
+        self._failure = error
+        self._changed.set()
+
     async def run(self) -> None:
         """Run until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.heartbeats.run())
+            await self._keep_registered()
+
+    async def _keep_registered(self) -> None:
         await self._first_look()
         failures = 0
         while True:
             self._changed.clear()
             try:
-                await self._keep_alive(await self._registry.register(self._node()))
+                self.heartbeats.registered(await self._registry.register(self._node()))
                 failures = 0
+                await self._stay()
             except (Refused, RegistryUnavailable) as error:
                 failures += 1
                 if str(error) != self.problem:
@@ -78,21 +91,18 @@ class Registration:
             except TimeoutError:
                 return
 
-    async def _keep_alive(self, ttl: float) -> None:
-        """Send heartbeats until the node must be reported again. Raises as `Registry.heartbeat` does."""
-        self.problem = ""
+    async def _stay(self) -> None:
+        """Wait until the node must be reported again. Raises the error of a heartbeat that failed."""
+        self.problem, self._failure = "", None
         self.registered.set()
-        while True:
-            unknown = asyncio.ensure_future(self._registry.unknown.wait())
-            changed = asyncio.ensure_future(self._changed.wait())
-            done, waiting = await asyncio.wait(
-                (unknown, changed), timeout=max(0.1, ttl / 2), return_when=asyncio.FIRST_COMPLETED
-            )
-            for one in waiting:
+        waits = [asyncio.ensure_future(event.wait()) for event in (self._registry.unknown, self._changed)]
+        try:
+            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for one in waits:
                 one.cancel()
-            if done:
-                return
-            ttl = await self._registry.heartbeat() or ttl
+        if self._failure is not None:
+            raise self._failure
 
     def _node(self) -> dict[str, Any]:
         controllers: dict[str, Any] = {}

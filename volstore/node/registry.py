@@ -219,9 +219,9 @@ class Registry:
         self.known.set()
         return _seconds(answer)
 
-    async def heartbeat(self) -> float:
-        """As `register`. Raises NotKnown, too."""
-        answer = await self.ask("PUT", self._own("heartbeat"), seconds=HEARTBEAT_SECONDS)
+    async def heartbeat(self, seconds: float = HEARTBEAT_SECONDS) -> float:
+        """As `register`. `seconds`: the time limit for each member. Raises NotKnown, too."""
+        answer = await self.ask("PUT", self._own("heartbeat"), seconds=seconds)
         self._must_be_known(answer)
         return _seconds(answer)
 

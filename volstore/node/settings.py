@@ -64,6 +64,7 @@ SETTINGS = (
         "host-volume-plugins beside state_dir",
         True,
     ),
+    Setting("fence_dir", "DIR", str, "Where the programs are that power other hosts off.", "/usr/sbin"),
     Setting(
         "token_file", "FILE", str, "A token for the first registration: see `acl token create --node`.", "none", True
     ),
@@ -168,6 +169,7 @@ class NodeSettings:
     meta: Mapping[str, str]
     host_volumes_dir: Path
     host_volume_plugin_dir: Path
+    fence_dir: Path
     token_file: Path | None
     ca_file: Path | None
     cert_file: Path | None
@@ -212,6 +214,7 @@ def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str 
         # Not inside: the state directory is for root only, but the volumes' users need access here.
         host_volumes_dir=file("host_volumes_dir") or state_dir.parent / "host-volumes",
         host_volume_plugin_dir=file("host_volume_plugin_dir") or state_dir.parent / "host-volume-plugins",
+        fence_dir=Path(given["fence_dir"]).absolute(),
         token_file=file("token_file"),
         ca_file=file("ca_file"),
         cert_file=file("cert_file"),

@@ -156,6 +156,35 @@ class Standby(_Shape, frozen=True, kw_only=True):
     obstacle: str = ""
 
 
+class FenceDevice(_Shape, frozen=True, kw_only=True):
+    """How another node's host is powered off. `revision` changes with the program and its options."""
+
+    node_id: str
+    program: str
+    options: dict[str, str] = {}
+    revision: int = 0
+
+    def __repr__(self) -> str:
+        return f"FenceDevice({self.node_id}, {self.program})"
+
+
+class FenceAttempt(_Shape, frozen=True, kw_only=True):
+    """Power a host off, within `lease_ns`, which counts as an operation's."""
+
+    id: str
+    attempt: int
+    device: FenceDevice
+    lease_ns: int
+
+
+class Fencing(_Shape, frozen=True, kw_only=True):
+    """`has_device`: this node itself can be fenced. `checks`: the devices to check regularly."""
+
+    has_device: bool = False
+    attempts: list[FenceAttempt] = []
+    checks: list[FenceDevice] = []
+
+
 class Work(_Shape, frozen=True, kw_only=True):
     """The registry's whole work for this node. `index` grows with every change. `held_ns`: how long the registry held
     the poll, so that leases can be counted from the answer. `restored_index`: the index of the registry's last restore;
@@ -168,6 +197,7 @@ class Work(_Shape, frozen=True, kw_only=True):
     revoked: list[Revoked] = []
     host_volumes: list[HostVolume] = []
     restored_index: int = 0
+    fencing: Fencing | None = None
     standbys: list[Standby] = []
 
 

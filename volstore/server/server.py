@@ -26,6 +26,7 @@ from cluster.storage.kept import KeepingDisk
 from volstore.api.attachments import health
 from volstore.api.backups import make_backup
 from volstore.api.events.buffer import EventBuffer
+from volstore.api.failover import audit as fence_audit
 from volstore.api.operator.cluster import metrics_route, monitor_route
 from volstore.api.operator.endpoints import compact_route, gc_route, operator_routes
 from volstore.api.operator.metrics import Figures, families
@@ -269,11 +270,13 @@ class RunningServer:
                 clock=asyncio.get_running_loop().time,
                 asleep_too=since_boot,
                 kept_alive=[command.node.id for command in sample_nodes()] if config.dev else (),
+                state=lambda: self.state,
             ),
             term=self._led_term,
             node_gc_threshold=config.node_gc_threshold,
             node_gc_running_claims=config.node_gc_running_claims,
             failed=self.log.fail,
+            fence_moved=lambda fence: fence_audit.record(fence, self.http.audit),
         )
         self._timekeeper = Timekeeper(
             self,
@@ -366,7 +369,7 @@ class RunningServer:
             raise self._no_leader() from None
 
     def heartbeat_ttl(self, node_id: str) -> int:
-        return round(self._heartbeats.ttl(node_id, self.state.node_count()) * 1e9)
+        return round(self._heartbeats.timing(self.state, node_id, self.state.node_count()).ttl * 1e9)
 
     def _known_members(self) -> list[Known]:
         # Only the server that receives the request checks this, though its view of the members may be older than the

@@ -22,6 +22,7 @@ from volstore.core.backups.commands import (
 from volstore.core.claims.commands import SweepClaims, SweepClaimsV2
 from volstore.core.classes.commands import DeleteClass, PutClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
+from volstore.core.failover.commands import AssignCheckers, BeginFence, DeleteFenceDevice, PutFenceDevice, ReviewFence
 from volstore.core.history.commands import BoundHistory
 from volstore.core.legacy.commands import (
     AdoptRestore,
@@ -79,6 +80,11 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         EndDrain,
         PutClass,
         DeleteClass,
+        AssignCheckers,
+        BeginFence,
+        DeleteFenceDevice,
+        PutFenceDevice,
+        ReviewFence,
         PutNodePool,
         DeleteNodePool,
     )

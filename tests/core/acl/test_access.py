@@ -60,6 +60,17 @@ from volstore.core.classes.rows import VolumeClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import DECLARATIONS, Command, management_only
+from volstore.core.failover.commands import (
+    AssignCheckers,
+    BeginFence,
+    DeleteFenceDevice,
+    PauseFailover,
+    PutFenceDevice,
+    ReportCheck,
+    ReportFence,
+    ReviewFence,
+    SetFailover,
+)
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
@@ -281,6 +292,16 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReportHostVolume("n1", HOST_VOLUME_ID), {"n1"}),
     (DeleteGroupClaim("c"), set()),
     (DeleteNodePool("gpu"), set()),
+    (PutFenceDevice("n1", "fence_dummy"), set()),
+    (DeleteFenceDevice("n1"), set()),
+    (AssignCheckers("n1", ("n2",)), set()),
+    (ReportCheck("n2", "n1", 1, "on"), {"n2"}),
+    (BeginFence("n1", 1, "n2"), set()),
+    (ReportFence("fence-1", 1, "off"), {"n1", "n2"}),  # there is no such fence
+    (ReviewFence("fence-1"), set()),
+    (PauseFailover(True), {"operate"}),
+    (SetFailover("default", "v", "automatic"), {"write"}),
+    (SetFailover("other", "v", "automatic"), set()),
     (PutClass(VolumeClass(name="fast", plugin_id="p")), set()),
     (DeleteClass("fast"), set()),
     (DeleteNamespace("default"), set()),

@@ -48,6 +48,11 @@ BODIES: dict[str, Any] = {
     "joinQueue": {"VolumeID": "v", "BootID": "b", "RunID": "r"},
     "moveVolume": {"NodeID": "v"},
     "reportOutcome": {"Attempt": 1, "Code": "OK"},
+    "putFenceDevice": {"Program": "fence_dummy"},
+    "reportFenceCheck": {"NodeID": "v", "Revision": 1, "Result": "on"},
+    "reportFenceOutcome": {"Attempt": 1, "Result": "off"},
+    "pauseFailover": {"Paused": True},
+    "setVolumeFailover": {"Failover": "automatic"},
     "fenceNode": {"Reason": "r", "Force": True},
     "createHostVolume": {"Volume": {"Name": "new"}},
     "registerHostVolume": {"Volume": {"Name": "new", "NodeID": "v", "HostPath": "/srv/v"}},
@@ -60,7 +65,15 @@ BODIES: dict[str, Any] = {
     "putNamedNodePool": {"Name": "v"},
 }
 NOWHERE = "resource not found: GET /v1/openapi.json lists what is there"
-REFUSED = {"confirmHosts": 409, "reportOutcome": 409, "cancelOperation": 404, "deleteGroupClaim": 404}
+REFUSED = {
+    "readFence": 404,
+    "reportFenceCheck": 409,
+    "reportFenceOutcome": 409,
+    "confirmHosts": 409,
+    "reportOutcome": 409,
+    "cancelOperation": 404,
+    "deleteGroupClaim": 404,
+}
 """There is no operation that these could be of."""
 
 
@@ -72,6 +85,7 @@ async def prepare(api: Api) -> None:
     assert (await api.do("PUT", "/v1/node/v", json={"ManagesVolumes": True, **BODIES["reportNode"]}))[0] == 200
     await api.register("v")
     await api.allocate("v")
+    assert (await api.do("PUT", "/v1/node/v/fence-device", json=BODIES["putFenceDevice"]))[0] == 200
     assert (await api.do("PUT", "/v1/namespace/v", json={}))[0] == 200
     assert (await api.do("PUT", "/v1/class/v", json={"PluginID": "p"}))[0] == 200
     assert (await api.do("PUT", "/v1/node/pool/v", json={"Name": "v"}))[0] == 200

@@ -32,6 +32,7 @@ from volstore.api.attachments.views import (
 )
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
+from volstore.api.failover.work import fencing_view, secrets_in
 from volstore.api.volumes.watch import work_of
 from volstore.core.acl.callers import Rights
 from volstore.core.attachments.commands import CancelOperation, FenceNodeV3, ReportAttachmentsV2, ReportOutcomeV5
@@ -42,6 +43,7 @@ from volstore.core.attachments.rows import (
     ATTACHED,
     ATTACHING,
     DETACHING,
+    QUEUED,
     Attachment,
     Operation,
     TargetState,
@@ -51,6 +53,7 @@ from volstore.core.attachments.rows import (
 from volstore.core.backups.commands import ConfirmNodes
 from volstore.core.backups.restored import call_waits, waits
 from volstore.core.claims.rows import READ
+from volstore.core.failover.rules import BEING_FENCED
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.standbys.rows import Standby
 from volstore.core.state import State
@@ -106,6 +109,7 @@ class ReadWork(Struct, frozen=True):
             index=max(state.index, 1),
             held_ns=round((self.now() - self.asked_at) * 1e9),
             attachments=[_attachment(state, row) for row in attached],
+            fencing=fencing_view(state, host.id, self.log_now()),
             host_volumes=[_host_volume(row) for row in state.host_volumes.on_node(host.id)],
             operations=[_assigned(state, operation, self.log_now()) for operation in operations],
             restored_index=state.attachments.restored_at,
@@ -119,6 +123,7 @@ class ReadWork(Struct, frozen=True):
             for row, secret in zip(rows, secrets, strict=True)
             if row and (secret or row.mount_flags or row.publish_context)
         }
+        shown |= secrets_in(view.fencing)
         if shown:
             self.audited.concerns(sorted(shown))
             await self.audited.attempted()
@@ -155,6 +160,8 @@ def _host_volume(row: HostVolume) -> HostVolumeWorkView:
 
 def _attachment(state: State, row: Attachment) -> HostAttachmentView:
     why, operation = waits(state, row), state.attachments.call(row.operation_id)
+    if state.failover.under_way(row.node_id):
+        why = BEING_FENCED.format(row.node_id)
     return HostAttachmentView(
         namespace=row.namespace,
         volume_id=row.volume_id,
@@ -288,7 +295,8 @@ class ReadHost(Struct, frozen=True):
                 _operation_status(state, operation, sees)
                 for operation in state.attachments.calls
                 if host.id in (operation.node_id, operation.executor)
-            ],
+            ]
+            + [one for one in _fences(state) if host.id in (one.node_id, one.executor)],
             revoked=[
                 RevokedView(plugin_id=note.plugin_id, external_id=note.external_id if sees_all else "")
                 for note in host.revoked
@@ -321,6 +329,26 @@ def _operation_status(state: State, operation: Operation, sees: Callable[[str], 
         code=operation.code,
         error=operation.error if seen else "",
     )
+
+
+def _fences(state: State) -> list[CallStatusView]:
+    """The fences that have no proof yet, as operations."""
+    return [
+        CallStatusView(
+            id=fence.id,
+            kind="fence",
+            plugin_id="",
+            external_id="",
+            node_id=fence.node_id,
+            state=ASSIGNED if fence.lease_until else QUEUED,
+            attempt=fence.attempt,
+            executor=fence.executor,
+            code="FAILED" if fence.error else "",
+            error=fence.error,
+        )
+        for fence in state.failover.present()
+        if fence.under_way
+    ]
 
 
 def _is_seen(row: Attachment, sees: Callable[[str], bool]) -> bool:
@@ -569,10 +597,12 @@ class OperationsView(View):
 def _operations(caller: HttpCaller, state: State) -> OperationsView:
     sees = partial(caller.rights(state).acl.allows_one, READ_VOLUME)
     operations: list[Operation] = heapq.nlargest(MOST, state.attachments.calls, key=attrgetter("failures"))
+    fences = _fences(state)
+    shown = [*fences, *(_operation_status(state, operation, sees) for operation in operations)]
     return OperationsView(
-        node_names={node.id: node.name for operation in operations if (node := state.node(operation.node_id))},
-        operations=[_operation_status(state, operation, sees) for operation in operations],
-        total=len(state.attachments.calls),
+        node_names={node.id: node.name for operation in shown if (node := state.node(operation.node_id))},
+        operations=shown,
+        total=len(state.attachments.calls) + len(fences),
     )
 
 
@@ -580,7 +610,7 @@ LIST = Read(
     route="GET /v1/operations",
     name="listOperations",
     need=Need(area=("node", "read")),
-    summary="The attaches and detaches that haven't succeeded yet",
+    summary="The attaches, detaches and fences that haven't succeeded yet",
     answer=OperationsView,
     parameters=READS,
     ask=lambda call: immediate(partial(_operations, call.caller)),

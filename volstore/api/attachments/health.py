@@ -12,6 +12,7 @@ from prometheus_client.core import Metric
 
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
+from volstore.api.failover import metrics as failover
 from volstore.api.operator.metrics import counter, gauge, gauges
 from volstore.core.attachments.problems import (
     FAILURES,
@@ -28,6 +29,7 @@ from volstore.core.attachments.problems import (
 )
 from volstore.core.attachments.rows import STATES
 from volstore.core.events import Event, NodeChanged
+from volstore.core.failover.problems import of_failover
 from volstore.core.nodes.rows import Fingerprint, Node
 from volstore.core.state import State
 from volstore.core.wording import for_people
@@ -98,7 +100,7 @@ def details(state: State, flapping: Flapping) -> list[Problem]:
     """The problems for the operator. Many of one kind don't hide those of another."""
     flaps = (one._replace(text=for_people(state, one.text)) for one in flapping.problems())
     counts, shown = Counter[str](), []
-    for one in (*of_registry(state, time.time_ns()), *flaps):
+    for one in (*of_registry(state, time.time_ns()), *of_failover(state), *flaps):
         counts[one.kind] += 1
         if counts[one.kind] <= MOST_SHOWN:
             shown.append(one)
@@ -143,6 +145,7 @@ def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     ):
         yield gauge(name, help, value)
     yield counter("host_plugin_losses", "Times that a plugin on a node became unhealthy", flapping.losses)
+    yield from failover.families(state)
 
 
 # Problems as the API shows them, and the endpoint for those of one volume.

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from volstore.api.common.views import go_name
+from volstore.api.failover.work import FencingView
 from volstore.http.json.reader import PIECE_WEIGHT, InvalidBody, Outline, as_utf8, at_once, outline
 from volstore.http.json.schema import SchemaError
 
@@ -113,6 +114,7 @@ class WorkView(_View, frozen=True, kw_only=True):
     """
 
     attachments: list[HostAttachmentView]
+    fencing: FencingView | None
     held_ns: int
     host_volumes: list[HostVolumeWorkView]
     index: int
@@ -122,11 +124,11 @@ class WorkView(_View, frozen=True, kw_only=True):
     standbys: list[StandbyWorkView]
 
 
-class _Body(_View, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class StrictBody(_View, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The base of bodies from node agents and operators. Unknown fields are refused by name."""
 
 
-class TargetBody(_Body, frozen=True, kw_only=True):
+class TargetBody(StrictBody, frozen=True, kw_only=True):
     allocation_id: str
     state: str
     read_only: bool = False
@@ -134,7 +136,7 @@ class TargetBody(_Body, frozen=True, kw_only=True):
     error: str = ""
 
 
-class AttachmentBody(_Body, frozen=True, kw_only=True):
+class AttachmentBody(StrictBody, frozen=True, kw_only=True):
     plugin_id: str
     external_id: str
     staged: bool
@@ -146,14 +148,14 @@ Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 """A number of 64 bits at most, as commands can't hold more."""
 
 
-class UnexpectedBody(_Body, frozen=True, kw_only=True):
+class UnexpectedBody(StrictBody, frozen=True, kw_only=True):
     path: str
     plugin_id: str = ""
     external_id: str = ""
     allocation_id: str = ""
 
 
-class HostReportBody(_Body, frozen=True, kw_only=True):
+class HostReportBody(StrictBody, frozen=True, kw_only=True):
     boot_id: str
     work_index: Count
     attachments: list[AttachmentBody] = []
@@ -166,7 +168,7 @@ class ReportedView(_View, frozen=True, kw_only=True):
     index: int
 
 
-class OutcomeBody(_Body, frozen=True, kw_only=True):
+class OutcomeBody(StrictBody, frozen=True, kw_only=True):
     attempt: Count
     code: str
     message: str = ""
@@ -174,7 +176,7 @@ class OutcomeBody(_Body, frozen=True, kw_only=True):
     unanswered: bool = False
 
 
-class HostVolumeBody(_Body, frozen=True, kw_only=True):
+class HostVolumeBody(StrictBody, frozen=True, kw_only=True):
     """A node agent's result for a host volume: made at `Path`, removed, or failed."""
 
     id: str = msgspec.field(name="ID")
@@ -184,7 +186,7 @@ class HostVolumeBody(_Body, frozen=True, kw_only=True):
     error: str = ""
 
 
-class FenceBody(_Body, frozen=True, kw_only=True):
+class FenceBody(StrictBody, frozen=True, kw_only=True):
     reason: str = ""
     force: bool = False
 

@@ -17,6 +17,8 @@ from volstore.core.history.changes import (
     CANCELLED,
     CLUSTER,
     DETACHED,
+    FAILOVER_AUTOMATIC,
+    FAILOVER_MANUAL,
     MOVED,
     NODE_DRAINED,
     NODE_FENCED,
@@ -24,6 +26,7 @@ from volstore.core.history.changes import (
     NODE_REPORTED,
     PLUGIN_BACK,
     PLUGIN_LOST,
+    POWERED_OFF,
     RESTORED,
     SWEPT,
     TOKEN,
@@ -146,6 +149,7 @@ CAUSES = {
     SWEPT: "found hanging",
     NODE_REPORTED: "its node reported it",
     NODE_FENCED: "its node was fenced",
+    POWERED_OFF: "its node was fenced: its fence program confirmed that the host is off",
     NODE_DRAINED: "its node is drained",
     MOVED: "it was moved to a standby",
     CANCELLED: "an operator took its detach for done",
@@ -153,6 +157,8 @@ CAUSES = {
 _BESIDE = {
     PLUGIN_LOST: "can't be mounted: its plugin has no healthy instance",
     PLUGIN_BACK: "can be mounted again: its plugin is healthy",
+    FAILOVER_AUTOMATIC: "updated: failover is automatic",
+    FAILOVER_MANUAL: "updated: failover is manual",
     RESTORED: "a backup was restored",
 }
 _LONGEST_VALUE = 60

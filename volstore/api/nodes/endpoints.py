@@ -76,6 +76,8 @@ NO_NODES = frozenset(
         "eligibility",
         "evaluate",
         "fence",
+        "fence-check",
+        "fence-device",
         "heartbeat",
         "host-volume",
         "purge",

@@ -16,6 +16,7 @@ from volstore.cli.common.output import Form, echo, failing, fields, only_match, 
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.common.short_ids import matching_nodes
 from volstore.cli.nodes.drain import COMMANDS as DRAINS
+from volstore.cli.nodes.fence_devices import fence_device
 from volstore.cli.nodes.plugins import node_plugins
 from volstore.cli.nodes.pools import pool
 from volstore.cli.volumes.views import show_allocations
@@ -29,6 +30,7 @@ def node() -> None:
 
 node.add_command(node_plugins)
 node.add_command(pool)
+node.add_command(fence_device)
 node.add_command(node_wait)
 node.add_command(release)
 node.add_command(mount_helper)

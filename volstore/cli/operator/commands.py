@@ -14,6 +14,7 @@ from volstore.cli.common.output import Failed, Form, complain, echo, failing, fi
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.common.terminal import progress
 from volstore.cli.operator.api import api
+from volstore.cli.operator.failover import failover
 from volstore.cli.operator.health import debug, health, restart_plan
 from volstore.client import HttpError, SyncClient
 
@@ -75,6 +76,7 @@ operator.add_command(snapshot)
 operator.add_command(backup)
 operator.add_command(debug)
 operator.add_command(diff)
+operator.add_command(failover)
 operator.add_command(history)
 operator.add_command(api)
 operator.add_command(health)

@@ -29,6 +29,7 @@ from volstore.cli.history import history, show_latest
 from volstore.cli.host_volumes import COMMANDS as HOST_VOLUME_COMMANDS
 from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_override, register_host_volume
 from volstore.cli.volumes.apply import apply, export
+from volstore.cli.volumes.failover import failover
 from volstore.cli.volumes.samples import HOST_HCL, HOST_JSON, SAMPLE_HCL, SAMPLE_JSON
 from volstore.cli.volumes.views import (
     find_volume,
@@ -56,7 +57,7 @@ def volume() -> None:
     """
 
 
-for _command in (apply, claim, release, detach, export, history, move, *HOST_VOLUME_COMMANDS):
+for _command in (apply, claim, release, detach, export, failover, history, move, *HOST_VOLUME_COMMANDS):
     volume.add_command(_command)
 
 _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)

@@ -11,6 +11,7 @@ from volstore.core.attachments.operations import attaches, settle
 from volstore.core.attachments.rows import ATTACHED, ATTACHING, DETACHING, Attachment, AttachmentKey, Host, HostClaim
 from volstore.core.attachments.unanswered_attach import comes_back
 from volstore.core.claims.rows import WRITE, Allocation
+from volstore.core.failover.rules import BEING_FENCED, mount_refusal
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Topology, Volume
@@ -30,10 +31,12 @@ def check_take(
     """The refusal of a claim because of other nodes that have the volume, or because of its own node. `resume`: it may
     be one that is being unmounted."""
     attachments = state.attachments
+    if why := mount_refusal(state, volume, allocation.node_id):
+        return Refusal(409, why)
     if not attachments.used:
         return None
     host = attachments.host(allocation.node_id)
-    if host is not None and (why := _shut(host)):
+    if host is not None and (why := _shut(state, host)):
         return Refusal(409, why)
     for other in attachments.of_volume(volume.plugin_id, volume.external_id):
         if other.node_id != allocation.node_id and (why := _in_the_way(other, volume, mode)):
@@ -93,10 +96,12 @@ def _check_host(
     return None
 
 
-def _shut(host: Host) -> str:
+def _shut(state: State, host: Host) -> str:
     """The refusal if the node takes no volumes at all."""
     if host.fenced:
         return f"node {host.id} is fenced ({host.reason}): volstore node fence -off {host.id} ends that"
+    if state.failover.under_way(host.id):
+        return BEING_FENCED.format(host.id)
     if host.revoked:
         return f"node {host.id} hasn't yet given up what was taken from it while it was fenced"
     if host.draining:

@@ -311,8 +311,9 @@ def follow_node(state: State, node_id: str) -> None:
             assign(state, plugin_id)
 
 
-def end_attempts(state: State, node_id: str) -> None:
-    """The node is off: other nodes repeat its calls. The storage may still execute what it had asked for."""
+def end_attempts(state: State, node_id: str, *, powered_off: bool = False) -> None:
+    """The node is off: other nodes repeat its calls. The storage may still execute what it had asked for.
+    `powered_off`: there is a proof, so its drivers have ended, and no attach of theirs is waited for."""
     for call in sorted(state.attachments.assigned_to(node_id), key=lambda call: call.id):
         row = state.attachments.get(call.attachment_key)
         if row is None:
@@ -323,8 +324,11 @@ def end_attempts(state: State, node_id: str) -> None:
             unanswered_attach.watched(state, call, row),
             "UNKNOWN",
             "its node was fenced",
+            unanswered=not powered_off,
         )
         assign(state, call.plugin_id)
+    if powered_off:
+        unanswered_attach.driver_ended(state, node_id, state.log_time + CONFIRM_AFTER)
 
 
 def cancel(state: State, call: Operation) -> None:

@@ -42,6 +42,16 @@ def answered(call: Operation, row: WatchedAttachment, attempt: int) -> WatchedAt
     return replace(row, attach_until=0, attach_by="") if by and by == row.attach_by else row
 
 
+def driver_ended(state: State, node_id: str, confirm_at: int) -> None:
+    """A node's own driver can't attach its disks any more. A detach that waited for it is confirmed at `confirm_at`."""
+    for row in state.attachments.on_node(node_id):
+        if isinstance(row, WatchedAttachment) and row.attach_by == node_id:
+            state.attachments.put(replace(row, attach_until=0, attach_by=""), state.index)
+            call = state.attachments.call(row.operation_id)
+            if call is not None and call.state == QUEUED and call.confirmed and call.not_before > confirm_at:
+                state.attachments.put_call(replace(call, not_before=confirm_at), state.index)
+
+
 def comes_back(state: State, row: Attachment) -> bool:
     """Whether the node may claim the volume again while it is being detached there. It may if the detach only waits for
     unanswered calls."""

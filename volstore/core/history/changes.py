@@ -37,8 +37,12 @@ MOST_CLAIMS = 32
     PLUGIN_BACK,
     RESTORED,
     MOVED,
-) = range(13)
-"""Causes of a change. PLUGIN_LOST, PLUGIN_BACK and RESTORED are changes of their own: of a plugin, or of everything."""
+    POWERED_OFF,
+    FAILOVER_AUTOMATIC,
+    FAILOVER_MANUAL,
+) = range(16)
+"""Causes of a change. Some are changes of their own: PLUGIN_LOST and PLUGIN_BACK of a plugin, RESTORED of everything,
+and the two of failover of that setting."""
 
 ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 """The kind of caller: without a token, with a token, a node by its secret, or the cluster itself."""

@@ -109,6 +109,10 @@ class Recorder:
             return
         self._beside(state, (PLUGINS, plugin.id), PLUGIN_BACK if after else PLUGIN_LOST)
 
+    def setting(self, state: Present, volume: Volume, cause: int) -> None:
+        """Record a change of something that the volume's row doesn't hold."""
+        self._beside(state, (volume.namespace, volume.id), cause)
+
     def restored(self, state: Present) -> None:
         """Record that a backup replaced `state`."""
         if state.level >= LEVEL:

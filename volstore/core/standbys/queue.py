@@ -8,10 +8,14 @@ from msgspec.structs import replace
 
 from volstore.core.attachments.claiming import reaches
 from volstore.core.claims.rows import WRITE
+from volstore.core.classes.rows import VolumeClass
 from volstore.core.events import Event, HostChanged, NodeChanged, VolumeChanged
+from volstore.core.failover.rows import FenceDevice, VolumeFailover
+from volstore.core.failover.rules import mount_refusal
 from volstore.core.rules import Refusal
 from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Standby
 from volstore.core.state import State
+from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Key, Volume
 
 _WRITER_BESIDE_READERS = ("multi-node-single-writer", "multi-node-multi-writer")
@@ -27,10 +31,14 @@ def obstacle(state: State, row: Standby) -> str:
         return "it is gone"
     if host.fenced or host.revoked:
         return "its node is fenced"
+    if state.failover.under_way(node.id):
+        return "its node is being fenced"
     if node.status != "ready":
         return f"its node is {node.status}"
     if host.draining:
         return "its node is drained"
+    if mount_refusal(state, volume, node.id):
+        return "its node has no fence device"
     plugin = node.node_plugins.get(volume.plugin_id)
     if plugin is None or not plugin.healthy:
         return f"its node has no healthy plugin {volume.plugin_id}"
@@ -107,6 +115,8 @@ def _concerned(state: State, events: Iterable[Event]) -> Iterator[Key]:
             yield changed.namespace, changed.id
         elif isinstance(event, NodeChanged):
             nodes.add(event.id)
+        elif isinstance(event, RowChanged):
+            yield from _by_failover(state, event.row)
         elif isinstance(event, HostChanged):
             keys = list(event.volumes)
             if event.standing:
@@ -118,6 +128,16 @@ def _concerned(state: State, events: Iterable[Event]) -> Iterator[Key]:
                     yield from ((alias.namespace, alias.id) for alias in state.sharing_disk(volume, _MOST_ALIASES))
     for node_id in nodes:
         yield from ((row.namespace, row.volume_id) for row in state.standbys.on_node(node_id))
+
+
+def _by_failover(state: State, changed: object) -> Iterator[Key]:
+    """An automatic volume needs a fence device on its node."""
+    if isinstance(changed, VolumeFailover):
+        yield changed.namespace, changed.volume_id
+    elif isinstance(changed, FenceDevice):
+        yield from ((row.namespace, row.volume_id) for row in state.standbys.on_node(changed.node_id))
+    elif isinstance(changed, VolumeClass):
+        yield from ((row.namespace, row.volume_id) for row in state.standbys.rows)
 
 
 def settle(state: State, key: Key) -> None:

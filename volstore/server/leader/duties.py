@@ -1,4 +1,4 @@
-"""The leader's duties: it takes heartbeats, marks silent nodes down, and frees abandoned claims.
+"""The leader's duties: it takes heartbeats, marks silent nodes down, begins fences, and frees abandoned claims.
 
 Each duty may be done twice or late without harm: it ends in a command that `apply` checks.
 """
@@ -21,6 +21,7 @@ from volstore.core.claims.rows import UNPUBLISHING
 from volstore.core.cluster_commands import NoteLeader
 from volstore.core.commands import Command
 from volstore.core.events import Event, NodeChanged, Restored
+from volstore.core.failover.rows import Fence
 from volstore.core.host_volumes.commands import DeleteHostVolume
 from volstore.core.nodes.commands import (
     EndDrain,
@@ -32,10 +33,12 @@ from volstore.core.nodes.commands import (
 )
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader, Overloaded
+from volstore.core.store.rows import RowChanged
 from volstore.core.store.tables import Ordered
 from volstore.core.volumes.rows import Key, Volume
 from volstore.http.limits.table import SLICE
 from volstore.http.server.registry import Heard, Registry
+from volstore.server.leader.fencing import FencePlanner
 from volstore.server.leader.heartbeats import TICK, Heartbeats
 
 # Garbage collection: nodes that were down for too long, and claims on nodes that are gone.
@@ -86,9 +89,12 @@ def _in_parts(keys: Iterator[ClaimKey | None], command: type[SweepClaims | Sweep
 
 
 def _nodes_down_for_long(state: State, down_for: int, running: bool) -> Iterator[Command | None]:
-    """Removing a node removes its plugin instances and claims too. It is refused if the node reported meanwhile."""
+    """Removing a node removes its plugin instances and claims too. It is refused if the node reported meanwhile. A
+    node with a fence device stays, or its host would come back without one."""
     for node in list(state.nodes()):
         yield None
+        if node.id in state.failover.devices.rows:
+            continue
         if node.status == "down" and removal_refusal(state, node.id) is None and not may_have_more(state, node.id):
             command = SweepNode(node.id, node.modify_index, down_for, running)
             if check_sweep_node(state, command) is None:
@@ -173,7 +179,7 @@ _decode = msgspec.msgpack.Decoder(_Answer).decode
 class Leading:
     """The leader's duties, done while this server leads. `term` returns the term in which it leads, otherwise None.
 
-    `failed` is called with a defect, after which the server must stop.
+    `failed` is called with a defect, after which the server must stop. `fence_moved` gets each step of a fence.
     """
 
     def __init__(
@@ -186,7 +192,9 @@ class Leading:
         node_gc_running_claims: bool = False,
         failed: Callable[[BaseException], None],
         sweep_every: float = SWEEP_EVERY,
+        fence_moved: Callable[[Fence], None] = lambda fence: None,
     ) -> None:
+        self._fence_moved = fence_moved
         self._registry = registry
         self._heartbeats = heartbeats
         self._term = term
@@ -222,6 +230,8 @@ class Leading:
                 self._heartbeats.follow(event.old, event.new, self._registry.state.node_count())
             elif type(event) is Restored:
                 self._begin()
+            elif type(event) is RowChanged and isinstance(event.new, Fence) and event.new.is_step_after(event.old):
+                self._fence_moved(event.new)
 
     def answer(self, question: bytes) -> bytes | None:
         """Answer a member that received a heartbeat; `question` is the node's ID. None means: retry soon."""
@@ -235,9 +245,9 @@ class Leading:
         node = state.node(id)
         if node is None:
             return _encode(_Answer(known=False))
+        ttl = self._heartbeats.hear(id, state.node_count())  # also of one that is down: it must not be fenced
         if node.status == "down":
             return _encode(_Answer(known=True, down=True))
-        ttl = self._heartbeats.hear(id, state.node_count())
         heard = Heard(round(ttl * 1e9), node.modify_index, state.node_count(), state.index)
         return _encode(_Answer(known=True, heard=heard))
 
@@ -268,6 +278,7 @@ class Leading:
             self._noted = ()
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._sweep_regularly())
+                tasks.create_task(self._fence_regularly())
                 await self._watch_heartbeats(tasks)
         except Exception as error:
             self._failed(error)
@@ -321,6 +332,15 @@ class Leading:
                 self._heartbeats.postpone(node_id, _RETRY_AFTER)
             finally:
                 self._going_down.discard(node_id)
+
+    async def _fence_regularly(self) -> None:
+        planner, registry = FencePlanner(self._heartbeats), self._registry
+        while True:
+            await asyncio.sleep(TICK)
+            with suppress(NoLeader, Overloaded):  # the next round decides anew
+                while (command := planner.next_command(registry.state, registry.log_now())) is not None:
+                    if (await registry.submit(command, _later(_DEADLINE))).status != 200:
+                        break
 
     async def _sweep_regularly(self) -> None:
         while True:

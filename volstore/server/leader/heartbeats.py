@@ -3,6 +3,8 @@
 Heartbeats are not in the log: only the leader knows them. A missed heartbeat leads to a command that marks the node
 `down`. A new leader, or one that was paused, therefore gives every node time to send a heartbeat before it marks any
 (so does Nomad's). Nothing here does I/O; the caller passes the clocks.
+
+A host with a fence device has shorter times than other nodes: its services wait while it is silent.
 """
 
 from __future__ import annotations
@@ -11,15 +13,23 @@ import hashlib
 import math
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
+from typing import NamedTuple
 
 from msgspec import Struct
 
+from volstore.core.failover.rules import knows_fencing
 from volstore.core.nodes.rows import Node
+from volstore.core.state import State
 
 TICK = 0.25
 """Seconds between two checks of the timer wheel, and the width of its buckets."""
 FAILOVER_PATIENCE = 300.0
-"""The least seconds that a new leader waits before it marks a node down that has sent it no heartbeat."""
+"""The least seconds that a new leader waits before it marks a node without an agent down that has sent it no
+heartbeat."""
+FENCED_TTL, FENCED_GRACE = 0.4, 0.8
+"""The shares of the configured times that a host with a fence device gets: by default 4 and 8 seconds."""
+FINDING_A_LEADER = 8.0
+"""Seconds in which a node agent reaches a new leader, also past three members that are silent."""
 
 _Clock = Callable[[], float]
 
@@ -27,6 +37,24 @@ _Clock = Callable[[], float]
 def since_boot() -> float:
     """Seconds that nobody can set, with those in which the machine was suspended, where the system counts them."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+
+
+class Timing(NamedTuple):
+    """Seconds: a node must send heartbeats within `ttl`, and is down `grace` after that. A new leader waits `patience`
+    for its first one."""
+
+    ttl: float
+    grace: float
+    patience: float
+
+
+class _Expected(NamedTuple):
+    """Moments of the clock: the last heartbeat (or the leader's beginning), when the next is due, and the time-out."""
+
+    since: float
+    due: float
+    lost: float
+    heard: bool
 
 
 class HeartbeatSettings(Struct, frozen=True):
@@ -48,6 +76,20 @@ class HeartbeatSettings(Struct, frozen=True):
     def longest_ttl(self, node_count: int) -> float:
         return 2 * self._base(node_count)
 
+    def timing(self, state: State | None, node_id: str, node_count: int, longest: float = 0.0) -> Timing:
+        """`longest`: the longest TTL that the node may have been given. A host with a fence device whose agent is too
+        old to find a new leader quickly keeps the long times."""
+        ttl, patience = self.ttl(node_id, node_count), longest + self.grace
+        if state is None or state.attachments.host(node_id) is None:
+            return Timing(ttl, self.grace, max(FAILOVER_PATIENCE, patience))
+        if node_id not in state.failover.devices.rows:
+            return Timing(ttl, self.grace, max(patience, FINDING_A_LEADER))
+        if not knows_fencing(state, node_id):
+            return Timing(ttl, self.grace, max(FAILOVER_PATIENCE, patience))
+        ttl = max(FENCED_TTL * self.min_ttl, len(state.failover.devices) / self.most_per_second)
+        grace = FENCED_GRACE * self.grace
+        return Timing(ttl, grace, ttl + grace + FINDING_A_LEADER)
+
     def _base(self, node_count: int) -> float:
         return max(self.min_ttl, node_count / self.most_per_second)
 
@@ -55,18 +97,27 @@ class HeartbeatSettings(Struct, frozen=True):
 class Heartbeats:
     """A timer wheel of nodes, in buckets of TICK seconds.
 
-    A heartbeat costs two dictionary writes; a check for silent nodes visits only the overdue ones. `clock` is
+    A heartbeat costs three dictionary writes; a check for silent nodes visits only the overdue ones. `clock` is
     monotonic, in seconds; `asleep_too` also goes on while the machine is suspended. Nodes in `kept_alive` never expire.
+    `state` tells which nodes have an agent or a fence device.
     """
 
     def __init__(
-        self, settings: HeartbeatSettings, *, clock: _Clock, asleep_too: _Clock, kept_alive: Collection[str] = ()
+        self,
+        settings: HeartbeatSettings,
+        *,
+        clock: _Clock,
+        asleep_too: _Clock,
+        kept_alive: Collection[str] = (),
+        state: Callable[[], State | None] = lambda: None,
     ) -> None:
         self.settings = settings
         self._clock = clock
         self._asleep_too = asleep_too
         self._kept_alive = frozenset(kept_alive)
+        self._state = state
         self._longest = 0.0
+        self._expected: dict[str, _Expected] = {}
         self._deadlines: dict[str, float] = {}
         # The bucket of each node's valid entry. Entries in other buckets are stale, and skipped when they are due.
         self._place: dict[str, int] = {}
@@ -84,7 +135,7 @@ class Heartbeats:
     def begin(self, nodes: Iterable[Node], node_count: int) -> None:
         """Start over, as a new leader: every node that isn't down gets a full time-out."""
         self._longest = max(self._longest, self.settings.longest_ttl(node_count))
-        patience = max(FAILOVER_PATIENCE, self._longest + self.settings.grace)
+        self._expected.clear()
         self._deadlines.clear()
         self._place.clear()
         self._buckets.clear()
@@ -92,6 +143,8 @@ class Heartbeats:
         self._next_bucket = math.floor(now / TICK)
         self._looked = now, self._asleep_too()
         for node in nodes:
+            patience = self.settings.timing(self._state(), node.id, node_count, self._longest).patience
+            self._expected[node.id] = _Expected(now, now, now + patience, heard=False)
             if node.status != "down":
                 self._expect(node.id, now + patience)
 
@@ -102,13 +155,29 @@ class Heartbeats:
         elif old is not None:
             self._deadlines.pop(old.id, None)
             self._place.pop(old.id, None)
+            if new is None:
+                self._expected.pop(old.id, None)
 
     def hear(self, node_id: str, node_count: int) -> float:
         """Take a heartbeat. Returns the seconds within which the node must send the next one."""
-        ttl = self.settings.ttl(node_id, node_count)
+        ttl, grace, _ = self.settings.timing(self._state(), node_id, node_count)
+        now = self._clock()
         self._longest = max(self._longest, ttl)
-        self._expect(node_id, self._clock() + ttl + self.settings.grace)
+        self._expected[node_id] = _Expected(now, now + ttl, now + ttl + grace, heard=True)
+        self._expect(node_id, now + ttl + grace)
         return ttl
+
+    def is_lost(self, node_id: str) -> bool:
+        """Whether this leader has listened for the node's whole time-out, and hasn't heard it."""
+        expected = self._expected.get(node_id)
+        return expected is not None and expected.lost <= self._clock() and not self.was_paused
+
+    def has_outlived(self, node_id: str, lost: str) -> bool:
+        """Whether the node was heard after the node `lost` had missed a heartbeat, and hasn't missed one itself."""
+        expected = self._expected.get(node_id)
+        if expected is None or not expected.heard:
+            return False
+        return self._expected[lost].due <= expected.since and self._clock() <= expected.due
 
     def postpone(self, node_id: str, seconds: float) -> None:
         """Restart the timer of a node that could not be marked down."""

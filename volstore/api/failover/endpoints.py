@@ -1,0 +1,445 @@
+"""The endpoints of fence devices, fences, the pause, and a volume's failover."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from msgspec import field
+
+from volstore.api.acl.views import go_time
+from volstore.api.attachments.views import Body, Count, ReportedView, StrictBody
+from volstore.api.common.filters import schema_of
+from volstore.api.common.paging import Order
+from volstore.api.common.resource import Events, Resource, Right, immediate
+from volstore.api.common.views import View, encode
+from volstore.api.nodes.endpoints import READS_NODES
+from volstore.core.acl.callers import WRITE_VOLUME, Rights
+from volstore.core.failover import fencing
+from volstore.core.failover.commands import (
+    DeleteFenceDevice,
+    PauseFailover,
+    PutFenceDevice,
+    ReportCheck,
+    ReportFence,
+    SetFailover,
+    device_refusal,
+)
+from volstore.core.failover.problems import brake, device_problem
+from volstore.core.failover.rows import (
+    CANCELLED,
+    FENCE,
+    FENCE_DEVICE,
+    LIFTED,
+    OFF,
+    RUNNING,
+    VOLUME_FAILOVER,
+    WAITING,
+    Fence,
+    FenceDevice,
+    VolumeFailover,
+)
+from volstore.core.failover.rules import failover_of, own_failover, paused
+from volstore.core.state import State
+from volstore.core.store.rows import RowChanged
+from volstore.core.wording import for_people, node_name
+from volstore.http.auth.rights import READ_VOLUME, Need
+from volstore.http.json.parameters import BLOCKING, LISTING, NAMESPACE, PREFIX, READS
+from volstore.http.json.replies import Json, Reply
+from volstore.http.server.call import Call
+from volstore.http.server.commit import commit, unless
+from volstore.http.server.declaration import NotFound, Query, Read, Write
+
+_MISSING_NODE, _MISSING_FENCE, _MISSING_VOLUME = "missing node ID", "missing fence ID", "missing volume ID"
+
+
+def _some_node(call: Call, state: State, rights: Rights) -> bool:
+    return bool(rights.node_secret_hash)
+
+
+def _date(nanoseconds: int) -> str | None:
+    return go_time(nanoseconds) if nanoseconds else None
+
+
+# Fence devices.
+
+
+class CheckView(View):
+    """The last `status` that a node ran. `Result`: on, off or failed; "" before the first."""
+
+    error: str
+    node_id: str
+    node_name: str
+    result: str
+    time: str | None
+
+
+class FenceDeviceView(View):
+    """The options' values are secrets. `Problem`: why it wouldn't work; "" if nothing speaks against it."""
+
+    checks: list[CheckView]
+    create_index: int
+    modify_index: int
+    node_id: str
+    node_name: str
+    option_names: list[str]
+    problem: str
+    program: str
+
+
+class FenceDeviceBody(StrictBody, frozen=True, kw_only=True):
+    program: str
+    options: dict[str, str] = field(default_factory=dict)
+
+
+class CheckBody(StrictBody, frozen=True, kw_only=True):
+    node_id: str
+    revision: Count
+    result: str
+    message: str = ""
+    again: bool = False
+
+
+def _device_view(state: State, device: FenceDevice) -> FenceDeviceView:
+    return FenceDeviceView(
+        checks=[
+            CheckView(one.error, one.node_id, node_name(state, one.node_id), one.result, _date(one.date))
+            for one in device.checks
+        ],
+        create_index=device.create_index,
+        modify_index=device.modify_index,
+        node_id=device.node_id,
+        node_name=node_name(state, device.node_id),
+        option_names=sorted(device.options),
+        problem=for_people(state, device_problem(state, device)),
+        program=device.program,
+    )
+
+
+FENCE_DEVICES = Resource[FenceDevice](
+    kind=FENCE_DEVICE,
+    rows=lambda state: state.failover.devices,
+    id=attrgetter("node_id"),
+    right=READS_NODES,
+    view=_device_view,
+    schema=schema_of(FenceDeviceView, "structs.FenceDevice"),
+    missing_id=_MISSING_NODE,
+    not_found="fence device not found",
+    events=Events(topic="FenceDevice", right=READS_NODES),
+    search=None,
+)
+_DEVICE, _CHECK = Body(FenceDeviceBody), Body(CheckBody)
+
+
+async def _put_device(call: Call) -> Reply:
+    body = _DEVICE.of(call.body)
+    command = PutFenceDevice(call.path_id(_MISSING_NODE), body.program, body.options)
+    return (await commit(call, command, unless(device_refusal))).reply()
+
+
+async def _delete_device(call: Call) -> Reply:
+    return (await commit(call, DeleteFenceDevice(call.path_id(_MISSING_NODE)))).reply()
+
+
+async def _report_check(call: Call) -> Reply:
+    body = _CHECK.of(call.body)
+    message = body.message[: fencing.LONGEST_ERROR]
+    done = await commit(
+        call, ReportCheck(call.path_id(_MISSING_NODE), body.node_id, body.revision, body.result, message, body.again)
+    )
+    return done.reply(Json(encode(ReportedView(index=done.index))))
+
+
+LIST_DEVICES = Read(
+    route="GET /v1/fence-devices",
+    name="listFenceDevices",
+    need=READS_NODES,
+    summary="List the nodes' fence devices, with their checks",
+    answer=list[FenceDeviceView],
+    parameters=(PREFIX, *LISTING, *BLOCKING),
+    ask=FENCE_DEVICES.list,
+)
+READ_DEVICE = Read(
+    route="GET /v1/node/{id}/fence-device",
+    name="readFenceDevice",
+    need=READS_NODES,
+    summary="Read a node's fence device, without its secrets",
+    answer=FenceDeviceView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=FENCE_DEVICES.read,
+)
+PUT_DEVICE = Write(
+    route="PUT /v1/node/{id}/fence-device",
+    name="putFenceDevice",
+    summary="Set the program that powers a node's host off, and its options",
+    statuses=(404,),
+    body=_DEVICE,
+    reply=_put_device,
+)
+DELETE_DEVICE = Write(
+    route="DELETE /v1/node/{id}/fence-device",
+    name="deleteFenceDevice",
+    summary="Remove a node's fence device",
+    statuses=(404,),
+    reply=_delete_device,
+)
+REPORT_CHECK = Write(
+    route="PUT /v1/node/{id}/fence-check",
+    name="reportFenceCheck",
+    before_body=_some_node,
+    denial="the secret of the node",
+    summary="Report what another node's fence device says",
+    answer=ReportedView,
+    body=_CHECK,
+    reply=_report_check,
+)
+
+# Fences.
+
+
+EVENT_TYPES = {
+    RUNNING: "FenceBegun",
+    WAITING: "FenceFailed",
+    OFF: "FenceConfirmed",
+    LIFTED: "FenceLifted",
+    CANCELLED: "FenceCancelled",
+}
+
+
+class FenceView(View):
+    """An automatic fence. `State`: running, waiting (for its next attempt), off, lifted or cancelled. `Executor`: the
+    node of the last attempt. `Error`: why the last failed attempt brought no proof. `Ending`: why it ended."""
+
+    attempt: int
+    begun_at: str | None
+    create_index: int
+    ended_at: str | None
+    ending: str
+    error: str
+    executor: str
+    id: str
+    modify_index: int
+    node_id: str
+    node_name: str
+    off_at: str | None
+    program: str
+    proof: str
+    state: str
+
+
+class FenceOutcomeBody(StrictBody, frozen=True, kw_only=True):
+    attempt: Count
+    result: str
+    message: str = ""
+    unanswered: bool = False
+
+
+def _fence_view(fence: Fence) -> FenceView:
+    return FenceView(
+        attempt=fence.attempt,
+        begun_at=_date(fence.begun_at),
+        create_index=fence.create_index,
+        ended_at=_date(fence.ended_at),
+        ending=fence.ending,
+        error=fence.error,
+        executor=fence.executor,
+        id=fence.id,
+        modify_index=fence.modify_index,
+        node_id=fence.node_id,
+        node_name=fence.node_name,
+        off_at=_date(fence.off_at),
+        program=fence.program,
+        proof=fence.proof,
+        state=fence.state,
+    )
+
+
+def step_words(fence: Fence) -> str:
+    """The fence's last step."""
+    running = f"node {fence.executor} runs {fence.program} (attempt {fence.attempt})"
+    return {RUNNING: running, WAITING: fence.error, OFF: fence.proof}.get(fence.state, fence.ending)
+
+
+FENCES = Resource[Fence](
+    kind=FENCE,
+    rows=lambda state: state.failover.fences,
+    id=attrgetter("id"),
+    right=READS_NODES,
+    view=lambda state, fence: _fence_view(fence),
+    schema=schema_of(FenceView, "structs.Fence"),
+    order=Order(lambda fence: f"{fence.create_index:020}", sort=True),
+    missing_id=_MISSING_FENCE,
+    not_found="fence not found",
+    events=Events(
+        topic="Fence",
+        right=READS_NODES,
+        keys=lambda fence: (fence.node_id,),
+        type=lambda event, cause: _event_type(event),
+        summary=lambda event: f"node {event.row.node_name or event.row.node_id}: {step_words(event.row)}",
+    ),
+    search=None,
+)
+_OUTCOME = Body(FenceOutcomeBody)
+
+
+def _event_type(event: RowChanged[Fence]) -> str:
+    if event.new is None:
+        return "FenceDeleted"
+    return EVENT_TYPES[event.new.state] if event.new.is_step_after(event.old) else "FenceUpserted"
+
+
+async def _report_outcome(call: Call) -> Reply:
+    body = _OUTCOME.of(call.body)
+    message = body.message[: fencing.LONGEST_ERROR]
+    command = ReportFence(call.path_id(_MISSING_FENCE), body.attempt, body.result[:64], message, body.unanswered)
+    done = await commit(call, command)
+    return done.reply(Json(encode(ReportedView(index=done.index))))
+
+
+LIST_FENCES = Read(
+    route="GET /v1/fences",
+    name="listFences",
+    need=READS_NODES,
+    summary="List the automatic fences, oldest first, with their proofs",
+    answer=list[FenceView],
+    parameters=(PREFIX, *LISTING, *BLOCKING),
+    ask=FENCES.list,
+)
+READ_FENCE = Read(
+    route="GET /v1/fence/{id}",
+    name="readFence",
+    need=READS_NODES,
+    summary="Read one automatic fence",
+    answer=FenceView,
+    parameters=BLOCKING,
+    statuses=(404,),
+    ask=FENCES.read,
+)
+REPORT_OUTCOME = Write(
+    route="PUT /v1/fence/{id}/outcome",
+    name="reportFenceOutcome",
+    before_body=_some_node,
+    denial="the secret of the node",
+    summary="Report the result of a fence's attempt",
+    answer=ReportedView,
+    body=_OUTCOME,
+    reply=_report_outcome,
+)
+
+# The pause.
+
+
+class FailoverView(View):
+    """`Reason`: why it is paused. `Brake`: why no host is fenced although it isn't; "" if nothing holds."""
+
+    brake: str
+    paused: bool
+    reason: str
+
+
+class PauseBody(StrictBody, frozen=True, kw_only=True):
+    paused: bool
+    reason: str = ""
+
+
+_PAUSE = Body(PauseBody)
+
+
+def _failover_view(state: State) -> FailoverView:
+    return FailoverView(brake=brake(state), paused=bool(paused(state)), reason=paused(state))
+
+
+async def _pause(call: Call) -> Reply:
+    body = _PAUSE.of(call.body)
+    return (await commit(call, PauseFailover(body.paused, body.reason))).reply()
+
+
+READ_PAUSE = Read(
+    route="GET /v1/operator/failover",
+    name="readFailover",
+    need=READS_NODES,
+    summary="Whether failover is paused, or a brake holds",
+    answer=FailoverView,
+    parameters=READS,
+    ask=lambda call: immediate(_failover_view),
+    blocking=False,
+)
+PAUSE = Write(
+    route="PUT /v1/operator/failover",
+    name="pauseFailover",
+    before_body=lambda call, state, rights: rights.acl.allows_area("operator", "write"),
+    denial='operator { policy = "write" }',
+    summary="Pause or resume automatic failover",
+    body=_PAUSE,
+    reply=_pause,
+)
+
+# A volume's failover.
+
+
+class VolumeFailoverView(View):
+    """`Failover`: what holds for the volume, automatic or manual. `Own`: its own setting; "" if its class decides."""
+
+    failover: str
+    own: str
+
+
+class VolumeFailoverBody(StrictBody, frozen=True, kw_only=True):
+    failover: str
+
+
+SETTINGS = Resource[VolumeFailover](
+    kind=VOLUME_FAILOVER,
+    rows=lambda state: state.failover.volumes,
+    id=attrgetter("id"),
+    namespace=attrgetter("namespace"),
+    right=Right(READ_VOLUME),
+    view=lambda state, row: VolumeFailoverView(row.failover, row.failover),
+    schema=schema_of(VolumeFailoverView, "structs.VolumeFailover"),
+    missing_id=_MISSING_VOLUME,
+    not_found="volume not found",
+    events=None,
+    search=None,
+)
+_SETTING = Body(VolumeFailoverBody)
+
+
+def _read_setting(call: Call) -> Query:
+    key = call.query.namespace, call.path_id(_MISSING_VOLUME)
+
+    def view(state: State) -> VolumeFailoverView:
+        volume = state.volume(*key)
+        if volume is None:
+            raise NotFound(SETTINGS.not_found)
+        return VolumeFailoverView(failover_of(state, volume), own_failover(state, volume))
+
+    return immediate(view)
+
+
+async def _set(call: Call) -> Reply:
+    command = SetFailover(call.query.namespace, call.path_id(_MISSING_VOLUME), _SETTING.of(call.body).failover[:64])
+    return (await commit(call, command)).reply()
+
+
+READ_SETTING = Read(
+    route="GET /v1/volume/csi/{id}/failover",
+    name="readVolumeFailover",
+    need=Need(READ_VOLUME),
+    summary="Whether a volume fails over by itself",
+    answer=VolumeFailoverView,
+    parameters=(NAMESPACE, *READS),
+    statuses=(404,),
+    ask=_read_setting,
+    blocking=False,
+)
+SET = Write(
+    route="PUT /v1/volume/csi/{id}/failover",
+    name="setVolumeFailover",
+    before_body=lambda call, state, rights: rights.acl.allows(WRITE_VOLUME, call.query.namespace),
+    denial=WRITE_VOLUME,
+    summary="Set whether a volume fails over by itself",
+    parameters=(NAMESPACE,),
+    statuses=(404,),
+    body=_SETTING,
+    reply=_set,
+)

@@ -1,0 +1,371 @@
+"""The commands of automatic failover: devices and their checks, fences, the pause, and a volume's own setting."""
+
+from __future__ import annotations
+
+from msgspec import field
+from msgspec.structs import replace
+
+from volstore.common.fence_devices import device_error
+from volstore.core.acl.callers import WRITE_VOLUME, Rights, is_node_of_all
+from volstore.core.attachments.fences import LONGEST_REASON
+from volstore.core.backups.restored import unchecked
+from volstore.core.classes.rows import AUTOMATIC, FAILOVERS
+from volstore.core.commands import Command, Declaration, in_namespace, management_only
+from volstore.core.failover import fencing
+from volstore.core.failover.rows import FAILED, OFF, ON, RESULTS, Check, FenceDevice, Pause, VolumeFailover
+from volstore.core.failover.rules import can_execute, failover_of, own_failover
+from volstore.core.history.changes import FAILOVER_AUTOMATIC, FAILOVER_MANUAL, POWERED_OFF, REQUEST
+from volstore.core.rules import Refusal, quoted, short
+from volstore.core.state import State
+
+# Fence devices.
+
+
+class PutFenceDevice(Command, frozen=True, tag="put-fence-device"):
+    """Set how a node's host is powered off. Its checks begin anew."""
+
+    node_id: str
+    program: str
+    options: dict[str, str] = field(default_factory=dict)
+
+    def __repr__(self) -> str:
+        """The options are secrets."""
+        return f"PutFenceDevice({self.node_id}, {self.program})"
+
+
+def device_refusal(state: State, command: PutFenceDevice) -> Refusal | None:
+    if error := device_error(command.program, command.options):
+        return Refusal(400, f"validation: {error}")
+    if state.node(command.node_id) is None:
+        return Refusal(404, "node not found")
+    if state.attachments.host(command.node_id) is None:
+        return Refusal(409, f"node {command.node_id} has no agent that manages its volumes, so it can't be fenced")
+    return None
+
+
+def _put_device(state: State, command: PutFenceDevice) -> Refusal | None:
+    if refusal := device_refusal(state, command):
+        return refusal
+    old = state.failover.devices.get(command.node_id)
+    device = FenceDevice(
+        node_id=command.node_id,
+        program=command.program,
+        options=command.options,
+        revision=state.index,
+        checks=tuple(Check(node_id=check.node_id) for check in (old.checks if old is not None else ())),
+        create_index=old.create_index if old is not None else state.index,
+        modify_index=state.index,
+    )
+    state.failover.put_device(device)
+    _wake(state, device)
+    return None
+
+
+def _wake(state: State, device: FenceDevice) -> None:
+    """The device is in its own node's work, and in that of its checkers."""
+    for node_id in (device.node_id, *(check.node_id for check in device.checks)):
+        state.attachments.touch(node_id, state.index)
+
+
+Declaration(
+    PutFenceDevice,
+    apply=_put_device,
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class DeleteFenceDevice(Command, frozen=True, tag="delete-fence-device"):
+    """The node keeps its automatic volumes, and gets no others."""
+
+    node_id: str
+
+
+def _delete_device(state: State, command: DeleteFenceDevice) -> Refusal | None:
+    device = state.failover.devices.get(command.node_id)
+    if device is None:
+        return Refusal(404, "fence device not found")
+    state.failover.remove_device(device.node_id, state.index)
+    _wake(state, device)
+    return None
+
+
+Declaration(
+    DeleteFenceDevice,
+    apply=_delete_device,
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class AssignCheckers(Command, frozen=True, tag="assign-fence-checkers"):
+    """Choose the nodes that check a device. Only they get its options, and the executor of a fence."""
+
+    node_id: str
+    checkers: tuple[str, ...]
+
+
+def _assign_checkers(state: State, command: AssignCheckers) -> Refusal | None:
+    old = state.failover.devices.get(command.node_id)
+    if old is None:
+        return Refusal(404, "fence device not found")
+    if any(id == old.node_id or not can_execute(state, id) for id in command.checkers):
+        return Refusal(409, "one of these nodes can't check this device")
+    known = {check.node_id: check for check in old.checks}
+    checks = tuple(known.get(id) or Check(node_id=id) for id in dict.fromkeys(command.checkers))
+    state.failover.put_device(replace(old, checks=checks, modify_index=state.index))
+    for id in sorted(known.keys() ^ set(command.checkers)):
+        state.attachments.touch(id, state.index)
+    return None
+
+
+Declaration(
+    AssignCheckers,
+    apply=_assign_checkers,
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class ReportCheck(Command, frozen=True, tag="report-fence-check"):
+    """What `status` of a node's device gave on the node `checker`. `again`: its check before this one had the same
+    result, and was reported longer ago than a dead node needs to be marked down."""
+
+    checker: str
+    node_id: str
+    revision: int
+    result: str
+    message: str = ""
+    again: bool = False
+
+
+def _take_check(state: State, command: ReportCheck) -> Refusal | None:
+    if refusal := _result_refusal(command.result):
+        return refusal
+    device, node = state.failover.devices.get(command.node_id), state.node(command.node_id)
+    last = next((check for check in device.checks if check.node_id == command.checker), None) if device else None
+    if device is None or node is None or last is None or device.revision != command.revision:
+        return Refusal(409, f"node {short(command.checker)} doesn't check this fence device: drop the result")
+    still_off = command.again and command.result == last.result == OFF and last.node_index == node.modify_index
+    check = Check(
+        node_id=command.checker,
+        result=command.result,
+        error=command.message[: fencing.LONGEST_ERROR] if command.result == FAILED else "",
+        date=state.stamp,
+        node_index=node.modify_index,
+    )
+    state.failover.put_device(
+        replace(
+            device,
+            checks=tuple(check if one is last else one for one in device.checks),
+            lies=command.result != ON and (device.lies or (still_off and node.status == "ready")),
+            modify_index=state.index,
+        )
+    )
+    return None
+
+
+def _result_refusal(result: str) -> Refusal | None:
+    if result in RESULTS:
+        return None
+    return Refusal(400, f"validation: unknown result {quoted(result)}, one of: {', '.join(RESULTS)}")
+
+
+Declaration(
+    ReportCheck,
+    apply=_take_check,
+    level=9,
+    may=lambda state, rights, command: is_node_of_all(state, rights, {command.checker}),
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# Fences (fencing.py).
+
+
+class BeginFence(Command, frozen=True, tag="begin-fence"):
+    """Begin a node's fence, or its next attempt. Refused unless the node is still at the ModifyIndex `node_index`."""
+
+    node_id: str
+    node_index: int
+    executor: str
+
+
+Declaration(
+    BeginFence,
+    apply=lambda state, command: fencing.begin(state, command.node_id, command.node_index, command.executor),
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.node_id],
+    fresh_time=lambda command, lag: lag > fencing.SECOND,
+    fall_back=None,
+)
+
+
+class ReportFence(Command, frozen=True, tag="report-fence"):
+    """An attempt's result: what `status` said after a successful `off`, or that either failed. `unanswered`: a program
+    was cut short."""
+
+    id: str
+    attempt: int
+    result: str
+    message: str = ""
+    unanswered: bool = False
+
+
+def _take_result(state: State, it: ReportFence) -> Refusal | None:
+    return _result_refusal(it.result) or fencing.take_result(
+        state, it.id, it.attempt, it.result, it.message, unanswered=it.unanswered
+    )
+
+
+def _may_report(state: State, rights: Rights, command: ReportFence) -> bool:
+    """Any node may learn that an attempt is over."""
+    fence = state.failover.fences.get(command.id)
+    if fence is None or fence.attempt != command.attempt:
+        return bool(rights.node_secret_hash)
+    return is_node_of_all(state, rights, {fence.executor})
+
+
+Declaration(
+    ReportFence,
+    apply=_take_result,
+    level=9,
+    may=_may_report,
+    cause=POWERED_OFF,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id, f"attempt {command.attempt}: {command.result}"],
+    fresh_time=lambda command, lag: lag > fencing.SECOND,
+    fall_back=None,
+)
+
+
+class ReviewFence(Command, frozen=True, tag="review-fence"):
+    """End a fence's lease, cancel the fence or lift it, whichever is due."""
+
+    id: str
+
+
+Declaration(
+    ReviewFence,
+    apply=lambda state, command: fencing.review(state, command.id),
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# The pause.
+
+
+class PauseFailover(Command, frozen=True, tag="pause-failover"):
+    """Begin no attempt from now on, or allow that again. A program that runs already goes on, and its proof counts."""
+
+    paused: bool
+    reason: str = ""
+
+
+def _pause(state: State, command: PauseFailover) -> Refusal | None:
+    if not command.paused and state.attachments.used and (why := unchecked(state)):
+        return Refusal(409, why)
+    reason = command.reason[:LONGEST_REASON] if command.paused else ""
+    state.failover.pauses.put(Pause(paused=command.paused, reason=reason, index=state.index))
+    for fence in state.failover.present():
+        state.attachments.touch(fence.executor, state.index)
+    return None
+
+
+Declaration(
+    PauseFailover,
+    apply=_pause,
+    level=9,
+    may=lambda state, rights, command: rights.acl.allows_area("operator", "write"),
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: ["paused" if command.paused else "resumed"],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# A volume's own setting.
+
+
+class SetFailover(Command, frozen=True, tag="set-volume-failover"):
+    """`failover` empty: as the volume's class says, and manual without one."""
+
+    namespace: str
+    id: str
+    failover: str
+
+
+def failover_refusal(failover: str) -> Refusal | None:
+    if failover in ("", *FAILOVERS):
+        return None
+    return Refusal(400, f"validation: unknown failover {quoted(failover)}, one of: {', '.join(FAILOVERS)}")
+
+
+def set_failover(state: State, command: SetFailover) -> Refusal | None:
+    if refusal := failover_refusal(command.failover):
+        return refusal
+    volume = state.volume(command.namespace, command.id)
+    if volume is None:
+        return Refusal(404, f"volume not found: {short(command.id)}")
+    if command.failover == own_failover(state, volume):
+        return None
+    before = failover_of(state, volume)
+    if command.failover:
+        state.failover.volumes.store(
+            VolumeFailover(
+                namespace=volume.namespace, volume_id=volume.id, failover=command.failover, modify_index=state.index
+            )
+        )
+    else:
+        state.failover.remove_setting(volume.namespace, volume.id, state.index)
+    if (now := failover_of(state, volume)) != before:
+        state.recorder.setting(state, volume, FAILOVER_AUTOMATIC if now == AUTOMATIC else FAILOVER_MANUAL)
+    return None
+
+
+Declaration(
+    SetFailover,
+    apply=set_failover,
+    level=9,
+    may=lambda state, rights, command: rights.acl.allows(WRITE_VOLUME, command.namespace),
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [in_namespace(command.namespace, command.id)],
+    fresh_time=None,
+    fall_back=None,
+)

@@ -1,0 +1,216 @@
+"""The steps of a fence (`__init__.py` lists them): each attempt, its result, and the end."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
+from volstore.core.attachments import fences, operations
+from volstore.core.attachments.rows import Host
+from volstore.core.backups import unlisted
+from volstore.core.events import HostChanged
+from volstore.core.failover.rows import CANCELLED, LIFTED, OFF, ON, RUNNING, WAITING, Fence
+from volstore.core.failover.rules import automatic_on, can_execute, paused
+from volstore.core.rules import Refusal, short
+from volstore.core.standbys.queue import next_up
+from volstore.core.state import State
+from volstore.core.wording import node_name
+
+SECOND = 10**9
+MARGIN = 10 * SECOND
+"""The end of a lease, which its executor isn't told of."""
+LEASE = (OFF_SECONDS + STATUS_SECONDS + 10) * SECOND + MARGIN
+LONGEST_PAUSE = 30
+"""Seconds between two attempts. The first pause is a second, and each is twice the one before."""
+LONGEST_ERROR = 1024
+
+
+def is_wanted(state: State, node_id: str) -> bool:
+    """Whether a standby waits for an automatic volume of this node."""
+    return any(next_up(state, one.namespace, one.id, but=node_id) for one in automatic_on(state, node_id))
+
+
+def obstacle(state: State, node_id: str) -> str:
+    """Why no attempt may begin for this node, as far as the state can tell; "" if one may."""
+    node, host = state.node(node_id), state.attachments.host(node_id)
+    device = state.failover.devices.get(node_id)
+    if node is None or host is None or node.status != "down" or host.fenced:
+        return "it isn't down, or is fenced already"
+    if not is_wanted(state, node_id):
+        return "no standby waits for an automatic volume of it"
+    if device is None:
+        return "it has no fence device"
+    if device.lies:
+        return "its fence device has called it off while it ran"
+    if why := paused(state):
+        return f"failover is paused ({why})"
+    return _turn(state, node_id)
+
+
+def _turn(state: State, node_id: str) -> str:
+    """One host is switched off at a time. An attempt whose executor is lost may be repeated: "off" twice is "off"."""
+    for fence in state.failover.present():
+        if fence.node_id != node_id:
+            if fence.under_way and fence.open_until:
+                return f"the fence of node {fence.node_id} comes first"
+        elif fence.state == OFF:
+            return "its last fence hasn't ended"
+        elif fence.state == RUNNING and can_execute(state, fence.executor):
+            return f"node {fence.executor} runs its fence program"
+    return ""
+
+
+def begin(state: State, node_id: str, node_index: int, executor: str) -> Refusal | None:
+    node, device = state.node(node_id), state.failover.devices.get(node_id)
+    if (why := obstacle(state, node_id)) or node is None or device is None:
+        return Refusal(409, f"node {short(node_id)} can't be fenced: {why}")
+    if node.modify_index != node_index:
+        return Refusal(409, f"node {node_id} has changed meanwhile")
+    if not can_execute(state, executor):
+        return Refusal(409, f"node {short(executor)} can't run a fence program")
+    fence = state.failover.fence_of(node_id) or Fence(
+        id=f"fence-{state.index}",
+        node_id=node_id,
+        node_name=node.name,
+        state=RUNNING,
+        begun_at=state.stamp,
+        create_index=state.index,
+    )
+    _put(
+        state,
+        replace(
+            fence,
+            state=RUNNING,
+            attempt=fence.attempt + 1,
+            executor=executor,
+            program=device.program,
+            revision=device.revision,
+            attempt_index=state.index,
+            node_index=node_index,
+            lease_until=state.log_time + LEASE,
+            doubt_until=fence.open_until,
+            not_before=0,
+        ),
+    )
+    return None
+
+
+def outdated(state: State, fence: Fence) -> str:
+    """Why an "off" of the running attempt would prove nothing; "" if it would. A node that was heard since the attempt
+    began may have been heard after the program had looked."""
+    node, host = state.node(fence.node_id), state.attachments.host(fence.node_id)
+    device = state.failover.devices.get(fence.node_id)
+    if fence.attempt_index < state.attachments.restored_at:
+        return "the state was restored or recovered meanwhile"
+    if node is None or host is None or host.fenced:
+        return "an operator has fenced or removed the node meanwhile"
+    if node.modify_index != fence.node_index or host.reported_index >= fence.attempt_index:
+        return "the node was heard or changed meanwhile"
+    if device is None or device.revision != fence.revision or device.lies:
+        return "its fence device has changed meanwhile"
+    return ""
+
+
+def take_result(state: State, id: str, attempt: int, result: str, message: str, *, unanswered: bool) -> Refusal | None:
+    """`unanswered`: a program was cut short, so the device may still execute its "off"."""
+    fence = state.failover.fences.get(id)
+    if fence is None or fence.state != RUNNING or fence.attempt != attempt:
+        return Refusal(409, f"attempt {attempt} of {short(id)} is over, or never was: drop its outcome")
+    if result == OFF and not (why := outdated(state, fence)):
+        _confirm(state, fence)
+        return None
+    if result == OFF:
+        message = f'its "off" doesn\'t count, as {why}'
+    elif result == ON:
+        message = 'it says "on" after it has switched the host off'
+    _fail(state, fence, message, unanswered=unanswered)
+    return None
+
+
+def _confirm(state: State, fence: Fence) -> None:
+    host = state.attachments.hosts.rows[fence.node_id]
+    fences.fence(state, host.id, on=True, reason=_reason(fence), force=False)
+    unlisted.revoke(state, host.id)
+    operations.end_attempts(state, host.id, powered_off=True)
+    by = node_name(state, fence.executor)
+    proof = f"{fence.program} on node {by} switched it off, and its status was off (attempt {fence.attempt})"
+    _put(state, replace(fence, state=OFF, lease_until=0, boot_id=host.boot_id, proof=proof, off_at=state.stamp))
+
+
+def _reason(fence: Fence) -> str:
+    """The host's row has this while the fence is ours. An operator's fence replaces it, and never lifts itself."""
+    return f"powered off by {fence.id}"
+
+
+def _fail(state: State, fence: Fence, message: str, *, unanswered: bool) -> None:
+    by = node_name(state, fence.executor)
+    _put(
+        state,
+        replace(
+            fence,
+            state=WAITING,
+            lease_until=0,
+            doubt_until=fence.open_until if unanswered else fence.doubt_until,
+            not_before=state.log_time + min(LONGEST_PAUSE, 2 ** min(fence.attempt - 1, 10)) * SECOND,
+            error=f"{fence.program} on node {by}: {message}"[:LONGEST_ERROR],
+        ),
+    )
+
+
+def needs_review(state: State, fence: Fence) -> bool:
+    return 0 < (fence.lease_until or fence.doubt_until) <= state.log_time or bool(_ending(state, fence))
+
+
+def review(state: State, id: str) -> Refusal | None:
+    """End a lease that has run out, or the fence itself."""
+    fence = state.failover.fences.get(id)
+    if fence is None or fence.ended or not needs_review(state, fence):
+        return Refusal(409, f"nothing of {short(id)} is due")
+    if ending := _ending(state, fence):
+        host = state.attachments.host(fence.node_id)
+        if fence.state == OFF and host is not None and host.fenced:
+            fences.fence(state, host.id, on=False, reason="", force=False)
+        now = LIFTED if fence.state == OFF else CANCELLED
+        _put(state, replace(fence, state=now, doubt_until=0, ending=ending, ended_at=state.stamp))
+        operations.follow_node(state, fence.node_id)
+    elif fence.state == RUNNING:
+        _fail(state, fence, "its agent didn't say how it ended", unanswered=False)
+    else:
+        _put(state, replace(fence, doubt_until=0))
+    return None
+
+
+def _ending(state: State, fence: Fence) -> str:
+    """Why the fence ends now; "" if it doesn't. A host gets nothing while a program may still switch it off."""
+    node, host = state.node(fence.node_id), state.attachments.host(fence.node_id)
+    if fence.state == OFF and (host is None or not host.fenced):
+        return "an operator or a recovery ended it"
+    if fence.open_until:
+        return ""
+    if node is None or host is None:
+        return "the node was removed"
+    if fence.state == OFF:
+        return "the host reported a new boot with nothing mounted" if _is_clean(state, fence, host) else ""
+    if host.fenced:
+        return "an operator fenced the node"
+    return "the host is back" if node.status == "ready" else ""
+
+
+def _is_clean(state: State, fence: Fence, host: Host) -> bool:
+    """Its report must be of work that had the fence in it: only then it has looked for what was taken from it."""
+    if not is_ours(fence, host) or host.boot_id == fence.boot_id or host.revoked or host.unexpected:
+        return False
+    return host.reported_index > max(fence.attempt_index, state.attachments.restored_at - 1)
+
+
+def is_ours(fence: Fence, host: Host) -> bool:
+    """Whether the host is fenced by this fence, and not by an operator."""
+    return host.fenced and host.reason == _reason(fence)
+
+
+def _put(state: State, fence: Fence) -> None:
+    old = state.failover.fences.get(fence.id)
+    state.failover.put_fence(replace(fence, modify_index=state.index))
+    for node_id in (fence.node_id, fence.executor, (old or fence).executor):
+        state.attachments.touch(node_id, state.index)
+    state.note(HostChanged(fence.node_id, standing=True))

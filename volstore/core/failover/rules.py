@@ -1,0 +1,84 @@
+"""Which volumes fail over by themselves, where they may be mounted, and the brakes."""
+
+from __future__ import annotations
+
+from volstore.common.fence_devices import ATTRIBUTE
+from volstore.common.text import command_line
+from volstore.core.backups.restored import cause
+from volstore.core.classes.rows import AUTOMATIC, MANUAL
+from volstore.core.failover.rows import setting_id
+from volstore.core.nodes.rows import ReportedNode
+from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
+
+BEING_FENCED = "node {} is being fenced, and gets no work until that has ended: see volstore operator failover status"
+
+
+def own_failover(state: State, volume: Volume) -> str:
+    """The volume's own setting; "" if it has none."""
+    row = state.failover.volumes.get(setting_id(volume.namespace, volume.id))
+    return "" if row is None else row.failover
+
+
+def failover_of(state: State, volume: Volume) -> str:
+    """The volume's own setting, otherwise its class's."""
+    return own_failover(state, volume) or MANUAL
+
+
+def is_automatic(state: State, volume: Volume) -> bool:
+    return failover_of(state, volume) == AUTOMATIC
+
+
+def automatic_on(state: State, node_id: str) -> list[Volume]:
+    """The automatic volumes that a node with an agent has, by namespace and ID."""
+    keys = {key for row in state.attachments.on_node(node_id) if not row.fenced for key in row.volumes}
+    volumes = (state.volume(*key) for key in sorted(keys))
+    return [volume for volume in volumes if volume is not None and is_automatic(state, volume)]
+
+
+def mount_refusal(state: State, volume: Volume, node_id: str) -> str:
+    """Why the volume may not come to this node; "" if it may. A node keeps what it has."""
+    if node_id in state.failover.devices.rows or not is_automatic(state, volume):
+        return ""
+    if node_id in state.claimed_nodes(volume):
+        return ""
+    return (
+        f"unschedulable: volume {volume.id} has automatic failover, and node {node_id} has no fence device: "
+        f"{command_line('node fence-device set', node_id)} PROGRAM"
+    )
+
+
+def knows_fencing(state: State, node_id: str) -> bool:
+    """Whether the node has an agent that runs fence programs, and finds a new leader quickly."""
+    node = state.node(node_id)
+    return (
+        isinstance(node, ReportedNode) and ATTRIBUTE in node.attributes and state.attachments.host(node_id) is not None
+    )
+
+
+def can_execute(state: State, node_id: str) -> bool:
+    """Whether the node can run another one's fence program now."""
+    node, host = state.node(node_id), state.attachments.host(node_id)
+    if node is None or host is None or node.status != "ready" or host.fenced:
+        return False
+    return knows_fencing(state, node_id) and not state.failover.under_way(node_id)
+
+
+def paused(state: State) -> str:
+    """Why failover is paused; "" if it isn't. After a restore or a recovery, devices and standbys may be outdated."""
+    pause = state.failover.pause
+    if pause.index < state.attachments.restored_at:
+        return cause(state)
+    return (pause.reason or "an operator paused it") if pause.paused else ""
+
+
+def counted_hosts(state: State) -> list[str]:
+    """The hosts that count for `too_many_silent`. Of a fenced one it is known why it is silent."""
+    return [host.id for host in state.attachments.hosts if not host.fenced]
+
+
+def too_many_silent(silent: int, hosts: int) -> str:
+    """The brake's reason; "" if it doesn't hold. So many hosts rarely die at once: more likely the network failed."""
+    if silent <= 1 or 3 * silent <= hosts:
+        return ""
+    return f"{silent} of {hosts} hosts are silent, which is more than a third"

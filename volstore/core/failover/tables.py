@@ -1,0 +1,116 @@
+"""The tables of automatic failover, with their indexes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from volstore.core.failover.rows import (
+    FENCE,
+    FENCE_DEVICE,
+    VOLUME_FAILOVER,
+    Fence,
+    FenceDevice,
+    Pause,
+    VolumeFailover,
+    setting_id,
+)
+from volstore.core.store.rows import Note, Rows
+from volstore.core.store.tables import Stored, Table
+from volstore.core.store.tombstones import Tombstones
+
+KEPT = 200
+"""The most ended fences that are kept."""
+
+
+class Failover:
+    """Each table is absent from the state's bytes while it is empty."""
+
+    __slots__ = ("_checked_by", "_present", "devices", "fences", "pauses", "volumes")
+
+    def __init__(self, tombstones: Tombstones, note: Note) -> None:
+        self.devices = Rows(FENCE_DEVICE, "fence_devices", FenceDevice, lambda row: row.node_id, tombstones, note)
+        self.fences = Rows(FENCE, "fences", Fence, lambda row: row.id, tombstones, note)
+        self.volumes = Rows(VOLUME_FAILOVER, "volume_failover", VolumeFailover, lambda row: row.id, tombstones, note)
+        self.pauses: Table[str, Pause] = Table("failover_pause", Pause, lambda row: "")
+        self._present: dict[str, Fence] = {}
+        self._checked_by: dict[str, set[str]] = {}
+
+    # Reads.
+
+    @property
+    def pause(self) -> Pause:
+        return self.pauses.get("") or Pause()
+
+    def fence_of(self, node_id: str) -> Fence | None:
+        """The node's fence that hasn't ended."""
+        return self._present.get(node_id)
+
+    def present(self) -> list[Fence]:
+        """The fences that haven't ended, oldest first."""
+        return sorted(self._present.values(), key=lambda fence: fence.create_index)
+
+    def under_way(self, node_id: str) -> bool:
+        """Whether the node's fence has begun, and has no proof yet."""
+        fence = self._present.get(node_id)
+        return fence is not None and fence.under_way
+
+    def checked_by(self, node_id: str) -> list[FenceDevice]:
+        """The devices that this node checks, by node ID."""
+        return [self.devices.rows[id] for id in sorted(self._checked_by.get(node_id, ()))]
+
+    def next_due(self) -> int | None:
+        """The log time of the next end of a lease."""
+        times = (fence.lease_until or fence.doubt_until for fence in self._present.values())
+        return min(filter(None, times), default=None)
+
+    # Changes.
+
+    def put_device(self, device: FenceDevice) -> None:
+        self._index_checks(self.devices.store(device), device)
+
+    def remove_device(self, node_id: str, index: int) -> None:
+        if node_id in self.devices.rows:
+            self._index_checks(self.devices.delete(node_id, index), None)
+
+    def put_fence(self, fence: Fence) -> None:
+        self.fences.store(fence)
+        self._index_fence(fence)
+        if len(self.fences) - len(self._present) > KEPT:
+            self.fences.delete(next(row.id for row in self.fences if row.ended), fence.modify_index)
+
+    def remove_setting(self, namespace: str, volume_id: str, index: int) -> None:
+        if self.volumes and (id := setting_id(namespace, volume_id)) in self.volumes.rows:
+            self.volumes.delete(id, index)
+
+    def keep_fences(self, before: Failover) -> None:
+        """A backup replaces the state: its fences are outdated, and those of `before` are what happened."""
+        for id in list(self.fences.rows):
+            self.fences.remove(id)
+        self._present.clear()
+        for fence in before.fences:
+            self.fences.put(fence)
+            self._index_fence(fence)
+
+    def _index_fence(self, fence: Fence) -> None:
+        if not fence.ended:
+            self._present[fence.node_id] = fence
+        elif (present := self._present.get(fence.node_id)) is not None and present.id == fence.id:
+            del self._present[fence.node_id]
+
+    def _index_checks(self, old: FenceDevice | None, new: FenceDevice | None) -> None:
+        if old is not None:
+            for check in old.checks:
+                self._checked_by[check.node_id].remove(old.node_id)
+                if not self._checked_by[check.node_id]:
+                    del self._checked_by[check.node_id]
+        if new is not None:
+            for check in new.checks:
+                self._checked_by.setdefault(check.node_id, set()).add(new.node_id)
+
+    # Snapshots.
+
+    def stored(self) -> Iterator[Stored]:
+        yield Stored(self.devices, lambda row: self._index_checks(None, self.devices.load(row)), bool(self.devices))
+        yield Stored(self.fences, lambda row: self._index_fence(self.fences.load(row)), bool(self.fences))
+        yield Stored(self.volumes, self.volumes.load, bool(self.volumes))
+        yield Stored(self.pauses, self.pauses.load, bool(self.pauses))

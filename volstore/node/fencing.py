@@ -1,0 +1,114 @@
+"""This node's part in fencing other hosts: it runs the attempts in its work, and checks devices regularly."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from itertools import count
+from typing import Any
+
+import structlog
+
+from volstore.client import segment
+from volstore.csi.codes import Backoff
+from volstore.node.plugins.fence_programs import FAILED, ON, FencePrograms, Found
+from volstore.node.registry import Refused, Registry
+from volstore.node.work import FenceAttempt, FenceDevice, Fencing, RegistryUnavailable, Work
+
+CHECK_EVERY = 3600.0
+CHECK_AGAIN = Backoff(30, 900)
+"""After a check that didn't find the host on. The first pause is longer than a dead host needs to be marked down."""
+_RETRY = Backoff(0.2, 2)
+_ANSWER_SECONDS = 3.0
+"""The time limit for each member to take a result: services wait for it."""
+
+log = structlog.get_logger()
+
+
+def _since_boot() -> float:
+    """A lease also runs out while the machine is suspended."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+class FenceWork:
+    """A WorkSource decorator that handles the fencing in the work. `clock` is monotonic, in seconds."""
+
+    def __init__(self, registry: Registry, programs: FencePrograms, clock: Callable[[], float] = _since_boot) -> None:
+        self._registry = registry
+        self._programs = programs
+        self._clock = clock
+        self.got_device: Callable[[], None] = lambda: None
+        """Called when this node itself has got a fence device."""
+        self._wanted = Fencing()
+        self._answered_at = 0.0
+        """A moment of `clock` that isn't later than the registry's answer."""
+        self._inherited: set[tuple[str, int]] = set()
+        """The attempts that were assigned before this process started."""
+        self._news = asyncio.Event()
+
+    async def poll(self, index: int) -> Work:
+        sent_at = self._clock()
+        work = await self._registry.poll(index)
+        wanted = work.fencing or Fencing()
+        if wanted.has_device and not self._wanted.has_device:
+            self.got_device()
+        if not index:
+            self._inherited = {(one.id, one.attempt) for one in wanted.attempts}
+        self._wanted, self._answered_at = wanted, sent_at + work.held_ns / 1e9
+        self._news.set()
+        return work
+
+    async def run(self) -> None:
+        """Run until cancelled. An attempt runs once, and to its end."""
+        begun: dict[str, int] = {}
+        checking: dict[tuple[str, int], asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                await self._news.wait()
+                self._news.clear()
+                for attempt in self._wanted.attempts:
+                    if begun.get(attempt.id) != attempt.attempt:
+                        begun[attempt.id] = attempt.attempt
+                        tasks.create_task(self._attempt(attempt, self._answered_at + attempt.lease_ns / 1e9))
+                devices = {(device.node_id, device.revision): device for device in self._wanted.checks}
+                for key in checking.keys() - devices.keys():
+                    checking.pop(key).cancel()
+                for key in devices.keys() - checking.keys():
+                    checking[key] = tasks.create_task(self._check(devices[key]))
+
+    async def _attempt(self, attempt: FenceAttempt, lease_ends: float) -> None:
+        about = {"fence": attempt.id, "attempt": attempt.attempt, "node": attempt.device.node_id}
+        if (attempt.id, attempt.attempt) in self._inherited:
+            found = Found(FAILED, "this node's agent was started again, and may have run it before", unanswered=True)
+        elif (left := lease_ends - self._clock()) <= 0:
+            found = Found(FAILED, "its lease was over before it could begin")
+        else:
+            log.warning("host_is_switched_off", program=attempt.device.program, **about)
+            found = await self._programs.switch_off(attempt.device, left)
+        log.info("fence_attempt_ended", result=found.result, reason=found.message, **about)
+        body = {"Attempt": attempt.attempt, "Result": found.result, "Message": found.message}
+        await self._tell(f"/v1/fence/{segment(attempt.id)}/outcome", {**body, "Unanswered": found.unanswered})
+
+    async def _check(self, device: FenceDevice) -> None:
+        path, last, misses = f"/v1/node/{segment(self._registry.identity.id)}/fence-check", "", 0
+        while True:
+            found = await self._programs.status(device)
+            if found.result != last:
+                log.info("fence_device_checked", node=device.node_id, result=found.result, reason=found.message)
+            body = {"NodeID": device.node_id, "Revision": device.revision, "Message": found.message}
+            await self._tell(path, {**body, "Result": found.result, "Again": found.result == last})
+            last, misses = found.result, 0 if found.result == ON else misses + 1
+            await asyncio.sleep(CHECK_AGAIN.after(misses) if misses else CHECK_EVERY)
+
+    async def _tell(self, path: str, body: dict[str, Any]) -> None:
+        """Until the registry has taken or refused it."""
+        for failures in count(1):
+            try:
+                await self._registry.done("PUT", path, body, seconds=_ANSWER_SECONDS)
+            except RegistryUnavailable:
+                await asyncio.sleep(_RETRY.after(failures))
+                continue
+            except Refused as error:
+                log.info("fence_result_dropped", reason=str(error))
+            return
