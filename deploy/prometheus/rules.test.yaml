@@ -99,3 +99,17 @@ tests:
           - {labels: '{alertname="VolstoreVolumeStuck"}', value: 1}
       - expr: ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"}
         eval_time: 22m
+
+  - name: A nearly full volume alarms once by its name, and so does an abnormal one
+    interval: 1m
+    input_series:
+      - {series: 'volstore_volume_nearly_full{instance="s1", namespace="default", volume="db1"}', values: 1x10}
+      - {series: 'volstore_volume_nearly_full{instance="s2", namespace="default", volume="db1"}', values: 1x10}
+      - {series: 'volstore_volume_nearly_full{instance="s1", namespace="default", volume="db2"}', values: 0x10}
+      - {series: 'volstore_volumes_abnormal{instance="s1"}', values: 1x10}
+    promql_expr_test:
+      - expr: count by (alertname, volume) (ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="VolstoreVolumeNearlyFull", volume="db1"}', value: 1}
+          - {labels: '{alertname="VolstoreVolumeAbnormal"}', value: 1}

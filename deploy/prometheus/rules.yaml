@@ -100,6 +100,21 @@ groups:
           summary: "{{ $value }} mounted volumes don't work, as with a dead file system"
           action: >-
             `volstore operator health` names them; repair the storage, stop their users, then unmount and mount again
+      - alert: VolstoreVolumeNearlyFull
+        expr: max by (namespace, volume) (volstore_volume_nearly_full) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ or $labels.volume "a volume" }} has used 90% of its bytes or inodes'
+          action: >-
+            free space in it, or grow it with `volstore volume expand`; `GET /v1/volumes/usage?namespace=*` lists the fullest
+      - alert: VolstoreVolumeAbnormal
+        expr: max(volstore_volumes_abnormal) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "plugins find {{ $value }} mounted volumes abnormal"
+          action: "`volstore operator health` names them, with their plugins' reasons"
       - alert: VolstoreVolumeNotMounted
         expr: max(volstore_host_mounts_missing) > 0
         for: 5m

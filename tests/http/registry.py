@@ -16,6 +16,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import NoLeader
 from volstore.core.store.levels import Known
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
+from volstore.core.usage.board import Board
 from volstore.http.server.registry import ClusterView, Contact, Heard, ServerView
 from volstore.http.watch.waiters import MAX_WAITERS, Watch
 from volstore.server.leader.duties import Leading, hear
@@ -44,6 +45,7 @@ class InProcessRegistry:
     def __init__(self, max_waiters: int = MAX_WAITERS) -> None:
         self._watch = VolumeWatch(max_waiters)
         self.events = EventBuffer()
+        self.usage = Board(b"test")
         self.heartbeats = Heartbeats(HeartbeatSettings(), clock=time.monotonic, asleep_too=time.monotonic)
         self.leading = Leading(
             self,

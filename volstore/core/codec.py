@@ -28,6 +28,7 @@ import volstore.core.legacy.commands
 import volstore.core.namespaces.commands
 import volstore.core.nodes.commands
 import volstore.core.standbys.commands
+import volstore.core.usage.commands
 import volstore.core.volumes.commands  # noqa: F401
 from volstore.core.acl.rows import Caller
 from volstore.core.commands import DECLARATIONS, Command, level_of

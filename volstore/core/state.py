@@ -109,6 +109,7 @@ class State:
         yield from self.standbys.stored()
         yield Stored(self.classes, self.classes.load, bool(self.classes))
         yield from self.failover.stored()
+        yield Stored(self.attachments.conditions, self.attachments.conditions.load, bool(self.attachments.conditions))
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

@@ -36,6 +36,7 @@ from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStat
 from volstore.node.lifecycle.attempts import TakenAttempts
 from volstore.node.lifecycle.expansion import Expansions
 from volstore.node.lifecycle.operations import VolumeOperations
+from volstore.node.lifecycle.usage import Usages
 from volstore.node.plugins.fence_programs import FencePrograms
 from volstore.node.plugins.host_volumes import HostVolumePlugins, HostVolumes
 from volstore.node.plugins.plugins import Discovery, Plugins
@@ -123,6 +124,7 @@ async def run(settings: NodeSettings) -> None:
         raise CannotRun(str(error)) from None
     fencing.got_device = registration.heartbeats.hurry
     reconciler.is_expected = mounting.is_expected
+    usages = Usages(reconciler, host.table, registry.usage)
     control = Control(
         settings.socket,
         mounting,
@@ -140,6 +142,7 @@ async def run(settings: NodeSettings) -> None:
             **reconciler.status(),
         },
     )
+    control.usage = usages.shown
     loop, stop = asyncio.get_running_loop(), asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
@@ -150,6 +153,7 @@ async def run(settings: NodeSettings) -> None:
             registration.run(),
             host_volumes.run(),
             operations.run(),
+            usages.run(),
             Expansions(reconciler, registry.expansion).run(),
             fencing.run(),
             mounting.run(),

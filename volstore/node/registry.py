@@ -25,7 +25,7 @@ from volstore.client.over_aiohttp import OverAiohttp
 from volstore.common.text_files import Unreadable, parse_token, read_text
 from volstore.linux.children import TookTooLong, ask_child
 from volstore.node.host.state_dir import Identity
-from volstore.node.work import Expansion, HostReport, Outcome, RegistryUnavailable, Work
+from volstore.node.work import Expansion, HostReport, Measure, Outcome, RegistryUnavailable, Work
 
 POLL_SECONDS = 60.0
 """Seconds for which the registry holds a poll without news."""
@@ -188,6 +188,13 @@ class Registry:
         answer = await self.ask("PUT", self._own("expansion"), result)
         if answer.status != 409:  # which says that it isn't asked for any more
             self._must_be_known(answer)
+
+    async def usage(self, measures: list[Measure]) -> None:
+        answer = await self.ask("PUT", self._own("usage"), {"Volumes": measures})
+        if answer.status == 200 and answer.json["ConditionsDiffer"]:
+            answer = await self.ask("PUT", self._own("conditions"), {"Volumes": measures})
+        if answer.status != 200:  # from an older server, for example: it doesn't say that this node is unknown
+            raise RegistryUnavailable(answer.text.strip()[:_TEXT])
 
     async def host_volume(self, id: str, **outcome: Any) -> None:
         """Report the result for a host volume. Raises Refused and RegistryUnavailable."""

@@ -266,6 +266,27 @@ class Expansion(_Shape, frozen=True, kw_only=True):
     error: str = ""
 
 
+class Usage(_Shape, frozen=True, kw_only=True):
+    """What isn't known is 0."""
+
+    used_bytes: int = 0
+    available_bytes: int = 0
+    total_bytes: int = 0
+    used_inodes: int = 0
+    available_inodes: int = 0
+    total_inodes: int = 0
+
+
+class Measure(_Shape, frozen=True, kw_only=True):
+    """How a mounted volume fares, for `PUT /v1/node/:id/usage`. `condition`: why its plugin finds it abnormal; "" if it
+    doesn't, None if it hasn't answered."""
+
+    plugin_id: str
+    external_id: str
+    usage: Usage | None = None
+    condition: str | None = None
+
+
 class RegistryUnavailable(Exception):
     """No usable answer came. The request may still have arrived."""
 

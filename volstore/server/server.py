@@ -23,7 +23,7 @@ from cluster.storage import identity, snapshots
 from cluster.storage.disk import RealDisk
 from cluster.storage.disk_decorators import TimedDisk
 from cluster.storage.kept import KeepingDisk
-from volstore.api.attachments import health
+from volstore.api.attachments import health, usage
 from volstore.api.backups import make_backup
 from volstore.api.events.buffer import EventBuffer
 from volstore.api.failover import audit as fence_audit
@@ -47,6 +47,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import NoLeader, NotKnownToAll, Overloaded
 from volstore.core.store.levels import FLOOR, LEVEL, Known, lacking
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
+from volstore.core.usage.board import Board
 from volstore.http.auth.audit import AuditLog
 from volstore.http.server.registry import ClusterView, Contact, Heard
 from volstore.http.server.request_metrics import Histogram, sample_delays
@@ -57,6 +58,7 @@ from volstore.server.config.config import AgentConfig
 from volstore.server.config.keys import KeysError, backup_keyring, backup_keys, data_keyring, data_keys
 from volstore.server.config.options import VERSION, http_settings, log_options
 from volstore.server.config.tls import Tls, TlsError, members_client, tls_of, warn_of_expiry
+from volstore.server.leader import usage_sharing
 from volstore.server.leader.cluster_keys import KeySharing
 from volstore.server.leader.duties import Leading, hear
 from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings, since_boot
@@ -193,6 +195,7 @@ class RunningServer:
         self.watch = VolumeWatch()
         self._clock = LogClock(asyncio.get_running_loop().time, time.time_ns)
         self._flapping = health.Flapping()
+        self.usage = Board(os.urandom(8))
         self.events = EventBuffer(config.event_buffer_indexes, config.event_buffer_bytes)
         self._machine = WatchedFsm(self.watch, self._clock, self.events)
         self._disk = disk = RealDisk(config.data_dir)
@@ -289,7 +292,7 @@ class RunningServer:
         self._machine.applied = self._applied
         self.log.on_leadership(self._leading.leadership_changed)
         self.log.on_leadership(self._timekeeper.leadership_changed)
-        self.log.on_ask(self._leading.answer)
+        self.log.on_ask(self._answer)
 
     # Registry.
 
@@ -395,6 +398,14 @@ class RunningServer:
     def cluster(self) -> ClusterView:
         return cluster_view(self.config, self.log.status(), self.state.index)
 
+    def _answer(self, question: bytes) -> bytes | None:
+        if question.startswith(usage_sharing.MARK):
+            return usage_sharing.answer(self.usage, question)
+        return self._leading.answer(question)
+
+    def _shares_usage(self) -> bool:
+        return bool(self.state.attachments.rows) and self._led_term() is None
+
     def _applied(self, events: Iterable[Event]) -> None:
         self._leading.applied(events)
         self._flapping.follow(events)
@@ -402,7 +413,9 @@ class RunningServer:
     def _families(self) -> Iterable[Metric]:
         self._figures.certificate_expires = self._tls.expires.timestamp() if self._tls is not None else None
         cluster = families(self.admin.status(), self.state, len(self.watch), self._figures)
-        return chain(cluster, health.families(self.state, self._flapping))
+        named = self.config.metrics_require_token or not self.config.acl_enabled
+        used = usage.families(self.usage, self.state, named=named)
+        return chain(cluster, health.families(self.state, self._flapping), used)
 
     # Life cycle.
 
@@ -424,6 +437,7 @@ class RunningServer:
             watch_directory(self._disk, self.log.fail),
             self._retention.run(),
             self._adopt_level(),
+            usage_sharing.share(self.usage, self.log.ask_leader, self._shares_usage),
             sample_delays(self._figures.delays),
             keep_snapshot(self._disk, self.log),
         ]

@@ -50,7 +50,12 @@ async def test_as_json(running: object, cli: Cli) -> None:
     shown = await cli("node", "plugins", "-json", f"-plugin=dirs=unix://{absolute(SOCKET)}")
     (found,) = json.loads(shown.stdout)
     assert (found["Provider"], found["NodeID"], found["Healthy"]) == ("dir.csi.volstore", "h1", True)
-    assert found["NodeCapabilities"] == ["STAGE_UNSTAGE_VOLUME"]
+    assert found["NodeCapabilities"] == [
+        "EXPAND_VOLUME",
+        "GET_VOLUME_STATS",
+        "STAGE_UNSTAGE_VOLUME",
+        "VOLUME_CONDITION",
+    ]
 
 
 async def test_a_socket_that_is_not_there_is_told_and_fails(cli: Cli) -> None:

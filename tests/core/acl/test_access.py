@@ -113,6 +113,7 @@ from volstore.core.nodes.commands import (
 from volstore.core.nodes.rows import Drain, NodePool, reported
 from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
+from volstore.core.usage.commands import ReportConditions
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2, RegisterVolumesV3, RegisterVolumesV4
 from volstore.core.volumes.rows import MountOptions
 
@@ -208,6 +209,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReleaseClaim("default", "v", "vanished", 3, node_id="n1"), {"write", "n1"}),
     (ReleaseClaim("default", "v", "vanished", 3), {"write"}),
     (DetachVolume("default", "v", "n1"), {"write", "n1"}),
+    (ReportConditions("n1", ()), {"n1"}),
     (JoinQueue("other", "v", "n1", "boot", "run"), set()),
     (LeaveQueue("default", "v", "n1", "run"), {"n1"}),
     (MoveVolume("default", "v", "n1"), {"write"}),

@@ -47,6 +47,8 @@ BODIES: dict[str, Any] = {
     "reportAttachments": {"BootID": "b", "WorkIndex": 1},
     "joinQueue": {"VolumeID": "v", "BootID": "b", "RunID": "r"},
     "moveVolume": {"NodeID": "v"},
+    "reportUsage": {"Volumes": [{"PluginID": "p", "ExternalID": "v", "Usage": {"UsedBytes": 1}}]},
+    "reportConditions": {"Volumes": [{"PluginID": "p", "ExternalID": "v", "Condition": "worn"}]},
     "reportOutcome": {"Attempt": 1, "Code": "OK"},
     "putFenceDevice": {"Program": "fence_dummy"},
     "reportFenceCheck": {"NodeID": "v", "Revision": 1, "Result": "on"},

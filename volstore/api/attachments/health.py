@@ -23,6 +23,7 @@ from volstore.core.attachments.problems import (
     PLUGIN_FLAPS,
     PLUGIN_UNHEALTHY,
     UNMOUNT_STUCK,
+    VOLUME_ABNORMAL,
     Problem,
     of_registry,
     of_volume,
@@ -49,6 +50,7 @@ _GAUGES = (
     (MOUNT_MISSING, "host_mounts_missing", "Volumes that a node that is up has claimed but not mounted"),
     (NODE_DOWN, "host_down_with_volumes", "Nodes that are down, keep volumes and aren't fenced"),
     (HOST_VOLUME_UNAVAILABLE, "host_volumes_unavailable", "Host volumes that their nodes have lost"),
+    (VOLUME_ABNORMAL, "volumes_abnormal", "Mounted volumes that their plugins find abnormal"),
     (PLUGIN_UNHEALTHY, "plugins_unhealthy", "Plugins without a healthy node instance or needed controller"),
 )
 

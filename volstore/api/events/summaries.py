@@ -16,6 +16,7 @@ from volstore.core.history.changes import (
     ANYBODY,
     CANCELLED,
     CLUSTER,
+    CONDITION,
     DETACHED,
     FAILOVER_AUTOMATIC,
     FAILOVER_MANUAL,
@@ -169,6 +170,8 @@ def change_words(change: Change) -> str:
     """`updated: name "a" → "b", secrets changed`, `released by alloc a8198d79 (its allocation ended)`."""
     if change.cause in _BESIDE:
         return _BESIDE[change.cause]
+    if change.fields and change.fields[0].name == CONDITION and (said_of_it := values(change.fields[0])):
+        return f"abnormal, says its plugin: {said_of_it[1]}" if said_of_it[1] else "normal again, says its plugin"
     if change.came:
         return "registered"
     if change.gone:

@@ -72,6 +72,7 @@ NO_NODES = frozenset(
     (
         "allocations",
         "attachments",
+        "conditions",
         "drain",
         "eligibility",
         "evaluate",
@@ -83,6 +84,7 @@ NO_NODES = frozenset(
         "purge",
         "standby",
         "status",
+        "usage",
         "volumes",
         "work",
     )

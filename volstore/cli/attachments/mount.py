@@ -15,6 +15,7 @@ import click
 from volstore.cli.common.arguments import Duration, SingleDash, output_options, polled
 from volstore.cli.common.output import Failed, Form, complain, echo, table
 from volstore.cli.common.paging import Paging, choice_options
+from volstore.cli.common.usage import inodes_text, space_text
 
 # Requests to this host's node agent: over its socket, without a token.
 
@@ -205,6 +206,8 @@ def mounts(paging: Paging, form: Form, socket_path: Path) -> None:
         columns = ["Volume", "Namespace", "Path", "Mode", "State", "Error"]
         if any(one.get("Holds") or not one.get("Permanent", True) for one in found):
             columns.insert(-1, "Held By")
+        found = [one | {"Used": space_text(one.get("Usage")), "Inodes": inodes_text(one.get("Usage"))} for one in found]
+        columns[-1:-1] = [name for name in ("Used", "Inodes") if any(one[name] for one in found)]
         table(columns, [[row[key] for key in columns] for one in found for row in _rows(one)])
 
 

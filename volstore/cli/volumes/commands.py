@@ -38,6 +38,7 @@ from volstore.cli.volumes.views import (
     show_external,
     show_host_volume,
     show_problems,
+    show_usage,
     show_volume,
     volume_table,
 )
@@ -130,6 +131,7 @@ def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bo
             if not form.prints(shown):
                 show_volume(shown, short=short, verbose=verbose)
                 if not short:
+                    show_usage(client, shown)
                     show_standbys(client, shown)
                 show_problems(client, shown)
                 if not short:

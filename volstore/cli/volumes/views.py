@@ -9,6 +9,7 @@ from typing import Any
 from volstore.cli.claims import show_claims
 from volstore.cli.common.output import NONE, NotFound, ago, bytes_text, echo, failing, fields, only_match, table
 from volstore.cli.common.paging import NOT_PAGED, Paging
+from volstore.cli.common.usage import inodes_text, space_text
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import printable
 
@@ -89,6 +90,22 @@ def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = Fa
     show_capabilities(item.get("RequestedCapabilities"))
     show_allocations(item.get("Allocations"), verbose=verbose)
     show_claims(item, verbose=verbose)
+
+
+def show_usage(client: SyncClient, item: dict[str, Any]) -> None:
+    """Print how full a mounted volume is, once its node has said so."""
+    if not client.of_volstore or not item.get("Attachments"):
+        return
+    with failing("querying usage"):
+        try:
+            usage = client.get(f"/v1/volume/csi/{segment(item['ID'])}/usage", namespace=item["Namespace"])["Usage"]
+        except HttpError as error:
+            if error.status in (404, 405):
+                return  # an older server, in the middle of an upgrade
+            raise
+    if used := [(name, text) for name, text in (("Space", space_text(usage)), ("Inodes", inodes_text(usage))) if text]:
+        echo("\nUsage" + (" (nearly full)" if usage["NearlyFull"] else ""))
+        fields([*used, ("Measured", ago(usage["MeasureTime"], time.time()))])
 
 
 def show_problems(client: SyncClient, item: dict[str, Any]) -> None:

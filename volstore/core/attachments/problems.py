@@ -29,6 +29,7 @@ SERVER, NODE_DOWN, NODE_UNCHECKED, NODE_MOUNTS = "server", "node-down", "node-un
 PLUGIN_UNHEALTHY, PLUGIN_FLAPS, OPERATION_FAILS = "plugin-unhealthy", "plugin-flaps", "operation-fails"
 MOUNT_BROKEN, MOUNT_MISSING, UNMOUNT_STUCK = "mount-broken", "mount-missing", "unmount-stuck"
 HOST_VOLUME_UNAVAILABLE = "host-volume-unavailable"
+VOLUME_ABNORMAL = "volume-abnormal"
 
 
 class Problem(NamedTuple):
@@ -146,6 +147,9 @@ def _of_attachment(state: State, row: Attachment, now: int, only: Key | None = N
         why = row.error or next(claim.error for claim in row.claims if claim.error)
         text = f"volume {_label(first)} ({row.external_id}) doesn't leave node {row.node_id}: {shortened(why, _SHOWN)}"
         yield _about(state, UNMOUNT_STUCK, text, row, first)
+    if (why := state.attachments.condition(row.key)) and not _is_lost(state, row.node_id):
+        text = f"volume {_label(first)} is abnormal on node {row.node_id}, says its plugin: {why}"
+        yield _about(state, VOLUME_ABNORMAL, text, row, first)
     told: set[Key] = set()
     for claim in row.claims:
         key = claim.namespace, claim.volume_id

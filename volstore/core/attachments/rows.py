@@ -108,6 +108,19 @@ class WatchedAttachment(Attachment, frozen=True, kw_only=True):
     attach_by: str = ""
 
 
+class Condition(Frozen, frozen=True):
+    """Why a node's plugin finds an attached volume abnormal. The row goes with its attachment. Level 9."""
+
+    plugin_id: str
+    external_id: str
+    node_id: str
+    message: str
+
+    @property
+    def key(self) -> AttachmentKey:
+        return self.plugin_id, self.external_id, self.node_id
+
+
 class Operation(Frozen, frozen=True, kw_only=True):
     """An operation: a call to a plugin's controller, repeated until it succeeds.
 

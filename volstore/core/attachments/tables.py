@@ -10,7 +10,16 @@ from hashlib import sha256
 from msgspec.structs import replace
 
 from volstore.core.attachments.queue import CallQueue
-from volstore.core.attachments.rows import ASSIGNED, Attachment, AttachmentKey, Host, Loss, Operation, WatchedAttachment
+from volstore.core.attachments.rows import (
+    ASSIGNED,
+    Attachment,
+    AttachmentKey,
+    Condition,
+    Host,
+    Loss,
+    Operation,
+    WatchedAttachment,
+)
 from volstore.core.events import Event, HostChanged
 from volstore.core.store.tables import Stored, Table, grown
 
@@ -37,6 +46,7 @@ class Attachments:
         "_unheard",
         "_unlisted",
         "calls",
+        "conditions",
         "hosts",
         "losses",
         "moved_floor",
@@ -52,6 +62,7 @@ class Attachments:
         )
         self.calls: Table[str, Operation] = Table("operations", Operation, lambda row: row.id)
         self.losses: Table[str, Loss] = Table("losses", Loss, lambda row: "")
+        self.conditions: Table[AttachmentKey, Condition] = Table("conditions", Condition, lambda row: row.key)
         self._note = note
         self._by_node: dict[str, dict[AttachmentKey, None]] = {}
         self._by_volume: dict[tuple[str, str], dict[AttachmentKey, None]] = {}
@@ -110,6 +121,11 @@ class Attachments:
 
     def get(self, key: AttachmentKey) -> Attachment | None:
         return self.rows.get(key)
+
+    def condition(self, key: AttachmentKey) -> str:
+        """Why the volume is abnormal on its node; "" if it isn't."""
+        found = self.conditions.get(key)
+        return found.message if found is not None else ""
 
     def call(self, id: str) -> Operation | None:
         return self.calls.get(id)
@@ -173,10 +189,20 @@ class Attachments:
 
     def remove(self, key: AttachmentKey, index: int) -> None:
         row = self.rows.remove(key)
+        if self.condition(key):
+            self.conditions.remove(key)
         self._show(row.node_id, row.volumes, index)
         _discard(self._by_node, row.node_id, key)
         _discard(self._by_volume, (row.plugin_id, row.external_id), key)
         self.touch(row.node_id, index)
+
+    def put_condition(self, condition: Condition, index: int) -> None:
+        """Of an attachment that is there. Without a message it ends the one that it had."""
+        if condition.message:
+            self.conditions.put(condition)
+        else:
+            self.conditions.remove(condition.key)
+        self._show(condition.node_id, self.rows.rows[condition.key].volumes, index)
 
     def put_call(self, call: Operation, index: int) -> None:
         old = self.calls.put(call)

@@ -47,6 +47,8 @@ and the two of failover of that setting."""
 ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 """The kind of caller: without a token, with a token, a node by its secret, or the cluster itself."""
 
+CONDITION = "condition"
+"""The name of a field in changes that the volume's row doesn't have: why its plugin finds it abnormal."""
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """Fields that aren't recorded: they follow from the others."""
@@ -148,6 +150,11 @@ def beside(context: Context) -> bytes:
     return _encode((context.index, context.date, context.at, context.cause, context.who))
 
 
+def of_condition(context: Context, old: str, new: str) -> bytes:
+    moved = FieldMoved(CONDITION, msgspec.Raw(_encode(old)), msgspec.Raw(_encode(new)))
+    return _encode((context.index, context.date, context.at, context.cause, context.who, False, (moved,)))
+
+
 def _fields_moved(before: tuple[Any, ...], after: tuple[Any, ...]) -> Iterator[FieldMoved]:
     for place in compress(range(_TOLD_COUNT), map(ne, before, after)):
         if _TOLD[place] == "secrets":
@@ -193,7 +200,9 @@ def undone(row: Volume | None, change: Change) -> Volume | None:
     if row is None:
         raise CanNotUndo
     before: dict[str, Any] = {
-        moved.name: _reader(moved.name)(moved.old) for moved in change.fields if moved.name != "secrets"
+        moved.name: _reader(moved.name)(moved.old)
+        for moved in change.fields
+        if moved.name not in ("secrets", CONDITION)
     }
     for place, name in enumerate(_CLAIMS):
         claims = dict(getattr(row, name))
@@ -215,5 +224,7 @@ def values(moved: FieldMoved) -> tuple[Any, Any] | None:
 
 @cache
 def _reader(name: str) -> Any:
+    if name == CONDITION:
+        return msgspec.msgpack.Decoder(str).decode
     field = next(field for field in msgspec.structs.fields(DatedVolume) if field.name == name)
     return msgspec.msgpack.Decoder(field.type).decode

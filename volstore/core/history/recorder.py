@@ -29,6 +29,7 @@ from volstore.core.history.changes import (
     addition,
     beside,
     difference,
+    of_condition,
 )
 from volstore.core.history.table import PLUGINS, RESTORES, Histories, HistoryBounds
 from volstore.core.nodes.rows import Plugin
@@ -100,6 +101,11 @@ class Recorder:
         change = addition(context)
         for volume in volumes:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at)
+
+    def condition(self, state: Present, key: tuple[str, str], old: str, new: str) -> None:
+        """Record why a volume is abnormal; "" if it isn't."""
+        context = self._context_of(state)
+        self.table.add(key, of_condition(context, old, new), context.index, context.at)
 
     def plugin(self, state: Present, old: Plugin | None, new: Plugin | None) -> None:
         """Record that the plugin's volumes can no longer be mounted, or can again."""

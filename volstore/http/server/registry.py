@@ -12,6 +12,7 @@ from volstore.core.acl.rows import Caller
 from volstore.core.commands import Command
 from volstore.core.state import State
 from volstore.core.store.outcomes import Idempotency, Outcome
+from volstore.core.usage.board import Board
 from volstore.http.watch.waiters import Watch
 
 
@@ -96,6 +97,9 @@ class Registry(Protocol):
 
     @property
     def events(self) -> Streams: ...
+
+    @property
+    def usage(self) -> Board: ...
 
     def log_now(self) -> int:
         """Log time, as measured by this server (timekeeping.py), for the expiry of tokens."""

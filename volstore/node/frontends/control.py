@@ -38,6 +38,8 @@ class Control:
         self._mounting = mounting
         self._holds = holds
         self._status = status
+        self.usage: Callable[[str, str], dict[str, Any]] = lambda plugin_id, external_id: {}
+        """Returns more fields of a mount."""
 
     async def serve(self, ready: Callable[[], None]) -> None:
         """Serve until cancelled. Raises OSError if the socket can't be made."""
@@ -108,7 +110,8 @@ class Control:
             case "adopt":
                 await self._tell(self._mounting.adopt(), reader, writer)
             case "mounts":
-                await _say(writer, {"Done": self._mounts()})
+                mounts = [one | self.usage(one["Plugin"], one["ExternalID"]) for one in self._mounts()]
+                await _say(writer, {"Done": mounts})
             case "status":
                 await _say(writer, {"Done": self._status()})
             case other:

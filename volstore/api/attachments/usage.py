@@ -1,0 +1,310 @@
+"""The usage and condition of mounted volumes: the nodes' reports, the reads, and the metrics."""
+
+from __future__ import annotations
+
+import heapq
+import time
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from functools import partial
+from typing import Annotated, NamedTuple
+from weakref import WeakKeyDictionary
+
+from msgspec import Meta
+from msgspec.structs import asdict
+from prometheus_client.core import Metric
+
+from volstore.api.attachments.views import Body
+from volstore.api.common.resource import immediate
+from volstore.api.common.views import View, encode
+from volstore.api.operator.metrics import gauges
+from volstore.common.text import shortened
+from volstore.core.attachments.rows import Attachment, Condition
+from volstore.core.state import State
+from volstore.core.usage.board import Board, Measured, Usage
+from volstore.core.usage.commands import ReportConditions, is_news
+from volstore.core.volumes.rows import Key
+from volstore.http.auth.rights import READ_VOLUME, Need
+from volstore.http.json.parameters import NAMESPACE, READS
+from volstore.http.json.replies import Json, Reply
+from volstore.http.server.call import Call
+from volstore.http.server.commit import commit
+from volstore.http.server.declaration import Admin, NotFound, Read, Write
+
+LONGEST_MESSAGE = 300
+MOST_LISTED = 20
+MOST_IN_METRICS = 1000
+_REUSED = 100
+"""Totals are used for so many times as long as it took to compute them."""
+
+_Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+
+
+class _Figures(View, kw_only=True):
+    available_bytes: _Count = 0
+    available_inodes: _Count = 0
+    total_bytes: _Count = 0
+    total_inodes: _Count = 0
+    used_bytes: _Count = 0
+    used_inodes: _Count = 0
+
+
+# The nodes' reports.
+
+
+class MeasureBody(View):
+    """`Condition`: why the plugin finds the volume abnormal; "" if it is normal, null if it doesn't say."""
+
+    plugin_id: str
+    external_id: str
+    usage: _Figures | None = None
+    condition: str | None = None
+
+
+class MeasuresBody(View):
+    """Some of the volumes that are mounted on a node."""
+
+    volumes: list[MeasureBody] = []  # noqa: RUF012  # msgspec copies it
+
+
+class MeasuredView(View):
+    """`ConditionsDiffer`: send the same body to the node's conditions, too."""
+
+    conditions_differ: bool
+
+
+_MEASURES = Body(MeasuresBody)
+
+
+def _conditions(node_id: str, body: MeasuresBody) -> tuple[Condition, ...]:
+    return tuple(
+        Condition(one.plugin_id, one.external_id, node_id, shortened(one.condition, LONGEST_MESSAGE))
+        for one in body.volumes
+        if one.condition is not None
+    )
+
+
+async def _report_usage(call: Call) -> Reply:
+    node_id, body, registry = call.path_id("missing node ID"), _MEASURES.of(call.body), call.service.registry
+    for one in body.volumes:
+        key = one.plugin_id, one.external_id, node_id
+        if one.usage is not None and registry.state.attachments.get(key) is not None:
+            registry.usage.tell(key, Usage(**asdict(one.usage)), time.monotonic())
+    differ = any(is_news(registry.state, one) for one in _conditions(node_id, body))
+    return Reply(json=Json(encode(MeasuredView(conditions_differ=differ))))
+
+
+async def _report_conditions(call: Call) -> Reply:
+    node_id = call.path_id("missing node ID")
+    told = _conditions(node_id, _MEASURES.of(call.body))
+    news = tuple(one for one in told if is_news(call.service.registry.state, one))
+    done = await commit(call, ReportConditions(node_id, news))
+    return done.reply()
+
+
+REPORT_USAGE = Admin(
+    route="PUT /v1/node/{id}/usage",
+    name="reportUsage",
+    need=Need(own_node=True),
+    denial="the secret of the node",
+    summary="Report what volumes on a node use; it is kept in memory only",
+    answer=MeasuredView,
+    body=_MEASURES,
+    reply=_report_usage,
+    quiet=True,
+)
+REPORT_CONDITIONS = Write(
+    route="PUT /v1/node/{id}/conditions",
+    name="reportConditions",
+    before_body=Need(own_node=True),
+    denial="the secret of the node",
+    summary="Report that a plugin finds volumes on a node abnormal, or normal again",
+    body=_MEASURES,
+    reply=_report_conditions,
+)
+
+
+# Reads.
+
+
+class UsageView(_Figures):
+    """As `NodeID` measured it at `MeasureTime` (nanoseconds since 1970). `NearlyFull`: 90% of its bytes or inodes are
+    used. Of a block device only `TotalBytes` is known."""
+
+    id: str
+    measure_time: int
+    namespace: str
+    nearly_full: bool
+    node_id: str
+
+
+class ConditionView(View):
+    message: str
+    node_id: str
+
+
+class VolumeUsageView(View):
+    """`Usage` is null unless the volume is mounted and measured. `Abnormal`: the nodes whose plugins say that it is."""
+
+    abnormal: list[ConditionView]
+    usage: UsageView | None
+
+
+class TotalUsageView(View):
+    """Sums over the `Measured` volumes, each disk once. `Fullest` has 20 of them at most."""
+
+    fullest: list[UsageView]
+    measured: int
+    nearly_full: int
+    total_bytes: int
+    used_bytes: int
+
+
+class _Found(NamedTuple):
+    volume: Key
+    node_id: str
+    measured: Measured
+
+
+def _latest(board: Board, volume: Key, rows: Iterable[Attachment], now: float) -> _Found | None:
+    found = (_Found(volume, row.node_id, measured) for row in rows if (measured := board.get(row.key, now)))
+    return max(found, key=lambda one: one.measured.at, default=None)
+
+
+def _view(found: _Found) -> UsageView:
+    usage, age = found.measured.usage, time.monotonic() - found.measured.at
+    return UsageView(
+        **asdict(usage),
+        id=found.volume[1],
+        measure_time=time.time_ns() - round(age * 1e9),
+        namespace=found.volume[0],
+        nearly_full=usage.nearly_full,
+        node_id=found.node_id,
+    )
+
+
+def _of_volume(board: Board, key: Key, state: State) -> VolumeUsageView:
+    volume = state.volume(*key)
+    if volume is None:
+        raise NotFound("volume not found")
+    rows = [row for row in state.attachments.of_volume(volume.plugin_id, volume.external_id) if key in row.volumes]
+    found = _latest(board, key, rows, time.monotonic())
+    said = ((row.node_id, state.attachments.condition(row.key)) for row in rows)
+    return VolumeUsageView(
+        abnormal=[ConditionView(message=message, node_id=node_id) for node_id, message in said if message],
+        usage=found and _view(found),
+    )
+
+
+def _all(board: Board, state: State) -> list[_Found]:
+    """Each measured disk, as the volume that it was attached as."""
+    now, found = time.monotonic(), dict[tuple[str, str], _Found]()
+    for row in state.attachments.rows:
+        measured, known = board.get(row.key, now), found.get(disk := (row.plugin_id, row.external_id))
+        if measured is not None and (known is None or known.measured.at < measured.at):
+            found[disk] = _Found((row.namespace, row.volume_id), row.node_id, measured)
+    return list(found.values())
+
+
+def _fullness(found: _Found) -> float:
+    return found.measured.usage.fullness
+
+
+class _Total(NamedTuple):
+    fullest: list[_Found]
+    measured: int
+    nearly_full: int
+    total_bytes: int
+    used_bytes: int
+
+
+_totals: WeakKeyDictionary[Board, tuple[float, dict[str, _Total]]] = WeakKeyDictionary()
+"""Until when they are good, and the totals by namespace."""
+
+
+def _by_namespace(board: Board, state: State) -> dict[str, _Total]:
+    began = time.monotonic()
+    until, totals = _totals.get(board, (began, {}))
+    if began < until:
+        return totals
+    parts = defaultdict[str, list[_Found]](list)
+    for one in _all(board, state):
+        parts[one.volume[0]].append(one)
+    totals = {
+        namespace: _Total(
+            heapq.nlargest(MOST_LISTED, found, key=_fullness),
+            len(found),
+            sum(one.measured.usage.nearly_full for one in found),
+            sum(one.measured.usage.total_bytes for one in found),
+            sum(one.measured.usage.used_bytes for one in found),
+        )
+        for namespace, found in parts.items()
+    }
+    _totals[board] = began + (time.monotonic() - began) * _REUSED, totals
+    return totals
+
+
+def _of_all(call: Call, state: State) -> TotalUsageView:
+    acl, asked = call.caller.rights(state).acl, call.query.namespace
+    totals = [
+        total
+        for namespace, total in _by_namespace(call.service.registry.usage, state).items()
+        if asked in ("*", namespace) and acl.allows_one(READ_VOLUME, namespace)
+    ]
+    fullest = heapq.nlargest(MOST_LISTED, (one for total in totals for one in total.fullest), key=_fullness)
+    return TotalUsageView(
+        fullest=[_view(one) for one in fullest],
+        measured=sum(total.measured for total in totals),
+        nearly_full=sum(total.nearly_full for total in totals),
+        total_bytes=sum(total.total_bytes for total in totals),
+        used_bytes=sum(total.used_bytes for total in totals),
+    )
+
+
+READ = Read(
+    route="GET /v1/volume/csi/{id}/usage",
+    name="readVolumeUsage",
+    need=Need(READ_VOLUME),
+    summary="The bytes and inodes that a mounted volume uses, and its condition",
+    answer=VolumeUsageView,
+    parameters=(NAMESPACE, *READS),
+    statuses=(404,),
+    ask=lambda call: immediate(
+        partial(_of_volume, call.service.registry.usage, (call.query.namespace, call.path_id("missing volume ID")))
+    ),
+    blocking=False,
+)
+TOTAL = Read(
+    route="GET /v1/volumes/usage",
+    name="readTotalUsage",
+    need=Need(READ_VOLUME),
+    summary="The space that mounted volumes use in all, and the fullest of them",
+    answer=TotalUsageView,
+    parameters=(NAMESPACE, *READS),
+    ask=lambda call: immediate(partial(_of_all, call)),
+    blocking=False,
+)
+
+
+# Metrics.
+
+
+_GAUGES = {
+    "used_bytes": "Bytes that a mounted volume uses",
+    "available_bytes": "Bytes that can still be written to it",
+    "total_bytes": "Its size, as its node sees it",
+    "used_inodes": "Inodes that a mounted volume uses",
+    "total_inodes": "Inodes that it can have",
+    "nearly_full": "1 for a volume with 90% of its bytes or inodes used",
+}
+
+
+def families(board: Board, state: State, *, named: bool) -> Iterator[Metric]:
+    """The fullest volumes have series of their own if they may be `named`. The others are summed, without a name."""
+    found = _all(board, state)
+    fullest = {one.volume for one in heapq.nlargest(MOST_IN_METRICS if named else 0, found, key=_fullness)}
+    for name, help in _GAUGES.items() if found else ():
+        series = Counter[Key]()
+        for one in found:
+            series[one.volume if one.volume in fullest else ("", "")] += getattr(one.measured.usage, name)
+        yield gauges(f"volume_{name}", help, ("namespace", "volume"), sorted(series.items()))
