@@ -49,7 +49,8 @@ def plugin_dir(directory: Path, socket_path: Path, node_id: str, shared: bool) -
     """Run a CSI plugin whose volumes are in DIRECTORY.
 
     Each directory in it is a volume with a file system, which the plugin bind mounts. Each NAME.img is a block device,
-    which it attaches as a loop device. The name is the volume's external ID. Mounting needs root.
+    which it attaches as a loop device. The name is the volume's external ID. Mounting needs root. It also creates,
+    grows, copies and deletes volumes, and takes snapshots.
 
     Mount flags are those of a bind mount, such as ro, noexec, nosuid, nodev and noatime; others are refused.
     """
