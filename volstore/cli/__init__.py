@@ -39,6 +39,7 @@ _COMMANDS = {
     "mount": "volstore.cli.attachments.mount:mount",
     "unmount": "volstore.cli.attachments.mount:unmount",
     "mounts": "volstore.cli.attachments.mount:mounts",
+    "run": "volstore.cli.attachments.run:run",
     "status": "volstore.cli.operator.members:status",
     "server": "volstore.cli.operator.members:server",
     "agent-info": "volstore.cli.operator.members:agent_info",

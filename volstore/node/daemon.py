@@ -27,6 +27,7 @@ from volstore.node.frontends.hold_claims import ThisBoot
 from volstore.node.frontends.hold_store import HoldStore
 from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
+from volstore.node.frontends.standbys import Standbys
 from volstore.node.frontends.unmounts import Unmounts
 from volstore.node.host import state_dir
 from volstore.node.host.device_links import DeviceLinks
@@ -125,10 +126,12 @@ async def run(settings: NodeSettings) -> None:
     fencing.got_device = registration.heartbeats.hurry
     reconciler.is_expected = mounting.is_expected
     usages = Usages(reconciler, host.table, registry.usage)
+    standbys = Standbys(reconciler, registry, holds, boot_id)
     control = Control(
         settings.socket,
         mounting,
         holds,
+        standbys,
         lambda: {
             "NodeID": identity.id,
             "Registered": registration.registered.is_set() and not registration.problem,
@@ -158,6 +161,7 @@ async def run(settings: NodeSettings) -> None:
             fencing.run(),
             mounting.run(),
             holds.run(),
+            standbys.run(),
             control.serve(_tell_systemd),
         ]
         if settings.plugin_dir is not None:

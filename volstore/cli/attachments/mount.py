@@ -101,7 +101,7 @@ def first_use(volume_class: str, size: str) -> dict[str, Any]:
 # The commands.
 
 
-_namespace = click.option(
+namespace_option = click.option(
     "--namespace",
     envvar=["VOLSTORE_NAMESPACE", "NOMAD_NAMESPACE"],
     default="default",
@@ -134,7 +134,7 @@ _wait = click.option(
     "--job", default="mount", show_default=True, help="The job that uses it: writers of one job share a volume."
 )
 @_wait
-@_namespace
+@namespace_option
 @socket_option
 def mount(
     volume: str,
@@ -181,7 +181,7 @@ def mount(
     help="Even if the plugin is away, fails or hangs, or the mount is unlisted. Never under a writer.",
 )
 @_wait
-@_namespace
+@namespace_option
 @socket_option
 def unmount(what: str, force: bool, wait: float, namespace: str, socket_path: Path) -> None:
     """Undo `volstore mount`. Others can have the volume once nothing of it is left here."""

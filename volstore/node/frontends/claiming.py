@@ -219,7 +219,7 @@ class Claiming:
                     await self.allocations.start(allocation_id, wanted)
                 except Refused as error:
                     if error.status == 403:
-                        raise before(self._lacks_policy(wanted)) from None
+                        raise before(self.lacks_policy(wanted)) from None
                     failed = before
                     raise
                 index = await self._claim_or_create(wanted, allocation_id, resume=resume)
@@ -247,7 +247,7 @@ class Claiming:
             pause = (_HOLDS_RETRY if wanted.for_holds else _RETRY).after(failures)
             await asyncio.sleep(min(pause, max(0.1, deadline - asyncio.get_running_loop().time())))
 
-    def _lacks_policy(self, wanted: Wanted) -> str:
+    def lacks_policy(self, wanted: Wanted) -> str:
         return (
             f"Permission denied: this node needs a policy named node-{self._registry.identity.id} that grants "
             f'csi-mount-volume in namespace "{wanted.namespace}"'
@@ -259,19 +259,20 @@ class Claiming:
         except Refused as error:
             if not wanted.volume_class or error.status != 404:
                 raise
-        await self._create(wanted, detach=False)
+        await self.ask_to_create(wanted, detach=False)
         return await self._claim(wanted, allocation_id, resume=resume)
 
     async def create(self, wanted: Wanted) -> None:
         """Have the volume created from its class, unless it exists. Doesn't wait for the plugin. Raises Failed."""
         try:
-            await self._create(wanted, detach=True)
+            await self.ask_to_create(wanted, detach=True)
         except Refused as error:
             raise Failed(str(error)) from None
         except RegistryUnavailable as error:
             raise Failed(f"the registry can't be asked: {error}") from None
 
-    async def _create(self, wanted: Wanted, *, detach: bool) -> None:
+    async def ask_to_create(self, wanted: Wanted, *, detach: bool) -> None:
+        """Raises Refused and RegistryUnavailable."""
         volume = {"ID": wanted.volume, "Class": wanted.volume_class, "RequestedCapacityMin": wanted.size}
         parameters = {"namespace": wanted.namespace, "node_id": self._registry.identity.id, "if_missing": "true"}
         parameters |= {"detach": "true"} if detach else {}

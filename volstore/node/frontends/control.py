@@ -21,6 +21,7 @@ from volstore.node.frontends.claiming import Failed, Step, Wanted
 from volstore.node.frontends.hold_store import FSTAB, RUN, HoldKey
 from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
+from volstore.node.frontends.standbys import Standbys
 from volstore.node.host import hold_users
 from volstore.node.work import READ, is_hold
 
@@ -33,7 +34,10 @@ _PEER = struct.Struct("3i")
 class Control:
     """`status` returns the answer to a `status` request. It keeps no state."""
 
-    def __init__(self, path: Path, mounting: Mounting, holds: Holds, status: Callable[[], dict[str, Any]]) -> None:
+    def __init__(
+        self, path: Path, mounting: Mounting, holds: Holds, standbys: Standbys, status: Callable[[], dict[str, Any]]
+    ) -> None:
+        self._standbys = standbys
         self._path = path
         self._mounting = mounting
         self._holds = holds
@@ -97,6 +101,8 @@ class Control:
                     self._key(asked), at_once=bool(asked.get("AtOnce")), wait=float(asked.get("Wait", 300))
                 )
                 await self._tell(steps, reader, writer)
+            case "standby":
+                await self._tell(self._standbys.stand_by(_wanted(asked), _peer(writer)), reader, writer)
             case "release-holds":
                 await self._tell(self._holds.release_all(float(asked.get("Wait", 25))), reader, writer)
             case "unmount":
@@ -128,11 +134,8 @@ class Control:
 
     def _take(self, asked: dict[str, Any], writer: asyncio.StreamWriter) -> AsyncGenerator[Step]:
         """The hold belongs to the client's process."""
-        peer = writer.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
-        key, wanted, owner = self._key(asked), _wanted(asked), hold_users.process(_PEER.unpack(peer)[0])
+        key, wanted, owner = self._key(asked), _wanted(asked), _peer(writer)
         cgroup = str(asked.get("Cgroup") or "")
-        if owner is None:
-            raise ValueError("the node agent doesn't see its process: run it on the host, not in a container")
         if cgroup and not hold_users.is_own_cgroup(cgroup):
             raise ValueError(f"{cgroup!r} is no cgroup of volstore's")
         if not wanted.volume or (key.kind == FSTAB and not wanted.path):
@@ -201,6 +204,14 @@ class Control:
         finally:
             hung_up.cancel()
             telling.cancel()
+
+
+def _peer(writer: asyncio.StreamWriter) -> hold_users.Process:
+    """The client's process. Raises ValueError."""
+    peer = writer.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
+    if (found := hold_users.process(_PEER.unpack(peer)[0])) is None:
+        raise ValueError("the node agent doesn't see its process: run it on the host, not in a container")
+    return found
 
 
 def _wanted(asked: dict[str, Any]) -> Wanted:

@@ -11,12 +11,14 @@ import contextlib
 import dataclasses
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from pathlib import Path
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 import structlog
 from msgspec.structs import replace
 
+from volstore.linux.workload import remove_cgroup
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Claiming, Failed, Step, Wanted
 from volstore.node.frontends.hold_claims import LINGER_SECONDS, HoldClaims
@@ -379,6 +381,8 @@ class Holds:
 
     def _forget(self, hold: Hold) -> None:
         log.info("hold_ended", kind=hold.key.kind, id=hold.key.id, volume=hold.key.volume)
+        if hold.cgroup and not self._paths.lives(hold.owner):  # its killed processes need a moment to end
+            asyncio.get_running_loop().call_later(LOOK_SECONDS, remove_cgroup, Path(hold.cgroup))
         try:
             self._store.remove(hold.key)
         except OSError as error:  # the next node agent finds it unused
