@@ -7,10 +7,10 @@ import json
 import secrets
 import signal
 import time
-from dataclasses import replace
+from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 from click.shell_completion import CompletionItem
@@ -18,13 +18,17 @@ from click.shell_completion import CompletionItem
 from volstore.cli.common.arguments import SingleDash
 from volstore.cli.common.output import Failed, complain, echo, print_json, table
 from volstore.common.units import format_duration
+from volstore.drill.hosts.scenarios import SCENARIOS as HOST_SCENARIOS
+from volstore.drill.hosts.scenarios import HostScenario
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Coroutine, Iterator, Sequence
 
-    from volstore.drill.record import Result
+    from volstore.drill.record import Check
     from volstore.drill.scenario import Scenario, Step
     from volstore.drill.targets.target import Fault, Target
+
+T = TypeVar("T")
 
 DEFAULT_SCENARIO = "leader-kill"
 REPORTS = "volstore-drills"
@@ -35,13 +39,13 @@ _INTERRUPTED = {signal.SIGINT: 130, signal.SIGTERM: 143}
 def _complete_scenario(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
     from volstore.drill.scenario import shipped
 
-    return [CompletionItem(name) for name in shipped() if name.startswith(incomplete)]
+    return [CompletionItem(name) for name in (*shipped(), *HOST_SCENARIOS) if name.startswith(incomplete)]
 
 
 @click.command(
     cls=SingleDash,
     short_help="Rehearse a failure, and measure what users would feel.",
-    examples=["volstore drill --list", "volstore drill leader-kill"],
+    examples=["volstore drill --list", "volstore drill leader-kill", "volstore drill host-failover"],
 )
 @click.argument("scenario", default=DEFAULT_SCENARIO, shell_complete=_complete_scenario)
 @click.option("--local", "nodes", type=click.IntRange(1, 7), metavar="N", help="Servers of a throw-away cluster. [3]")
@@ -87,6 +91,9 @@ def drill(
     a throw-away cluster on this machine (as root with its own network), or on the cluster in the file of --cluster. At
     the end it checks from every client's answers that nothing was lost, and writes a report.
 
+    The scenarios host-… need root. They run a service under `volstore run` on three throw-away hosts, and take its host
+    away.
+
     \b
     Exit codes: 0 passed, 1 an objective was missed or a promise broken,
     2 wrong arguments, 130 interrupted (healed and stopped).
@@ -98,6 +105,12 @@ def drill(
     if listed:
         _list()
         return 0
+    if scenario in HOST_SCENARIOS:
+        if yes_break_it or any(one is not None for one in (nodes, cluster, seed, minutes)):
+            raise click.UsageError(
+                f"{scenario} makes its own three hosts: it takes only --report, --json and --dry-run"
+            )
+        return _run_on_hosts(HOST_SCENARIOS[scenario], folder or _folder(scenario), dry_run=dry_run, as_json=as_json)
     if cluster is not None and nodes is not None:
         raise click.UsageError("give --local or --cluster, not both")
     if yes_break_it and cluster is None:
@@ -118,7 +131,7 @@ def drill(
     if cluster is None and not dry_run and (installed := provide(chosen.faults())):
         complain(f"Installed {', '.join(installed)}, which {chosen.name} needs")
     drawn = secrets.randbelow(10**9) if seed is None else seed
-    where = folder or Path(REPORTS) / f"{chosen.name}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
+    where = folder or _folder(chosen.name)
     try:
         target = _target(chosen, cluster, where)
     except TargetError as error:
@@ -130,6 +143,10 @@ def drill(
     return _run(chosen, target, drawn, minutes, where, as_json)
 
 
+def _folder(scenario: str) -> Path:
+    return Path(REPORTS) / f"{scenario}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
+
+
 def _list() -> None:
     from volstore.drill.scenario import find, shipped
 
@@ -137,6 +154,7 @@ def _list() -> None:
     for scenario in map(find, shipped()):
         objective = scenario.objective
         rows.append([scenario.name, *(_most(one) for one in (objective.write_outage, objective.read_outage))])
+    rows += [[one.name, _most(one.outage), _most(None)] for one in HOST_SCENARIOS.values()]
     table(["Scenario", "Write outage", "Read outage"], rows)
 
 
@@ -209,21 +227,6 @@ def _run(scenario: Scenario, target: Target, seed: int, minutes: float | None, f
     from volstore.drill.run import rehearse
     from volstore.drill.targets.target import TargetError
 
-    interrupts: list[signal.Signals] = []
-
-    async def interruptible() -> Result:
-        loop, task = asyncio.get_running_loop(), asyncio.current_task()
-        assert task is not None
-
-        def interrupt(number: signal.Signals) -> None:
-            if not interrupts:
-                task.cancel()
-            interrupts.append(number)
-
-        for number in _INTERRUPTED:
-            loop.add_signal_handler(number, interrupt, number)
-        return await rehearse(scenario, target, seed, progress, minutes=minutes, note=recording.note)
-
     about = {"scenario": scenario.name, "target": target.describe(), "seed": seed, "started": time.time()}
     try:
         folder.mkdir(parents=True, exist_ok=True)
@@ -231,12 +234,11 @@ def _run(scenario: Scenario, target: Target, seed: int, minutes: float | None, f
             Recording(folder / "requests.jsonl", about) as recording,
             Progress(None if as_json else Console(), f"volstore drill {scenario.name}, seed {seed}") as progress,
         ):
-            result = asyncio.run(interruptible())
+            result = _interruptibly(
+                lambda: rehearse(scenario, target, seed, progress, minutes=minutes, note=recording.note), folder
+            )
     except (TargetError, LoadFailed) as error:
         raise Failed(f"the drill could not run: {error}") from None
-    except asyncio.CancelledError:
-        complain(f"Interrupted; everything is healed and stopped. The servers' logs are in {folder}")
-        return _INTERRUPTED[interrupts[0]]
     except OSError as error:
         # Errors of whole folders have neither a file nor a text of the system's.
         reason = f"{error.filename or ''} {error.strerror}" if error.strerror else str(error)
@@ -251,15 +253,63 @@ def _run(scenario: Scenario, target: Target, seed: int, minutes: float | None, f
     if as_json:
         print_json(made)
     else:
-        _tell(result, folder)
+        _tell(result.scenario, result.checks, result.passed, folder / "report.html")
     return 0 if result.passed else 1
 
 
-def _tell(result: Result, folder: Path) -> None:
+def _run_on_hosts(scenario: HostScenario, folder: Path, *, dry_run: bool, as_json: bool) -> int:
+    from volstore.drill.hosts.rehearsal import rehearse
+    from volstore.drill.targets import namespaces
+    from volstore.drill.targets.target import TargetError
+
+    if dry_run:
+        echo(f"{scenario.name} on three throw-away hosts on this machine: {scenario.about}")
+        return 0
+    if why := namespaces.missing():
+        raise click.UsageError(f"{scenario.name} is impossible here: {why}")
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        result = _interruptibly(lambda: rehearse(scenario, folder, complain if as_json else echo), folder)
+    except (TargetError, OSError) as error:
+        raise Failed(f"the drill could not run: {error}") from None
+    made = result._asdict() | {"checks": [asdict(check) for check in result.checks], "passed": result.passed}
+    (folder / "result.json").write_text(json.dumps(made, indent=2) + "\n", encoding="utf-8")
+    if as_json:
+        print_json(made)
+    else:
+        _tell(scenario.name, result.checks, result.passed, folder / "result.json")
+    return 0 if result.passed else 1
+
+
+def _interruptibly(rehearse: Callable[[], Coroutine[Any, Any, T]], folder: Path) -> T:
+    """The first signal cancels the drill, which then cleans up undisturbed. Raises Exit after that."""
+    interrupts: list[signal.Signals] = []
+
+    async def interruptible() -> T:
+        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        assert task is not None
+
+        def interrupt(number: signal.Signals) -> None:
+            if not interrupts:
+                task.cancel()
+            interrupts.append(number)
+
+        for number in _INTERRUPTED:
+            loop.add_signal_handler(number, interrupt, number)
+        return await rehearse()
+
+    try:
+        return asyncio.run(interruptible())
+    except asyncio.CancelledError:
+        complain(f"Interrupted; everything is healed and stopped. The servers' logs are in {folder}")
+        raise click.exceptions.Exit(_INTERRUPTED[interrupts[0]]) from None
+
+
+def _tell(scenario: str, checks: Sequence[Check], passed: bool, report: Path) -> None:
     echo()
-    table(["", "Check", "Found"], [["ok" if c.passed else "failed", c.name, c.detail] for c in result.checks])
-    for check in result.checks:
+    table(["", "Check", "Found"], [["ok" if c.passed else "failed", c.name, c.detail] for c in checks])
+    for check in checks:
         for line in check.history:
             echo(f"  {line}")
     echo()
-    echo(f"{result.scenario} {'passed' if result.passed else 'FAILED'}; the report is {folder / 'report.html'}")
+    echo(f"{scenario} {'passed' if passed else 'FAILED'}; the report is {report}")

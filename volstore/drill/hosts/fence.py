@@ -1,0 +1,25 @@
+"""The drill's fence program: `python -m volstore.drill.hosts.fence SOCKET` asks the drill's power switch there.
+
+It is called as ClusterLabs' fence agents are: `plug` and `action` on standard input, and exit code 2 for a host that
+`status` finds off.
+"""
+
+from __future__ import annotations
+
+import socket
+import sys
+
+ON, OFF = b"on", b"off"
+
+
+def main(switch: str) -> int:
+    options = dict(line.partition("=")[::2] for line in sys.stdin.read().splitlines())
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(switch)
+        connection.sendall(f"{options['action']} {options['plug']}\n".encode())
+        power = connection.recv(16)
+    return {("off", OFF): 0, ("status", ON): 0, ("status", OFF): 2}.get((options["action"], power), 1)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]))

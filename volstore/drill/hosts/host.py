@@ -1,0 +1,89 @@
+"""A throw-away host: its own processes, mounts, network and /run, on this machine's programs."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from volstore.drill.targets.target import TargetError
+
+PYTHON = (sys.executable, "-P", "-m")
+
+_INIT = """
+mount -t tmpfs -o mode=755 tmpfs /run
+[ ! -d /sys/fs/cgroup ] || mount -t tmpfs tmpfs /sys/fs/cgroup
+echo on
+read off
+"""
+"""The host's first process. It ends with its input, so also with the drill, and the kernel then kills all the others.
+It hides the machine's sockets and cgroups: a host without power couldn't clean up there."""
+
+
+class Host:
+    """`network` is the prefix of a command in the host's network. Its programs' logs are `logs`/NAME-PROGRAM.log."""
+
+    def __init__(self, name: str, network: Sequence[str], logs: Path) -> None:
+        self.name = name
+        self._network = network
+        self._logs = logs
+        self._init: asyncio.subprocess.Process | None = None
+        self._programs: dict[str, asyncio.subprocess.Process] = {}
+
+    @property
+    def is_on(self) -> bool:
+        return self._init is not None and self._init.returncode is None
+
+    @property
+    def inside(self) -> list[str]:
+        """The prefix of a command on this host."""
+        assert self._init is not None
+        spaces = f"/proc/{self._init.pid}/ns"
+        return ["nsenter", f"--mount={spaces}/mnt", f"--net={spaces}/net", f"--pid={spaces}/pid_for_children"]
+
+    async def power_on(self) -> None:
+        """Raises TargetError."""
+        unshare = ("unshare", "--mount", "--propagation=private", "--pid", "--fork", "--kill-child", "--mount-proc")
+        self._init = await asyncio.create_subprocess_exec(
+            *(*self._network, *unshare, "sh", "-ec", _INIT),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+            start_new_session=True,
+        )
+        assert self._init.stdout is not None
+        if (said := await self._init.stdout.readline()) != b"on\n":
+            raise TargetError(f"host {self.name} could not be made: {said.decode(errors='replace').strip()}")
+
+    async def start(self, program: str, *arguments: str) -> None:
+        """Run `volstore` with these arguments until the power is cut."""
+        inherited = {
+            name: text for name, text in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_", "NOTIFY_"))
+        }
+        with self.log(program).open("ab") as log:
+            self._programs[program] = await asyncio.create_subprocess_exec(
+                *(*self.inside, *PYTHON, "volstore", *arguments),
+                stdin=asyncio.subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=inherited,
+                start_new_session=True,
+            )
+
+    def log(self, program: str) -> Path:
+        return self._logs / f"{self.name}-{program}.log"
+
+    def must_run(self) -> None:
+        """Raises TargetError if a program has ended."""
+        for program, process in self._programs.items():
+            if process.returncode is not None:
+                raise TargetError(f"a program of host {self.name} has ended; the end of {self.log(program)} says why")
+
+    async def power_off(self) -> None:
+        """Returns when all of its processes are gone."""
+        if self._init is not None and self._init.stdin is not None:
+            self._init.stdin.close()
+            for process in (self._init, *self._programs.values()):
+                await process.wait()

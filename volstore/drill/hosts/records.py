@@ -1,0 +1,75 @@
+"""Judges the writers' records: the outage, lost records, and writers that overlapped."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import combinations
+from pathlib import Path
+from typing import NamedTuple
+
+from volstore.drill.record import Check
+
+_SHOWN = 5
+
+
+class Record(NamedTuple):
+    """`writer` is HOST/PID; `at` is in seconds on the machine's monotonic clock."""
+
+    writer: str
+    number: int
+    at: float
+
+    @property
+    def host(self) -> str:
+        return self.writer.partition("/")[0]
+
+
+def read(file: Path) -> list[Record]:
+    """The whole lines of a file; none if it is missing. A damaged line is left out, so it counts as lost."""
+    found = []
+    for line in file.read_text(errors="replace").split("\n")[:-1] if file.exists() else ():
+        try:
+            writer, number, at = line.split()
+            found.append(Record(writer, int(number), float(at)))
+        except ValueError:
+            continue
+    return found
+
+
+def outage(synced: Sequence[Record], host: str, since: float) -> float | None:
+    """The seconds from `since` to the first record of another host than `host`; None if there is none."""
+    return min((one.at - since for one in synced if one.at > since and one.host != host), default=None)
+
+
+def lost(synced: Sequence[Record], stored: Sequence[Record]) -> list[Record]:
+    there = set(stored)
+    return [one for one in synced if one not in there]
+
+
+def overlaps(records: Sequence[Record]) -> list[str]:
+    """Each pair of writers of which one began before the other had ended, in words."""
+    spans: dict[str, tuple[float, float]] = {}
+    for one in records:
+        first, last = spans.get(one.writer, (one.at, one.at))
+        spans[one.writer] = min(first, one.at), max(last, one.at)
+    return [
+        f"{a} and {b} both wrote for {seconds:.3f} s"
+        for (a, of_a), (b, of_b) in combinations(spans.items(), 2)
+        if (seconds := min(of_a[1], of_b[1]) - max(of_a[0], of_b[0])) >= 0
+    ]
+
+
+def checks(synced: Sequence[Record], stored: Sequence[Record], seconds: float | None, most: float) -> list[Check]:
+    """`seconds`: the outage; `most`: its limit."""
+    missing, both = lost(synced, stored), overlaps([*synced, *stored])
+    took = "no other host wrote" if seconds is None else f"{seconds:.1f} s"
+    return [
+        Check("outage", seconds is not None and seconds <= most, f"{took}; at most {most:g} s"),
+        Check(
+            "no synced record lost",
+            not missing,
+            f"{len(missing)} of {len(synced)} lost",
+            [f"record {one.number} of {one.writer}" for one in missing[:_SHOWN]],
+        ),
+        Check("one writer at a time", not both, f"{len(both)} overlaps", both[:_SHOWN]),
+    ]

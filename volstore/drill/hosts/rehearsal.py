@@ -1,0 +1,239 @@
+"""Runs a drill of hosts: three of them, each with a server, a node agent and the same `volstore run`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import shlex
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+from volstore.drill.exchange import Exchange
+from volstore.drill.hosts import fence, records, writer
+from volstore.drill.hosts.host import PYTHON, Host
+from volstore.drill.hosts.scenarios import HostScenario
+from volstore.drill.record import Check
+from volstore.drill.targets.cleanup import Place, remove_leftovers
+from volstore.drill.targets.local import HTTP_PORT, RAFT_PORT, START_WITHIN
+from volstore.drill.targets.local_server import LocalServer
+from volstore.drill.targets.namespaces import CLIENTS, Network
+from volstore.drill.targets.target import Access, TargetError, TargetServer
+
+T = TypeVar("T")
+
+HOSTS = ("h1", "h2", "h3")
+_VOLUME = "drill"
+_FENCE_PROGRAM = "fence_drill"
+_LOOK_EVERY = 0.1
+_WRITES_SECONDS = 2.0
+"""Seconds for which each holder writes: long enough to show an earlier one that hasn't stopped."""
+_PATIENCE = 3
+"""A drill gives up after so many times the outage that it allows."""
+
+
+class HostResult(NamedTuple):
+    """`outage` and `planned_move` are in seconds; `fenced` are the hosts that the fence program turned off."""
+
+    scenario: str
+    outage: float | None
+    planned_move: float
+    synced: int
+    lost: int
+    overlaps: int
+    fenced: list[str]
+    checks: list[Check]
+
+    @property
+    def passed(self) -> bool:
+        return all(check.passed for check in self.checks)
+
+
+async def rehearse(scenario: HostScenario, logs: Path, tell: Callable[[str], None]) -> HostResult:
+    """`tell` gets each step in words. Raises TargetError if the drill can't run."""
+    remove_leftovers()
+    fleet = _Fleet(logs)
+    async with fleet.started():
+        tell(f"hosts {', '.join(HOSTS)} each run a server and a node agent")
+        leader = await fleet.leader()
+        victim = leader if scenario.leads else next(name for name in HOSTS if name != leader)
+        first = next(name for name in HOSTS if name != victim)
+        await fleet.run_service(first)
+        tell(f"{first} writes, and the others are its standbys")
+        planned_move = await fleet.move(first, victim)
+        tell(f"moved to {victim}: {planned_move:.2f} s from the last record on {first} to the first there")
+        if (await fleet.leader() == victim) != scenario.leads:
+            raise TargetError("the leader changed before the fault, so this machine is too busy: repeat the drill")
+        began = time.monotonic()
+        await fleet.break_host(victim, survives=scenario.survives)
+        tell(f"{victim} has lost its {'network' if scenario.survives else 'power'}")
+        while (outage := records.outage(fleet.synced(), victim, began)) is None:
+            if time.monotonic() > began + _PATIENCE * scenario.outage:
+                break
+            await asyncio.sleep(_LOOK_EVERY)
+        await asyncio.sleep(_WRITES_SECONDS)
+        fenced = sorted(fleet.fenced)
+        await fleet.power_off()
+        synced, stored = fleet.synced(), fleet.stored()
+    proof = Check("only its host was fenced", fenced == [victim], f"turned off: {', '.join(fenced) or 'none'}")
+    return HostResult(
+        scenario=scenario.name,
+        outage=outage,
+        planned_move=planned_move,
+        synced=len(synced),
+        lost=len(records.lost(synced, stored)),
+        overlaps=len(records.overlaps([*synced, *stored])),
+        fenced=fenced,
+        checks=[*records.checks(synced, stored, outage, scenario.outage), proof],
+    )
+
+
+class _Fleet:
+    """The hosts, with default settings. The volume is a directory that all of them see. Methods raise TargetError."""
+
+    def __init__(self, logs: Path) -> None:
+        self._logs = logs.resolve()
+        self._place = Place()
+        self._folder = self._place.folder.resolve()
+        self._network = Network(HOSTS)
+        self._hosts = {name: Host(name, self._network.inside(name), self._logs) for name in HOSTS}
+        self._urls = [f"http://{self._network.address(name)}:{HTTP_PORT}" for name in HOSTS]
+        self._servers: list[LocalServer] = []
+        self._exchange = Exchange(Access())
+        self._node_ids: dict[str, str] = {}
+        self.fenced: set[str] = set()
+
+    @contextlib.asynccontextmanager
+    async def started(self) -> AsyncIterator[None]:
+        try:
+            await self._network.make()
+            self._network.enter()
+            with contextlib.closing(await asyncio.start_unix_server(self._switch, self._folder / "power.sock")):
+                await self._boot()
+                await self._prepare_volume()
+                yield
+        finally:
+            await self.power_off()
+            await self._exchange.close()
+            self._network.remove()
+            self._place.remove()
+
+    async def _boot(self) -> None:
+        (self._folder / "disks" / _VOLUME).mkdir(parents=True)
+        program = self._folder / "fences" / _FENCE_PROGRAM
+        program.parent.mkdir(mode=0o700)
+        program.write_text(f"#!/bin/sh\nexec {shlex.join([*PYTHON, fence.__name__, f'{self._folder}/power.sock'])}\n")
+        program.chmod(0o700)
+        members = [f"{name}={self._network.address(name)}:{RAFT_PORT}" for name in HOSTS]
+        for (name, host), url in zip(self._hosts.items(), self._urls, strict=True):
+            await host.power_on()
+            (own := self._folder / name).mkdir()
+            address = self._network.address(name)
+            addresses = {"http_addr": f"{address}:{HTTP_PORT}", "raft_addr": f"{address}:{RAFT_PORT}"}
+            settings: dict[str, str | list[str]] = {**addresses, "servers": members, "insecure_bind": "true"}
+            server = LocalServer(TargetServer(name, url), own, own / "data", host.log("server"), settings, host.inside)
+            self._servers.append(server)
+            await server.start()
+            await host.start("plugin", "plugin", "dir", f"{self._folder}/disks", "--shared")
+        await self._until(self._leader, "no leader was elected")
+        for name, host in self._hosts.items():
+            await host.start(
+                *("node", "node", "run", f"--name={name}", f"--state-dir={self._folder}/{name}/node"),
+                *("--base-dir=/run/csi", "--device-dir=/run/devices", f"--fence-dir={program.parent}"),
+                *("--plugin=dir=/run/volstore/plugins/dir/csi.sock", *(f"--server={url}" for url in self._urls)),
+            )
+
+    async def _prepare_volume(self) -> None:
+        async def has_plugins() -> bool:
+            return [one["NodesHealthy"] for one in await self._ask("GET", "/v1/plugins", type="csi")] == [len(HOSTS)]
+
+        await self._until(has_plugins, "the node agents haven't reported their plugins")
+        self._node_ids = {node["Name"]: node["ID"] for node in await self._ask("GET", "/v1/nodes")}
+        for name, id in self._node_ids.items():
+            await self._ask(
+                "PUT", f"/v1/node/{id}/fence-device", {"Program": _FENCE_PROGRAM, "Options": {"plug": name}}
+            )
+        modes = [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]
+        volume = {"ID": _VOLUME, "Name": _VOLUME, "ExternalID": _VOLUME, "PluginID": "dir"}
+        await self._ask("PUT", f"/v1/volume/csi/{_VOLUME}", {"Volumes": [{**volume, "RequestedCapabilities": modes}]})
+        await self._ask("PUT", f"/v1/volume/csi/{_VOLUME}/failover", {"Failover": "automatic"})
+
+    async def run_service(self, first: str) -> None:
+        """Start it on all hosts, and wait until `first` writes and the others stand by."""
+
+        async def all_are_queued() -> bool:
+            return len(await self._ask("GET", "/v1/standbys")) == len(HOSTS)
+
+        for name in sorted(HOSTS, key=lambda name: name != first):
+            command = (*PYTHON, writer.__name__, name, f"{self._folder}/synced")
+            await self._hosts[name].start("run", "run", _VOLUME, "/run/volume", "--", *command)
+            await self._writes(first)
+        await self._until(all_are_queued, "the standbys haven't joined")
+
+    async def move(self, holder: str, to: str) -> float:
+        """Returns the seconds without a writer."""
+        await self._ask("PUT", f"/v1/volume/csi/{_VOLUME}/move", {"NodeID": self._node_ids[to]})
+        await self._writes(to)
+        await asyncio.sleep(_WRITES_SECONDS)
+        synced = self.synced()
+        return min(one.at for one in synced if one.host == to) - max(one.at for one in synced if one.host == holder)
+
+    async def break_host(self, name: str, *, survives: bool) -> None:
+        """The link goes first in any case: a host without power doesn't close its connections."""
+        others = [one for one in (*HOSTS, CLIENTS) if one != name]
+        await self._network.cut(pair for other in others for pair in ((name, other), (other, name)))
+        if not survives:
+            await self._hosts[name].power_off()
+
+    async def power_off(self) -> None:
+        await asyncio.gather(*(host.power_off() for host in self._hosts.values()))
+        await asyncio.gather(*(server.ended() for server in self._servers if server.process is not None))
+
+    async def _switch(self, reader: asyncio.StreamReader, answer: asyncio.StreamWriter) -> None:
+        """The hosts' power switch, for the fence program. Like a management controller, it outlasts its host."""
+        with contextlib.closing(answer):
+            action, _, name = (await reader.readline()).decode().strip().partition(" ")
+            if (host := self._hosts.get(name)) is not None:
+                if action == "off":
+                    self.fenced.add(name)
+                    await host.power_off()
+                answer.write(fence.ON if host.is_on else fence.OFF)
+
+    def synced(self) -> list[records.Record]:
+        return records.read(self._folder / "synced")
+
+    def stored(self) -> list[records.Record]:
+        return records.read(self._folder / "disks" / _VOLUME / writer.RECORDS)
+
+    async def leader(self) -> str:
+        return await self._until(self._leader, "there is no leader")
+
+    async def _leader(self) -> str:
+        answer = await self._exchange.ask("GET", self._urls[0], "/v1/status/leader", within=2)
+        address = answer.json().partition(":")[0] if answer.status == 200 else ""
+        return next((name for name in HOSTS if self._network.address(name) == address), "")
+
+    async def _writes(self, name: str) -> None:
+        async def has_written() -> bool:
+            return any(one.host == name for one in self.synced())
+
+        await self._until(has_written, f"the service hasn't started on {name}")
+
+    async def _ask(self, method: str, path: str, body: object = None, **parameters: str) -> Any:
+        sent = None if body is None else json.dumps(body).encode()
+        answer = await self._exchange.ask(method, self._urls[0], path, parameters, sent, within=30)
+        if answer.status != 200:
+            raise TargetError(f"{method} {path} failed: {answer.text}")
+        return answer.json() if answer.body else None
+
+    async def _until(self, look: Callable[[], Awaitable[T]], otherwise: str) -> T:
+        end = time.monotonic() + START_WITHIN
+        while not (found := await look()):
+            for host in self._hosts.values():
+                host.must_run()
+            if time.monotonic() > end:
+                raise TargetError(f"{otherwise} within {START_WITHIN:g} s; the logs are in {self._logs}")
+            await asyncio.sleep(_LOOK_EVERY)
+        return found
