@@ -16,6 +16,8 @@ from pathlib import Path
 import manual
 from release import ROOT, git, install
 
+from volstore import shipped
+
 PYTHON = "/usr/bin/python3"
 """Debian's, not the one that runs this: the installed program uses it."""
 _HERE = Path(__file__).parent
@@ -68,11 +70,13 @@ def _install_program(root: Path, wheels: Path) -> None:
 
 
 def _install_around_it(root: Path) -> None:
-    """The program's place on PATH, its units, manual, completions and guides."""
+    """The program's place on PATH, its units and helpers, manual, completions and guides."""
     (root / "usr/bin").mkdir(parents=True)
     (root / "usr/bin/volstore").symlink_to("/" / _HOME / "bin/volstore")
-    for unit in (ROOT / "deploy/systemd").iterdir():
-        _copy(unit, root / "lib/systemd/system" / unit.name)
+    for file in shipped.files("/lib/systemd/system"):
+        path = root / file.path.relative_to("/")
+        _write(path, file.text)
+        path.chmod(file.mode)
     _write(root / "usr/share/man/man1/volstore.1", manual.page())
     for shell, place in _COMPLETIONS.items():
         _write(root / place, _output(sys.executable, "-m", "volstore", "completion", shell) + "\n")
@@ -94,6 +98,8 @@ def _describe(root: Path, version: str, architecture: str) -> None:
             next_python=f"{major}.{minor + 1}",
         ),
     )
+    settings = [file.path for file in shipped.files("/lib/systemd/system") if file.path.is_relative_to("/etc")]
+    _write(root / "DEBIAN/conffiles", "".join(f"{path}\n" for path in settings))
     for script in ("postinst", "prerm"):
         _copy(_HERE / "debian" / script, root / "DEBIAN" / script)
 

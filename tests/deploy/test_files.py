@@ -38,7 +38,7 @@ from volstore.tls.certificates import create_authority
 DEPLOY = Path(__file__).parents[2] / "deploy"
 ROUTER = Router((*API, *operator_routes(ONE_NODE), metrics_route(list)), why_not)
 YAML = sorted(DEPLOY.rglob("*.yaml"))
-UNITS = sorted(DEPLOY.rglob("*.service")) + sorted(DEPLOY.rglob("*.timer"))
+UNITS = sorted((DEPLOY / "systemd").iterdir())
 
 
 def documents(path: Path) -> list[dict[str, Any]]:

@@ -36,10 +36,11 @@ def test_two_builds_have_the_same_bytes_and_all_that_the_program_needs(tmp_path:
     (wheel,) = (tmp_path / "a").glob("*.whl")
     packed = set(zipfile.ZipFile(wheel).namelist())
     tracked = subprocess.run(["git", "-C", ROOT, "ls-files", "volstore", "cluster"], capture_output=True, text=True)
-    beside = ("volstore/drill/shipped",)  # a link, whose files are packed
+    links = ("drill/shipped", "shipped/helpers", "shipped/podman", "shipped/systemd")  # their files are packed
+    beside = [f"volstore/{link}" for link in links]
     unused = (".md", ".ts")
-    assert [name for name in tracked.stdout.split() if name not in packed and not name.endswith(unused)] == [*beside]
-    assert "volstore/drill/shipped/leader-kill.toml" in packed
+    assert [name for name in tracked.stdout.split() if name not in packed and not name.endswith(unused)] == beside
+    assert {f"{link}/{file.name}" for link in beside for file in (ROOT / link).iterdir()} <= packed
 
 
 def test_the_runtime_lock_has_what_runs_and_no_tools_of_tests() -> None:

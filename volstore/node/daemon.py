@@ -23,6 +23,9 @@ from volstore.linux.children import pidfd_open
 from volstore.node.fencing import FenceWork
 from volstore.node.frontends.claiming import Allocations, Claiming
 from volstore.node.frontends.control import Control
+from volstore.node.frontends.engines.listener import open_socket
+from volstore.node.frontends.engines.names import Names
+from volstore.node.frontends.engines.plugin import VolumePlugin
 from volstore.node.frontends.hold_claims import ThisBoot
 from volstore.node.frontends.hold_store import HoldStore
 from volstore.node.frontends.holds import Holds
@@ -76,6 +79,7 @@ async def run(settings: NodeSettings) -> None:
         locks.append(_lock(settings.state_dir, "state_dir"))
         store = RecordStore(settings.state_dir / "volumes")
         registry = Registry(settings.servers, identity, tls=_tls(settings), token_file=settings.token_file)
+        for_engines = open_socket(settings.engine_socket)
     except (UnfitLibrary, WrongStateDir, IdentityError, RecordStoreError, ValueError, OSError) as error:
         raise CannotRun(str(error)) from None
     registration: Registration | None = None
@@ -127,6 +131,10 @@ async def run(settings: NodeSettings) -> None:
     reconciler.is_expected = mounting.is_expected
     usages = Usages(reconciler, host.table, registry.usage)
     standbys = Standbys(reconciler, registry, holds, boot_id)
+    engines = None
+    if for_engines is not None:
+        names = Names(registry, settings.engine_namespace, settings.state_dir)
+        engines = VolumePlugin(for_engines, registry, names, holds)
     control = Control(
         settings.socket,
         mounting,
@@ -142,6 +150,11 @@ async def run(settings: NodeSettings) -> None:
                 {"ID": plugin.id, "Healthy": not plugin.why_not, "Description": plugin.why_not}
                 for plugin in reconciler.plugins.all()
             ],
+            "PluginSockets": {one.id: one.settings.socket for one in reconciler.plugins.all()},
+            "ControllerOnly": [one.id for one in reconciler.plugins.all() if not one.settings.node],
+            "BaseDir": settings.base_dir,
+            "MountNamespace": str(Path("/proc/self/ns/mnt").readlink()),
+            "Engines": engines and engines.status(),
             **reconciler.status(),
         },
     )
@@ -164,6 +177,8 @@ async def run(settings: NodeSettings) -> None:
             standbys.run(),
             control.serve(_tell_systemd),
         ]
+        if engines is not None:
+            running.append(engines.run())
         if settings.plugin_dir is not None:
             discovery = Discovery(settings.plugin_dir, reconciler.plugins)
             discovery.look()  # before the first report, in which the plugins would seem to be gone

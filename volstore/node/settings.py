@@ -41,6 +41,8 @@ SETTINGS = (
     ),
     Setting("base_dir", "DIR", str, "Where plugins mount; containers must share it.", BASE),
     Setting("socket", "FILE", str, "The socket for `volstore mount`.", str(DEFAULT_SOCKET)),
+    Setting("engine_socket", "FILE", str, "A socket for Docker and podman, if systemd passes none.", "none", True),
+    Setting("engine_namespace", "NAME", str, "The namespace of their volumes.", "default"),
     Setting("name", "NAME", str, "This node's name.", "the host's name", True),
     Setting("datacenter", "NAME", str, "This node's datacenter.", "dc1"),
     Setting("node_class", "NAME", str, "This node's class, for host volumes' constraints.", "none", True),
@@ -174,6 +176,8 @@ class NodeSettings:
     ca_file: Path | None
     cert_file: Path | None
     key_file: Path | None
+    engine_socket: Path | None = None
+    engine_namespace: str = "default"
 
 
 def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str | None) -> NodeSettings:
@@ -193,6 +197,8 @@ def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str 
         meta[key] = value
     if ("cert_file" in given) != ("key_file" in given):
         raise ConfigError("cert_file and key_file go together")
+    if not re.fullmatch(r"[a-zA-Z0-9-]{1,128}", given["engine_namespace"]):
+        raise ConfigError(f"engine_namespace {given['engine_namespace']!r} is no name of a namespace")
 
     def file(name: str) -> Path | None:
         return Path(given[name]) if name in given else None
@@ -219,6 +225,8 @@ def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str 
         ca_file=file("ca_file"),
         cert_file=file("cert_file"),
         key_file=file("key_file"),
+        engine_socket=file("engine_socket"),
+        engine_namespace=given["engine_namespace"],
     )
 
 

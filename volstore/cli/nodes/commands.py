@@ -15,6 +15,7 @@ from volstore.cli.common.arguments import Group, complete_ids, output_options, r
 from volstore.cli.common.output import Form, echo, failing, fields, only_match, table
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.common.short_ids import matching_nodes
+from volstore.cli.nodes.doctor import doctor
 from volstore.cli.nodes.drain import COMMANDS as DRAINS
 from volstore.cli.nodes.fence_devices import fence_device
 from volstore.cli.nodes.plugins import node_plugins
@@ -28,6 +29,7 @@ def node() -> None:
     """Inspect client nodes, and the plugins on this host."""
 
 
+node.add_command(doctor)
 node.add_command(node_plugins)
 node.add_command(pool)
 node.add_command(fence_device)

@@ -355,6 +355,15 @@ class Holds:
             async for step in self._release(found, deadline):
                 yield step
 
+    async def release_unused(self, namespace: str, volume: str, wait: float) -> None:
+        """Release a volume that only lingers here, and wait until it has left. Raises Failed."""
+        deadline = asyncio.get_running_loop().time() + wait
+        for found in list(self._claims.at("")):
+            claim, id = found.claim, found.claim.allocation_id
+            if (claim.namespace, claim.volume_id) == (namespace, volume) and is_hold(id) and not self._is_used(id):
+                async for _ in self._release(found, deadline):
+                    pass
+
     async def _release(self, found: Claimed, deadline: float) -> AsyncIterator[Step]:
         release = self._shared.release(found.claim)
         await asyncio.wait((release,), timeout=max(LOOK_SECONDS, deadline - asyncio.get_running_loop().time()))

@@ -1,0 +1,235 @@
+"""The names of one namespace's volumes, and its classes: a copy on disk that follows the registry."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterable
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+import structlog
+
+from volstore.client import Answer
+from volstore.common.private_files import replace_private
+from volstore.node.registry import ANSWER_SECONDS, POLL_SECONDS, Refused, Registry
+from volstore.node.work import RegistryUnavailable
+
+PAUSE_SECONDS = 1.0
+"""The least time between two polls. Each claim in the namespace ends one."""
+REFUSED_SECONDS = 30.0
+"""That after a refusal, which only a person can cure."""
+PAGE = 1000
+
+log = structlog.get_logger()
+
+
+class VolumeClass(msgspec.Struct, frozen=True, rename="pascal"):
+    name: str
+    prefix: str = ""
+    delete_on_remove: bool = False
+
+
+class Order(msgspec.Struct, frozen=True):
+    """What a volume shall be made from. `size` is in bytes; 0: the class's default."""
+
+    volume_class: str
+    size: int = 0
+
+
+class _Copy(msgspec.Struct):
+    """`volumes` is None until the registry has listed them. `ordered`: created from here, and not listed yet.
+    `of_podman`: the names that podman has in its database."""
+
+    volumes: set[str] | None = None
+    classes: list[VolumeClass] = []
+    ordered: dict[str, Order] = {}
+    of_podman: set[str] = set()
+
+
+class Names:
+    """It is only a copy: a file that can't be read counts as none, and one that can't be written is logged."""
+
+    def __init__(self, registry: Registry, namespace: str, state_dir: Path) -> None:
+        self._registry = registry
+        self.namespace = namespace
+        self._file = state_dir / f"names-{namespace}.json"
+        self._copy = self._load()
+        self._index = self._classes_index = 0
+        self._listing = asyncio.Lock()
+        self.refusal = ""
+        """Why the registry refuses to list the volumes, if it does."""
+
+    def _load(self) -> _Copy:
+        try:
+            return msgspec.json.decode(self._file.read_bytes(), type=_Copy)
+        except FileNotFoundError:
+            return _Copy()
+        except (OSError, msgspec.DecodeError) as error:
+            log.warning("names_unreadable", file=str(self._file), reason=str(error))
+            return _Copy()
+
+    def _save(self) -> None:
+        try:
+            replace_private(self._file, msgspec.json.encode(self._copy))
+        except OSError as error:
+            log.warning("names_not_written", file=str(self._file), reason=error.strerror)
+
+    # Reads.
+
+    @property
+    def is_known(self) -> bool:
+        """Whether the absence of a name means something. A node that may list nothing may mount nothing either."""
+        return self._copy.volumes is not None or bool(self.refusal)
+
+    @property
+    def classes(self) -> list[VolumeClass]:
+        return self._copy.classes
+
+    def __contains__(self, name: str) -> bool:
+        return name in (self._copy.volumes or ()) or name in self._copy.ordered
+
+    def all(self) -> set[str]:
+        return {*(self._copy.volumes or ()), *self._copy.ordered}
+
+    def ordered(self, name: str) -> Order | None:
+        return self._copy.ordered.get(name)
+
+    def class_by_prefix(self, name: str) -> str:
+        return next((one.name for one in self.classes if one.prefix and name.startswith(one.prefix)), "")
+
+    def podman_has(self, name: str) -> bool:
+        return name in self._copy.of_podman
+
+    # What the engines did.
+
+    def note_order(self, name: str, order: Order) -> None:
+        if name not in (self._copy.volumes or ()):
+            self._copy.ordered[name] = order
+            self._save()
+
+    def note_podman(self, names: Iterable[str], *, only: bool = False) -> None:
+        """podman has these names; with `only`, no others."""
+        now = {*names} if only else {*self._copy.of_podman, *names}
+        if now != self._copy.of_podman:
+            self._copy.of_podman = now
+            self._save()
+
+    def note_removal(self, name: str, *, by_podman: bool) -> None:
+        if by_podman and name in self._copy.of_podman:
+            self._copy.of_podman.remove(name)
+            self._save()
+        if self._copy.ordered.pop(name, None) is not None:
+            self._save()
+
+    # Following the registry.
+
+    async def catch_up(self, seconds: float) -> bool:
+        """Whether the copy was brought up to date within this time."""
+        with contextlib.suppress(TimeoutError, RegistryUnavailable, Refused):
+            async with asyncio.timeout(seconds):
+                await self._read_volumes(wait=False)
+                await self._read_classes(wait=False)
+                return True
+        return False
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        await asyncio.gather(self._follow(self._read_volumes), self._follow(self._read_classes))
+
+    async def _follow(self, read: Callable[[bool], Awaitable[None]]) -> None:
+        clock, said = asyncio.get_running_loop().time, ""
+        while True:
+            await self._registry.known.wait()
+            again = clock() + PAUSE_SECONDS
+            try:
+                await read(True)
+            except RegistryUnavailable:
+                pass  # the registration says so
+            except Refused as error:
+                if str(error) != said:
+                    log.warning("engines_lack_names", namespace=self.namespace, reason=(said := str(error)))
+                again += REFUSED_SECONDS
+            await asyncio.sleep(again - clock())
+
+    async def _read_volumes(self, wait: bool) -> None:
+        await self._registry.known.wait()
+        try:
+            if since := self._index:
+                await self._read_changes(since, wait)
+            async with self._listing:
+                if not self._index:
+                    await self._read_all()
+        except Refused as error:
+            self.refusal = str(error)
+            raise
+        self.refusal = ""
+
+    async def _read_changes(self, since: int, wait: bool) -> None:
+        try:
+            answer = await self._get("/v1/volumes", type="csi", changes="true", **_blocking(since, wait))
+        except Refused as error:
+            if error.status != 410:
+                raise
+            self._index = 0
+            return
+        if since <= self._index < _index_of(answer):  # otherwise another request was faster
+            self._index, changes = _index_of(answer), _decoded(answer, _Changes)
+            removed, changed = {one.id for one in changes.removed}, {one.id for one in changes.changed}
+            volumes = self._copy.volumes or set()
+            if not volumes.isdisjoint(removed) or not changed <= volumes:
+                self._store((volumes - removed) | changed)
+
+    async def _read_all(self) -> None:
+        volumes, index, token = set[str](), 0, ""
+        while token or not index:
+            answer = await self._get("/v1/volumes", type="csi", per_page=str(PAGE), next_token=token)
+            volumes.update(one.id for one in _decoded(answer, list[_Volume]))
+            index, token = index or _index_of(answer), answer.headers.get("X-Nomad-NextToken", "")
+        self._index = index
+        self._store(volumes)
+
+    def _store(self, volumes: set[str]) -> None:
+        self._copy.volumes = volumes
+        self._copy.ordered = {name: order for name, order in self._copy.ordered.items() if name not in volumes}
+        self._save()
+
+    async def _read_classes(self, wait: bool) -> None:
+        answer = await self._get("/v1/classes", **(_blocking(self._classes_index, wait) if wait else {}))
+        self._classes_index, classes = _index_of(answer), _decoded(answer, list[VolumeClass])
+        if classes != self._copy.classes:
+            self._copy.classes = classes
+            self._save()
+
+    async def _get(self, path: str, **parameters: str) -> Answer:
+        parameters = {"namespace": self.namespace, **{name: value for name, value in parameters.items() if value}}
+        seconds = ANSWER_SECONDS + (POLL_SECONDS * 1.2 if "wait" in parameters else 0)
+        return await self._registry.done("GET", path, parameters=parameters, seconds=seconds)
+
+
+class _Volume(msgspec.Struct):
+    id: str = msgspec.field(name="ID")
+
+
+class _Changes(msgspec.Struct, rename="pascal"):
+    changed: list[_Volume]
+    removed: list[_Volume]
+
+
+T = TypeVar("T")
+
+
+def _decoded(answer: Answer, kind: type[T]) -> T:
+    try:
+        return msgspec.json.decode(answer.text, type=kind)
+    except msgspec.DecodeError as error:
+        raise RegistryUnavailable(f"its answer can't be read: {error}") from None
+
+
+def _index_of(answer: Answer) -> int:
+    return answer.number("X-Nomad-Index") or 1
+
+
+def _blocking(index: int, wait: bool) -> dict[str, Any]:
+    return {"index": str(index), "wait": f"{POLL_SECONDS:g}s" if wait else "1ms"}
