@@ -91,6 +91,11 @@ class Attachment(_Shape, frozen=True, kw_only=True):
     expand_to: int = 0
     root: Root | None = None
 
+    @property
+    def subdirectory(self) -> str:
+        """What users get of the volume, if not all of it."""
+        return self.root.subdirectory if self.root is not None and self.attachment_mode == FILE_SYSTEM else ""
+
     def __repr__(self) -> str:
         return f"Attachment({self.plugin_id}, {self.external_id}, {self.state}, {self.claims})"
 

@@ -24,7 +24,7 @@ from volstore.node.reconcile import orphans
 from volstore.node.reconcile.observe import COMING, PUBLISHED, UNPUBLISHING
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
-from volstore.node.reconcile.record import DONE, Target
+from volstore.node.reconcile.record import DONE, Target, inside
 from volstore.node.reconcile.steps import STAGING
 from volstore.node.work import ATTACHED, READ, Attachment, Claim, is_hold
 
@@ -199,7 +199,7 @@ class Mounting:
 
     def shown_at(self, one: Attachment, claim: Claim) -> str:
         key = VolumeKey(one.plugin_id, one.external_id)
-        return claim.path or self._reconciler.paths.target(key, claim.allocation_id)
+        return claim.path or inside(self._reconciler.paths.target(key, claim.allocation_id), one.subdirectory)
 
     # Mount.
 
@@ -315,7 +315,7 @@ class Mounting:
         for key, target in self.claims.targets(allocation_id).items():
             if target.progress.phase == DONE:
                 point = target.path or self._reconciler.paths.target(key, allocation_id)
-                return (point, target) if mountinfo.read().at(point) else None
+                return (target.path or target.directory(point), target) if mountinfo.read().at(point) else None
         return None
 
     def must_be_unclaimed(self, path: str) -> None:

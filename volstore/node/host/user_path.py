@@ -48,25 +48,25 @@ async def check_place(path: str, base: str) -> None:
     check_path(path, base)
     if mountinfo.read().at(path):
         raise Refused(f"something else is mounted at {path} already")
-    await _at(path, _check_place)
+    await in_child_at(path, _check_place)
 
 
 async def is_missing(path: str) -> bool:
     """Raises Refused."""
-    return bool(await _at(path, _missing))
+    return bool(await in_child_at(path, _missing))
 
 
 async def check_directory(path: str) -> None:
     """Raises Refused unless it is a directory, and no link to one."""
-    await _at(path, _directory)
+    await in_child_at(path, _directory)
 
 
 async def is_sealed(path: str) -> bool:
     """Raises Refused."""
-    return bool(await _at(path, _sealed))
+    return bool(await in_child_at(path, _sealed))
 
 
-async def _at(path: str, call: Callable[[str], str | None]) -> str:
+async def in_child_at(path: str, call: Callable[[str], str | None]) -> str:
     """Call it with the path, in a child. Returns its text. Raises its Refused, and one for any other failure."""
     try:
         said = await in_reused_child(partial(_answer, call, path), about=path)
@@ -88,7 +88,9 @@ async def show(host: Host, target: str, path: str, *, block: bool, read_only: bo
         raise Refused(f"something else is mounted at {path} already")
     if table.at(target) and not table.shows(target):
         raise Refused(f"the plugin's mount at {target} is covered by a later mount above it")
-    _warn_if_unsealed(path, await _at(path, partial(_mount, source=source, inside=source != target, block=block)))
+    _warn_if_unsealed(
+        path, await in_child_at(path, partial(_mount, source=source, inside=source != target, block=block))
+    )
     shown = host.table().at(path)
     if read_only and shown and shown[-1].origin == origin and not shown[-1].read_only:  # it shares a writer's target
         with contextlib.suppress(Refused, OSError):  # the check below says so
@@ -101,7 +103,7 @@ async def show(host: Host, target: str, path: str, *, block: bool, read_only: bo
 
 async def seal(path: str) -> None:
     """Seal the mount point under a volume. Raises Refused."""
-    _warn_if_unsealed(path, await _at(path, _seal))
+    _warn_if_unsealed(path, await in_child_at(path, _seal))
 
 
 def _warn_if_unsealed(path: str, reason: str) -> None:
@@ -111,7 +113,7 @@ def _warn_if_unsealed(path: str, reason: str) -> None:
 
 async def give_back(path: str, *, made: bool) -> None:
     """Unseal the mount point, and remove it if we made it. Raises Refused."""
-    await _at(path, partial(_give_back, made=made))
+    await in_child_at(path, partial(_give_back, made=made))
 
 
 async def hide(host: Host, path: str, origin: tuple[str, str], *, detach: bool) -> None:

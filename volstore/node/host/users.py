@@ -89,7 +89,7 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
         visible.append((namespace.processes, {mount.id for mount in namespace.mounts(volume.device)}))
         if found := search.through(namespace):
             return found
-    if not idle or any(mount.origin == volume.origin for mount in table.at(path)):
+    if not idle or any(_shows(mount, volume) for mount in table.at(path)):
         return ""  # the costly search of all open files comes once, after the user's path is gone
     files = await processes.open_files()
     for some, mount_ids in visible:

@@ -39,6 +39,10 @@ class Progress(msgspec.Struct, frozen=True, kw_only=True):
         return 2 if self.doubt else 1
 
 
+def inside(whole: str, subdirectory: str) -> str:
+    return f"{whole.rstrip('/')}/{subdirectory}" if subdirectory else whole
+
+
 class Target(msgspec.Struct, frozen=True, kw_only=True):
     """One allocation's target. `path` is the user's; `bound`: the origin of our mount there. `made`: the node agent
     made that directory or file. `sealed`: it has made it immutable, or has found that it can't. `subdirectory`:
@@ -57,7 +61,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 
     def directory(self, whole: str) -> str:
         """The path of what users get, from that of the whole volume."""
-        return f"{whole.rstrip('/')}/{self.subdirectory}" if self.subdirectory else whole
+        return inside(whole, self.subdirectory)
 
 
 class Disk(msgspec.Struct, frozen=True, kw_only=True):

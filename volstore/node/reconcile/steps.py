@@ -251,7 +251,7 @@ def shows_at_path(target: Target, seen: Seen) -> bool:
     if target.bound is None:
         return False
     mounts = seen.targets.get(target.allocation_id)
-    origin = mounts[-1].origin if mounts else target.bound
+    origin = (mounts[-1].device, target.directory(mounts[-1].root)) if mounts else target.bound
     return any(mount.origin == origin for mount in seen.paths.get(target.allocation_id, ()))
 
 

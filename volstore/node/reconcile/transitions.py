@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from volstore.csi.codes import DONE as CERTAIN
 from volstore.csi.codes import FINAL, NOT_SENT, WAITS
-from volstore.node.reconcile.record import ABSENT, DONE, STARTED, UNDOING, Disk, Progress, Record, Seen, Target
+from volstore.node.reconcile.record import ABSENT, DONE, STARTED, UNDOING, Disk, Progress, Record, Seen, Target, inside
 from volstore.node.reconcile.steps import (
     CLEAN_UP,
     PUBLISH,
@@ -72,7 +72,8 @@ def rebuilt(desired: Attachment, seen: Seen, boot_id: str) -> Record:
             read_only=claim.mode == READ,
             path=claim.path,
             progress=perhaps,
-            bound=_origin_at(claim, seen),
+            bound=_origin_at(claim, seen, desired.subdirectory),
+            subdirectory=desired.subdirectory,
         )
         for claim in desired.claims
         if claim.reported or seen.shows(claim.allocation_id)
@@ -98,9 +99,9 @@ def given_up(record: Record, nameless: Iterable[str]) -> Record:
     return replace(record, stage=replace(record.stage, phase=UNDOING))
 
 
-def _origin_at(claim: Claim, seen: Seen) -> tuple[str, str] | None:
+def _origin_at(claim: Claim, seen: Seen, subdirectory: str) -> tuple[str, str] | None:
     """The origin of our mount at the user's path."""
-    ours = {mount.origin for mount in seen.targets.get(claim.allocation_id, ())}
+    ours = {(mount.device, inside(mount.root, subdirectory)) for mount in seen.targets.get(claim.allocation_id, ())}
     found = [mount.origin for mount in seen.paths.get(claim.allocation_id, ()) if mount.origin in ours]
     return found[-1] if found else None
 
@@ -199,6 +200,7 @@ def begin(record: Record, step: Step, desired: Attachment | None, seen: Seen) ->
             bound=old.bound if old else None,
             made=old.made if old else False,
             sealed=old.sealed if old else False,
+            subdirectory=desired.subdirectory,
         )
         return _with(replace(record, stage=replace(record.stage, force=False)), target)
     if step.kind in (UNPUBLISH, CLEAN_UP):

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field, replace
 import structlog
 
 from volstore.csi.calls import CallFailed
-from volstore.csi.codes import DONE, NOT_SENT, UNKNOWN, WAITS, classify
+from volstore.csi.codes import DONE, FINAL, NOT_SENT, UNKNOWN, WAITS, classify
 from volstore.linux.children import slot
-from volstore.node.host import user_path
+from volstore.node.host import user_path, volume_root
 from volstore.node.host.host import Host, NotEmpty, Refused
 from volstore.node.plugins.plugins import Plugin
 from volstore.node.reconcile import requests, transitions
@@ -199,6 +199,12 @@ class Worker:
                 f"the plugin answered OK but nothing is mounted at {target}: does it share {self.host.paths.base} "
                 "(rshared)?",
             )
+        if outcome.kind == DONE and desired.root is not None and not record.block:
+            try:
+                if unfit := await volume_root.prepare(target, desired.root, read_only=record.targets[item].read_only):
+                    return Outcome(FINAL, unfit)
+            except Refused as refusal:
+                return Outcome(WAITS, str(refusal))
         return outcome
 
     def _is_there(self, target: str, record: Record) -> bool:
@@ -268,14 +274,17 @@ class Worker:
     async def _bind(self, step: Step, record: Record) -> tuple[Record, Outcome]:
         target = record.targets[step.item]
         source = self.host.paths.target(record.key, step.item)
+        directory = target.directory(source)
         try:
             user_path.check_path(target.path, self.host.paths.base)
             if self.host.table().at(target.path):
                 raise Refused(f"something else is mounted at {target.path} already")
             made = await user_path.is_missing(target.path)
-            record = transitions.bound(record, step.item, self.host.origin(source), made=made)
+            record = transitions.bound(record, step.item, self.host.origin(directory), made=made)
             self._write(record, record)
-            await user_path.show(self.host, source, target.path, block=record.block, read_only=target.read_only)
+            await user_path.show(
+                self.host, source, target.path, block=record.block, read_only=target.read_only, directory=directory
+            )
         except Refused as refusal:
             return record, Outcome(WAITS, str(refusal))
         return record, Outcome()
