@@ -33,7 +33,7 @@ def test_a_path_shows_the_subdirectory_also_to_an_agent_without_records(world: W
     (path / "more").write_text("kept")
 
     world.kill_agent()
-    for record in (world.root / "state").rglob("*.json"):
+    for record in (world.root / "agent" / "state").rglob("*.json"):
         record.unlink()
     world.start_agent()
     world.want(attachment(claim(path=str(path), reported=True), root=root, staged=True))
