@@ -41,7 +41,7 @@ def test_a_path_shows_the_subdirectory_also_to_an_agent_without_records(world: W
     world.published()
     assert world.mounts(path) == 1
     world.want(attachment(claim(path=str(path), released=True), state="leaving", root=root))
-    until(lambda: world.state() == "gone", "it is unmounted")
+    until(lambda: world.state("a1") == "gone", "it is unmounted")
     assert world.mounts(path) == 0
     assert (source / "files" / "more").read_text() == "kept"
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from tests.simulation.loop import NodeLoop
-from volstore.csi.calls import CallFailed, _secrets, shown
+from volstore.csi.calls import CallFailed, secrets_in, shown
 from volstore.csi.codes import NOT_SENT
 from volstore.linux.mountinfo import Mount, MountTable
 from volstore.node.plugins.plugins import Fingerprint
@@ -219,7 +219,7 @@ class Driver:
             world.rules.ended(self.computer, name, key)
         if answered.result() != "OK":
             raise CallFailed(
-                name, answered.result(), shown(f"{request.get('secrets')} failed", tuple(_secrets(request)))
+                name, answered.result(), shown(f"{request.get('secrets')} failed", secrets_in(request))
             )
         return {"publish_context": {"device": key.external_id}} if name == "ControllerPublishVolume" else {}
 

@@ -65,6 +65,7 @@ from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Capability, Volume
 from volstore.node.reconcile import reconciler
 from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.work import WorkSource
 
 NAMES = ("h1", "h2", "h3")
 TTL_SECONDS = 30.0
@@ -222,27 +223,29 @@ class World:
         loop = NodeLoop(self.scheduler, offset=self.draw.uniform(0, 1000), failed=self._failed)
         computer.loop = loop
         self.rules.restarted(computer)
-        link = self.links[computer.name]
-
-        async def run() -> None:
-            agent = reconciler.Reconciler(
-                HostSide(computer),  # type: ignore[arg-type]  # these play the parts of real ones
-                Memory(computer),  # type: ignore[arg-type]
-                lambda on_change: Drivers(computer, on_change),  # type: ignore[arg-type, return-value]
-                link,
-                link,
-                boot_id=f"boot-{computer.boot}",
-                clock=loop.time,
-            )
-            computer.on_mounts = agent.reconcile
-            await agent.run()
 
         def ended(task: asyncio.Task[None]) -> None:
             if not task.cancelled() and (error := task.exception()) is not None:
                 raise error
 
-        loop.call_soon(lambda: loop.create_task(run()).add_done_callback(ended))
+        loop.call_soon(lambda: loop.create_task(self.serve(computer)).add_done_callback(ended))
         self.note(computer.name, "agent starts")
+
+    async def serve(self, computer: Computer) -> None:
+        await self.reconciler(computer, HostSide(computer), self.links[computer.name]).run()
+
+    def reconciler(self, computer: Computer, host: HostSide, source: WorkSource) -> reconciler.Reconciler:
+        agent = reconciler.Reconciler(
+            host,  # type: ignore[arg-type]  # these play the parts of real ones
+            Memory(computer),  # type: ignore[arg-type]
+            lambda on_change: Drivers(computer, on_change),  # type: ignore[arg-type, return-value]
+            source,
+            self.links[computer.name],
+            boot_id=f"boot-{computer.boot}",
+            clock=asyncio.get_running_loop().time,
+        )
+        computer.on_mounts = agent.reconcile
+        return agent
 
     def kill_agent(self, computer: Computer) -> None:
         if computer.loop is not None:

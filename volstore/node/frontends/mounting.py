@@ -15,7 +15,6 @@ from typing import Any, TypeVar
 import structlog
 
 from volstore.common.text import command_line
-from volstore.linux import mountinfo
 from volstore.node.frontends.claimed import Claimed, Claims
 from volstore.node.frontends.claiming import Claiming, Failed, NothingMade, Step, Wanted, wanted_by
 from volstore.node.frontends.unmounts import Unmounts
@@ -315,7 +314,7 @@ class Mounting:
         for key, target in self.claims.targets(allocation_id).items():
             if target.progress.phase == DONE:
                 point = target.path or self._reconciler.paths.target(key, allocation_id)
-                return (target.path or target.directory(point), target) if mountinfo.read().at(point) else None
+                return (target.path or target.directory(point), target) if self._reconciler.table().at(point) else None
         return None
 
     def must_be_unclaimed(self, path: str) -> None:

@@ -618,6 +618,9 @@ class Reconciler:
     def paths(self) -> Paths:
         return self._host.paths
 
+    def table(self) -> MountTable:
+        return self._host.table()
+
     def waits(self, key: VolumeKey) -> Mapping[str, str]:
         """The reasons why a volume isn't in its desired state yet, in words."""
         return self._reasons(key)
