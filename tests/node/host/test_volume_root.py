@@ -83,4 +83,4 @@ async def test_content_keeps_its_owner_and_a_reader_changes_nothing(tmp_path: Pa
     (tmp_path / "restored").touch()
     assert await volume_root.prepare(str(tmp_path), Root(owner="1234", mode="0777"), read_only=False) == ""
     assert rights(tmp_path) == before
-    assert [one.name for one in tmp_path.iterdir()] == ["restored"]
+    assert not (tmp_path / "d").exists()

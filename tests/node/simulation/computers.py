@@ -218,9 +218,7 @@ class Driver:
         finally:
             world.rules.ended(self.computer, name, key)
         if answered.result() != "OK":
-            raise CallFailed(
-                name, answered.result(), shown(f"{request.get('secrets')} failed", secrets_in(request))
-            )
+            raise CallFailed(name, answered.result(), shown(f"{request.get('secrets')} failed", secrets_in(request)))
         return {"publish_context": {"device": key.external_id}} if name == "ControllerPublishVolume" else {}
 
     def _effect(self, name: str, key: VolumeKey, request: dict[str, Any]) -> None:

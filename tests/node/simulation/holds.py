@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 from collections.abc import AsyncGenerator, Callable, Collection
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import msgspec
 
 from tests.core.machine import allocation
 from tests.node.simulation.computers import PATHS, Computer, HostSide
 from tests.node.simulation.rules import Rules
-from tests.node.simulation.world import NAMES, VOLUMES, World
+from tests.node.simulation.world import NAMES, VOLUMES, Fate, World, _quietly
 from volstore.core.claims.allocation_commands import PutAllocationsV3
 from volstore.core.claims.commands import ClaimVolumeV4, ReleaseClaim
 from volstore.core.claims.rows import READ, READY_TO_FREE, WRITE
@@ -158,6 +160,12 @@ class HoldRules(Rules):
             claimed = self._world.sites[computer.name].claimed | self._world.permanent
             if request["target_path"] not in (PATHS.target(key, id) for id in claimed):
                 self._break("nothing of a hold is mounted after a boot", f"{key.external_id} on {computer.name}")
+        if name == "NodeUnpublishVolume":
+            site, host = self._world.sites[computer.name], self._world.state.attachments.host(computer.name)
+            for user in [user for user in site.users if user.target == request["target_path"]]:
+                if not host.revoked:
+                    self._break("only a fence unmounts under a user", f"{user.key} on {computer.name}")
+                self._world.die(site, user)
 
     def releases(self, computer: Computer, allocation_id: str) -> None:
         site = self._world.sites[computer.name]
@@ -180,9 +188,18 @@ class HoldRules(Rules):
                 self._break("a hold ends with its user", f"{[*site.files, *site.binds]} on {name}")
 
 
-class HoldsWorld(World):
-    """`started`: how many users got their volume."""
+def story(seed: int, seconds: float) -> tuple[str, int]:
+    """The rule that was broken, or "", and how many users got their volume."""
+    with mock.patch("sys.unraisablehook", _quietly):  # of killed agents, which the world keeps
+        world = HoldsWorld(seed)
+        result = world.run(seconds), world.started
+        del world
+        while gc.collect():  # their clean-up makes more garbage
+            pass
+    return result
 
+
+class HoldsWorld(World):
     def __init__(self, seed: int, **options: Any) -> None:
         super().__init__(seed, **options)
         self.rules: HoldRules = HoldRules(self)
@@ -190,6 +207,10 @@ class HoldsWorld(World):
         self.sites = {name: Site() for name in NAMES}
         self.permanent: set[str] = set()
         self.started = 0
+
+    def fate(self) -> Fate:
+        """Mostly the drivers work, or few users would ever start."""
+        return super().fate() if self.draw.random() < 0.1 else Fate(0.05, "OK", True)
 
     async def serve(self, computer: Computer) -> None:
         site, boot_id = self.sites[computer.name], f"boot-{computer.boot}"
@@ -206,7 +227,7 @@ class HoldsWorld(World):
         site = self.sites[computer.name]
         site.holds = site.mounting = None
         for user in [user for user in site.users if not user.target]:
-            self._die(site, user)
+            self.die(site, user)
 
     def _power_off(self, computer: Computer) -> None:
         super()._power_off(computer)
@@ -269,7 +290,7 @@ class HoldsWorld(World):
 
         def taken(last: str | None) -> None:
             if last is None or user not in site.users:
-                self._die(site, user)
+                self.die(site, user)
                 return
             user.target = holds.get(user.key).target
             self.rules.handed_out(computer, wanted.volume, user.target)
@@ -280,19 +301,19 @@ class HoldsWorld(World):
                 site.processes.discard(user.process)
             self.later(self.draw.choice((0.1, 2.0, 10.0, 100.0)), lambda: self._stop(computer, site, user))
 
-        wanted = replace(wanted, path=path)
+        wanted = replace(wanted, path=path, read_only=wanted.read_only and kind != CONTAINER)
         self._ask(computer, holds.take(user.key, wanted, owner=None if kind == CONTAINER else user.process), taken)
 
     def _stop(self, computer: Computer, site: Site, user: User) -> None:
         if user not in site.users:
             return
         self.note(computer.name, f"{user.key} stops")
-        self._die(site, user)
+        self.die(site, user)
         if site.holds is not None and self.draw.random() < 0.8:
             steps = site.holds.end_and_wait(user.key, at_once=user.key.kind == RUN, wait=60)
             self._ask(computer, steps, lambda last: None)
 
-    def _die(self, site: Site, user: User) -> None:
+    def die(self, site: Site, user: User) -> None:
         if user in site.users:
             site.users.remove(user)
             site.processes.discard(user.process)
@@ -311,4 +332,4 @@ class HoldsWorld(World):
         super()._heal()
         for site in self.sites.values():
             for user in list(site.users):
-                self._die(site, user)
+                self.die(site, user)

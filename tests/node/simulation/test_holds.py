@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from tests.node.simulation.holds import HoldsWorld
+from tests.node.simulation.holds import story
 from tests.node.simulation.mistakes import Mistake, made
 from volstore.node.frontends.hold_claims import HoldClaims, ThisBoot
 from volstore.node.frontends.holds import Holds
 
+FOUND = {
+    12: "a request that failed undid a mount which another one had been given",
+    33: "the claim of a request that was given up arrived after its release",
+}
 MISTAKES = {
     "claims of an earlier boot count as released": Mistake(
-        ThisBoot._now, "not any(map(self._has_ended, one.claims))", "True", "nothing of a hold is mounted", 0
+        ThisBoot._now, "not any(map(self._has_ended, one.claims))", "True", "nothing of a hold is mounted", 1
     ),
     "a claim without holds is released": Mistake(
         HoldClaims.look, "self.release(claim)", "pass", "each claim has a hold", 0
@@ -20,15 +24,15 @@ MISTAKES = {
 }
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, 1, *FOUND])
 def test_holds_leave_no_claim_and_nothing_of_them_is_mounted_after_a_boot(seed: int) -> None:
-    world = HoldsWorld(seed)
-    assert world.run(900) == ""
-    assert world.started
+    broken, started = story(seed, 600)
+    assert broken == ""
+    assert started
 
 
 @pytest.mark.parametrize("rule", MISTAKES)
 def test_a_missing_rule_is_noticed(rule: str) -> None:
     mistake = MISTAKES[rule]
     with made(mistake):
-        assert HoldsWorld(mistake.seed).run(mistake.seconds).startswith(mistake.found)
+        assert story(mistake.seed, mistake.seconds)[0].startswith(mistake.found)

@@ -163,8 +163,11 @@ _HOLDS_RETRY = Backoff(0.2, 0.5)
 """An engine gives a mount only seconds."""
 _TOLD_SECONDS = 0.3
 """The time that a node agent needs to tell the registry that a volume's last hold has ended."""
-_FINAL = re.compile(r"unschedulable: (the volume can't be used as |access modes? |volume \S+ can't be reached from )")
-"""Conflicts that no other claim's end resolves: the volume lacks the mode, or is out of this node's reach."""
+_FINAL = re.compile(
+    r"unschedulable: (the volume can't be used as |access modes? |volume \S+ (can't be reached|has automatic failover))"
+)
+"""Conflicts that no other claim's end resolves: the volume lacks the mode, is out of this node's reach, or needs a
+fence device that this node lacks."""
 _SHUT = re.compile(r"node .* is (drained|fenced)")
 _TAKEN = re.compile(r"volume max claim reached|cannot change attachment mode")
 _LEAVES = re.compile(r"\bup\) (is unmounting it|is about to release it)|is still being detached from")

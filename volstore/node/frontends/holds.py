@@ -1,7 +1,8 @@
 """Holds: uses of a volume on this host that end with their user, and with the boot at the latest.
 
 A hold uses a claim that is here already, or the one that all holds of the volume share (hold_claims.py). Ending a hold
-never takes a volume from a user: the reconciler unmounts nothing that is still mounted or open somewhere.
+never takes a volume from a user: the reconciler unmounts nothing that is still mounted or open somewhere. If a drain
+releases the claim, the volume stays until its holds have ended; a fence doesn't wait for that.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from volstore.node.host.hold_users import Process
 from volstore.node.host.host import Refused
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE
-from volstore.node.work import FILE_SYSTEM, READ, is_hold
+from volstore.node.work import FILE_SYSTEM, READ, Claim, is_hold
 
 UNUSED_SECONDS = 60.0
 """Seconds without a user after which a container's hold ends. An engine that was killed never says so."""
@@ -67,7 +68,7 @@ class Holds:
         self._store = store
         self._paths = paths
         self._boot_id = boot_id
-        self._changed, self._ready = asyncio.Event(), asyncio.Event()
+        self._changed, self._ready, self._to_search = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._shared = HoldClaims(mounting, claiming, self._is_used, self._changed.set)
         self._by_volume: dict[tuple[str, str], dict[HoldKey, Hold]] = {}
         self._by_path: dict[str, HoldKey] = {}
@@ -83,13 +84,14 @@ class Holds:
         self._busy: dict[HoldKey, _Busy] = {}
         self._watched: WeakValueDictionary[HoldKey, asyncio.Event] = WeakValueDictionary()
         self._closing = 0
-        self._hurried = 0.0
+        self._freed = False
+        """Whether a hold has ended that kept a released claim's target."""
         found = store.load()
         self._of_earlier_boots = [hold for hold in found if hold.boot_id != boot_id]
         for hold in found:
             if hold.boot_id == boot_id:
                 self._add(hold)
-        mounting.holders = self._holders
+        reconciler.held_by, mounting.held_by = self._held_by, self._wanted_by
 
     # Reads.
 
@@ -116,12 +118,12 @@ class Holds:
     def _is_used(self, allocation_id: str) -> bool:
         return allocation_id in self._uses
 
-    def _holders(self, allocation_id: str) -> str:
-        found = self._claims.find(allocation_id)
-        if found is None or not self._is_used(allocation_id):
-            return ""
-        holds = self.of(found.claim.namespace, found.claim.volume_id)
-        return ", ".join([str(one) for one in holds if one.allocation_id == allocation_id][:3]) or "a waiting request"
+    def _held_by(self, claim: Claim) -> str:
+        holds = self._by_volume.get((claim.namespace, claim.volume_id), {}).values()
+        return ", ".join([str(one) for one in holds if one.allocation_id == claim.allocation_id][:3])
+
+    def _wanted_by(self, claim: Claim) -> str:
+        return self._held_by(claim) or ("a waiting request" if self._is_used(claim.allocation_id) else "")
 
     def _why_lost(self, allocation_id: str) -> str:
         """Why the volume is being taken from an allocation's holds; "" if it isn't."""
@@ -285,6 +287,8 @@ class Holds:
         """The hold is on disk before its bind exists, so that the next node agent can remove that."""
         if why := self._why_lost(hold.allocation_id):
             raise Failed(f"volume {hold.key.volume} is being taken away: {why}")
+        if (found := self._claims.find(hold.allocation_id)) is not None and not self._mounting.stays(found.claim):
+            raise Failed(f"volume {hold.key.volume} is being unmounted here: try again")
         old = self.get(hold.key)
         if old is not None and hold.key.kind == CONTAINER:
             hold = replace(hold, count=old.count + 1)
@@ -384,7 +388,7 @@ class Holds:
         if not self._is_used(hold.allocation_id):
             self._shared.keep(hold.allocation_id, linger)
             if (found := self._claims.find(hold.allocation_id)) is not None and found.claim.released:
-                self._reconciler.try_again(found.key)
+                self._freed = True
         self._tell(hold.key)
         self._changed.set()
 
@@ -430,6 +434,7 @@ class Holds:
         """For a shutdown: release the claims of all holds, and wait until their users have let go. Raises Failed."""
         deadline = asyncio.get_running_loop().time() + wait
         self._closing += 1
+        self._to_search.set()
         try:
             if self._by_volume or self._reconciler.records:
                 async for step in self._mounting.first_work(wait):
@@ -487,22 +492,14 @@ class Holds:
             holds = self.every()
             for hold in holds:
                 self._look_at(hold, clock())
-            due = self._shared.look() - clock()
-            if self._closing:
-                self._hurry()
-            waits = self._closing or any(hold.key.kind != CONTAINER for hold in holds)
+            due = max(0.001, self._shared.look() - clock())
+            if self._freed:
+                self._freed = False
+                self._reconciler.reconcile()
+            waits = any(hold.key.kind != CONTAINER for hold in holds)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(due, LOOK_SECONDS if waits else UNUSED_SECONDS)):
                     await self._changed.wait()
-
-    def _hurry(self) -> None:
-        """At a shutdown users stop at any moment, and the pauses after a busy volume would use up the time."""
-        now = asyncio.get_running_loop().time()
-        if now >= self._hurried + LOOK_SECONDS:
-            self._hurried = now
-            for one in self._claims.at(""):
-                if one.claim.released:
-                    self._reconciler.try_again(one.key)
 
     def _is_locked(self, path: str) -> bool:
         lock = self._locks.get(path)
@@ -561,7 +558,10 @@ class Holds:
     async def _end_unused(self) -> None:
         clock = asyncio.get_running_loop().time
         while True:
-            await asyncio.sleep(SEARCH_SECONDS)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(LOOK_SECONDS if self._closing else SEARCH_SECONDS):
+                    await self._to_search.wait()
+            self._to_search.clear()
             if not (holds := [hold for hold in self.every() if hold.key.kind == CONTAINER]):
                 continue
             try:
@@ -574,7 +574,7 @@ class Holds:
                     continue
                 if hold.target in used:
                     self._unused.pop(hold.key, None)
-                elif clock() - self._unused.setdefault(hold.key, clock()) >= UNUSED_SECONDS:
+                elif self._closing or clock() - self._unused.setdefault(hold.key, clock()) >= UNUSED_SECONDS:
                     self._drop(hold, 0)
 
 

@@ -75,8 +75,8 @@ class Mounting:
         self._allocations = claiming.allocations
         self._claiming = claiming
         self.claims = Claims(reconciler)
-        self.holders: Callable[[str], str] = lambda allocation_id: ""
-        """Names the holds that use an allocation's claim; "" if there are none."""
+        self.held_by: Callable[[Claim], str] = lambda claim: ""
+        """Names the holds that use a claim, or are about to; "" if there are none."""
         self._ending: Counter[str] = Counter()
         """The number of running unmounts, by allocation."""
         self._asking: Counter[str] = Counter()
@@ -210,6 +210,7 @@ class Mounting:
         if (there := self._there(allocation_id)) is not None:
             path, target = there
             _must_agree(wanted, "mounted", read_only=target.read_only)
+            self._made.pop(allocation_id, None)  # the request that made it may still fail, and must not undo it then
             if fault := await self._reconciler.fault(allocation_id):
                 raise Failed(f"{wanted.volume} is mounted at {path}, but {fault}")
             yield Step("path", path)
@@ -430,7 +431,7 @@ class Mounting:
         if len(places) > 1:
             raise Failed(f"volume {what} is mounted more than once ({', '.join(places)}): give the path")
         reasons = _Reasons(self._reconciler)
-        if found and not force and (holders := self.holders(found[0].allocation_id)):
+        if found and not force and (holders := self.held_by(found[0])):
             raise Failed(f"volume {found[0].volume_id} is in use here by {holders}: end that first")
         if found:
             self._note_unmount(wanted_by(found[0]), found[0].allocation_id)
@@ -518,7 +519,10 @@ class Mounting:
         while (found := self.claims.find(allocation_id, volume)) is not None or not self._knows(index):
             if found is not None:
                 key = found.key
-                if index and self._knows(index) and not found.claim.released:
+                if not index and not found.claim.released and allocation_id in self._undoing:
+                    # The claim of a request that was given up has arrived after its release.
+                    index = await self._claiming.release(wanted, allocation_id, force=force)
+                elif index and self._knows(index) and not found.claim.released:
                     raise Failed("it was mounted again meanwhile")
                 if step := reasons.new(key, found.target.error if found.target else ""):
                     yield step

@@ -63,6 +63,7 @@ from volstore.node.work import (
     BLOCK_DEVICE,
     LEAVING,
     Attachment,
+    Claim,
     HostReport,
     RegistryUnavailable,
     Reports,
@@ -239,6 +240,8 @@ class Reconciler:
         """The host's last observed state."""
         self.is_expected: Callable[[Target], bool] = lambda target: False
         """Whether services here still expect the volume at a target's path, even if its claim has ended."""
+        self.held_by: Callable[[Claim], str] = lambda claim: ""
+        """Names the holds that use a claim. If it is released, its target stays until they have ended."""
         self._news = asyncio.Event()
         self._desired: dict[VolumeKey, Attachment] = {}
         self._revoked: dict[VolumeKey, bool] = {}
@@ -414,6 +417,9 @@ class Reconciler:
         record = self._without_ended_calls(key, volume, record)
         record = self._without_old_doubts(volume, record, seen)
         resting = volume.resting(now) | self._nesting.waits(key, self.records, table)
+        for claim in desired.claims if desired and key not in self._revoked else ():
+            if claim.released and not claim.force and (holders := self.held_by(claim)):
+                resting[claim.allocation_id] = f"it is in use by {holders}"
         view = self.plugins.view(key.plugin_id)
         step = next_step(desired, record, seen, view, revoked=key in self._revoked, resting=resting)
         if isinstance(step, Step):
