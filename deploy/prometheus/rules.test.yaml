@@ -113,3 +113,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="VolstoreVolumeNearlyFull", volume="db1"}', value: 1}
           - {labels: '{alertname="VolstoreVolumeAbnormal"}', value: 1}
+
+  - name: A blocked failover and a fenced host alarm within minutes, and an unfit one later
+    interval: 1m
+    input_series:
+      - {series: 'volstore_failover_blocked{instance="s1"}', values: 1x20}
+      - {series: 'volstore_failover_fences{instance="s1", state="off"}', values: 1x20}
+      - {series: 'volstore_failover_unfit{instance="s1"}', values: 0x20}
+      - {series: 'volstore_failover_paused{instance="s1"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="VolstoreFailoverBlocked"}', value: 1}
+          - {labels: '{alertname="VolstoreHostPoweredOff"}', value: 1}
+      - expr: count(ALERTS{alertstate="firing", alertname="VolstoreFailoverUnfit"})
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{}', value: 1}

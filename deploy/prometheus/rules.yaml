@@ -139,6 +139,30 @@ groups:
           summary: "{{ $value }} nodes are down and keep volumes that no other node can have"
           action: >-
             `volstore operator health` names them; start each again, or make sure that it is off and then fence it
+      - alert: VolstoreFailoverBlocked
+        expr: max(volstore_failover_blocked) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "services wait for {{ $value }} nodes that are down and can't be fenced"
+          action: >-
+            `volstore operator health` says why; if a host is certainly off, fence it by hand
+      - alert: VolstoreHostPoweredOff
+        expr: max(volstore_failover_fences{state="off"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} hosts were switched off by their fence programs"
+          action: >-
+            `volstore operator failover status` names them; find out why each fell silent, then switch it on
+      - alert: VolstoreFailoverUnfit
+        expr: max(volstore_failover_unfit + volstore_failover_paused) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "automatic failover is paused, or would fail"
+          action: >-
+            `volstore operator health` says why
       - alert: VolstorePluginUnhealthy
         expr: max(volstore_plugins_unhealthy) > 0
         for: 5m

@@ -499,7 +499,7 @@ class State:
             backup.timers.begin(backup.log_time, self.stamp)
         backup.restored_at = backup.index
         backup.attachments.restored(backup.index)
-        backup.failover.keep_fences(self.failover)
+        backup.failover.keep_fences(self.failover, backup.log_time - self.log_time)
         backup.level = max(self.level, backup.level)
         backup.stamp = self.stamp
         backup.recorder.restored(backup)

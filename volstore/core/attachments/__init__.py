@@ -16,7 +16,7 @@ detached the disk, and all that time it keeps conflicting claims of other nodes 
     attaching, attached  leaving     the last claim is released                             claiming.release
     leaving              attached    a claim comes; to attaching if the attach is pending   claiming.take
     leaving              detaching   the node reports that it has no target and no staging  reports.take_report
-    any                  detaching   an operator fences the node                            fences.fence
+    any                  detaching   the node is fenced                                     fences.fence
     (none)               detaching   a fenced node has a disk that the registry lacks       backups/unlisted.py
     detaching            attaching   a claim comes while only unanswered calls are awaited  claiming.take
     detaching            (none)      the detach succeeds or is cancelled, or needless       operations.py
@@ -25,6 +25,6 @@ Most of these only change the row's claims or flags. `operations.settle` then de
 controller's operation. An operation is queued, then assigned to a node, and queued again until it succeeds. If a driver
 may still execute an earlier call, a second detach must confirm the first (unanswered_attach.py).
 
-No time-out frees a disk: only its node's report or an operator's fence does. After a restore, work also waits until the
+No time-out frees a disk: only its node's report or a fence does (failover/). After a restore, work also waits until the
 nodes have reported (backups/restored.py). The commands are in commands.py, and problems.py tells users what waits.
 """

@@ -29,8 +29,11 @@ def of_failover(state: State) -> Iterator[Problem]:
             yield Problem(FAILOVER_BLOCKED, for_people(state, text) + fence_advice(state, id, "; "), id)
         elif volumes and (why := _would_fail(state, id, volumes)):
             yield Problem(FENCE_DEVICE, for_people(state, f"node {id} {why}"), id)
+    first: dict[object, str] = {}
     for device in state.failover.devices:
-        if why := device_problem(state, device):
+        twin = first.setdefault((device.program, frozenset(device.options.items())), device.node_id)
+        same = f"node {twin} has the same one, so it would switch the wrong host off" if twin != device.node_id else ""
+        if why := same or device_problem(state, device):
             text = f"the fence device of node {device.node_id} wouldn't work: {why}"
             yield Problem(FENCE_DEVICE, for_people(state, text), device.node_id)
 

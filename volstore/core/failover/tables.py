@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from volstore.core.failover.rows import (
     FENCE,
     FENCE_DEVICE,
@@ -82,14 +84,17 @@ class Failover:
         if self.volumes and (id := setting_id(namespace, volume_id)) in self.volumes.rows:
             self.volumes.delete(id, index)
 
-    def keep_fences(self, before: Failover) -> None:
-        """A backup replaces the state: its fences are outdated, and those of `before` are what happened."""
+    def keep_fences(self, before: Failover, leap: int) -> None:
+        """A backup replaces the state: its fences are outdated, and those of `before` are what happened. `leap`: by how
+        much log time moves with that."""
         for id in list(self.fences.rows):
             self.fences.remove(id)
         self._present.clear()
         for fence in before.fences:
-            self.fences.put(fence)
-            self._index_fence(fence)
+            times = {name: getattr(fence, name) for name in ("lease_until", "doubt_until", "not_before")}
+            moved = replace(fence, **{name: max(1, time + leap) for name, time in times.items() if time})
+            self.fences.put(moved)
+            self._index_fence(moved)
 
     def _index_fence(self, fence: Fence) -> None:
         if not fence.ended:

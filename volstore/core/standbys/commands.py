@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all, may_mount
 from volstore.core.claims.changes import ClaimChanges, free_node
 from volstore.core.commands import Command, Declaration, in_namespace
+from volstore.core.failover.rules import mount_refusal
 from volstore.core.history.changes import MOVED, REQUEST
 from volstore.core.quota import LEAST_REWRITTEN, volume_cost
 from volstore.core.rules import Refusal, short
@@ -35,12 +36,14 @@ def _join(state: State, command: JoinQueue) -> Refusal | None:
     host, old = state.attachments.host(node_id), state.standbys.get(*key, node_id)
     if not command.run_id or not command.boot_id:
         return Refusal(400, "validation: a standby needs a RunID and a BootID")
-    if state.volume(*key) is None:
+    if (volume := state.volume(*key)) is None:
         return Refusal(404, f"volume not found: {short(command.volume_id)}")
     if host is None or host.boot_id != command.boot_id:
         return Refusal(409, f"node {short(node_id)} hasn't reported its volumes since this boot")
     if old is not None and old.run_id == command.run_id:
         return None
+    if why := mount_refusal(state, volume, node_id):
+        return Refusal(409, why)
     if old is None and len(state.standbys.of_volume(*key)) >= LONGEST_QUEUE:
         return Refusal(413, f"validation: a volume may have {LONGEST_QUEUE} standbys")
     if old is None and state.standbys.count_on(node_id) >= MOST_ON_NODE:

@@ -1,0 +1,358 @@
+"""Fence devices, the steps of a fence, and what a restore does to them. The simulator draws the races."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.attachments.test_attachments import managed, report
+from tests.core.machine import Machine, allocation, node, put_node, volume
+from volstore.api.events.summaries import change_words
+from volstore.api.failover.work import fencing_view
+from volstore.backup.differences import differences
+from volstore.common.fence_devices import ATTRIBUTE
+from volstore.core.attachments.commands import FenceNodeV3, ReportOutcomeV5
+from volstore.core.backups.commands import BeginRestore, ConfirmNodes, NoteRecoveryV2, RestoreBackupV2, RestorePiece
+from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.claims.commands import ClaimVolumeV4
+from volstore.core.claims.rows import WRITE
+from volstore.core.failover import tables
+from volstore.core.failover.commands import (
+    AssignCheckers,
+    BeginFence,
+    DeleteFenceDevice,
+    PauseFailover,
+    PutFenceDevice,
+    ReportCheck,
+    ReportFence,
+    ReviewFence,
+    SetFailover,
+)
+from volstore.core.failover.problems import of_failover
+from volstore.core.failover.rules import is_automatic, paused
+from volstore.core.history.reading import changes_of
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.standbys.commands import JoinQueue
+from volstore.core.volumes.commands import DeregisterVolume
+from volstore.server.leader.duties import steps
+
+KEY = ("default", "v")
+PASSWORD = "hunter2; $(x)"
+
+
+def fleet(*, attaches=False, claimed=True):
+    """The automatic volume v is on a, and b waits for it. c has no fence device."""
+    machine = Machine().measured()
+    for id in "abc":
+        told = managed(id, attaches=attaches)
+        machine.done(replace(told, node=replace(told.node, attributes={ATTRIBUTE: "/usr/sbin"})))
+        report(machine, id)
+    machine.register(volume("v", access_mode="single-node-writer"))
+    machine.done(SetFailover(*KEY, "automatic"))
+    machine.done(PutAllocationsV4(tuple(allocation(id, node_id=id) for id in "abc")))
+    for id in "ab":
+        machine.done(PutFenceDevice(id, "fence_ipmilan", {"ip": f"bmc-{id}", "password": PASSWORD}))
+    if claimed:
+        machine.done(ClaimVolumeV4(*KEY, "a", WRITE))
+        machine.done(JoinQueue(*KEY, "b", "boot", "run"))
+        if not attaches:
+            report(machine, "a", "a", staged=True)
+    return machine
+
+
+def begin(machine, executor="b"):
+    return machine.do(BeginFence("a", machine.node("a").modify_index, executor))
+
+
+def begun(machine=None):
+    machine = machine or fleet()
+    machine.done(SetNodeStatus("a", "down"))
+    assert begin(machine).status == 200
+    return machine
+
+
+def fence(machine):
+    return list(machine.state.failover.fences)[-1]
+
+
+def answer(machine, result="off", **more):
+    return machine.do(ReportFence(fence(machine).id, fence(machine).attempt, result, **more))
+
+
+def review(machine):
+    machine.do(ReviewFence(fence(machine).id))
+    return fence(machine).state
+
+
+def holder(machine):
+    return "".join(machine.volume("v").write_claims)
+
+
+def problems(machine):
+    return " | ".join(f"{one.kind}: {one.text}" for one in of_failover(machine.state))
+
+
+def restore(machine, data, **how):
+    machine.done(BeginRestore("r", len(data), sha256(data).digest()))
+    machine.done(RestorePiece("r", 1, data))
+    machine.done(RestoreBackupV2("r", **how))
+
+
+def backup(machine):
+    return b"".join(machine.fsm.capture().chunks())
+
+
+def test_a_confirmed_off_frees_the_volume_and_a_new_empty_boot_lifts_the_fence():
+    machine = begun()
+    assert (holder(machine), problems(machine)) == ("a", "")
+    answer(machine)
+    assert (holder(machine), machine.state.standbys.get(*KEY, "b").state) == ("", "called")
+    assert "confirmed that the host is off" in change_words(changes_of(machine.state, *KEY)[-1])
+    machine.done(SetNodeStatus("a", "ready"))
+    report(machine, "a")
+    assert review(machine) == "off"
+    assert "still runs in the boot" in problems(machine)
+    report(machine, "a", "a", boot="next")
+    assert review(machine) == "off"
+    report(machine, "a", boot="next")
+    assert (review(machine), machine.state.attachments.host("a").fenced) == ("lifted", False)
+    assert machine.restored().fsm.digest() == machine.fsm.digest()
+
+
+def test_an_operators_fence_never_lifts_itself_even_over_an_automatic_one():
+    machine = begun()
+    answer(machine)
+    machine.done(FenceNodeV3("a", True, "its disk is suspect"))
+    report(machine, "a", boot="next")
+    assert (review(machine), machine.state.attachments.host("a").fenced) == ("off", True)
+    machine.done(FenceNodeV3("a", False))
+    assert review(machine) == "lifted"
+
+
+@pytest.mark.parametrize(
+    "meanwhile",
+    [
+        lambda machine: machine.done(SetNodeStatus("a", "ready")),
+        lambda machine: [machine.done(SetNodeStatus("a", status)) for status in ("ready", "down")],
+        lambda machine: report(machine, "a", "a", boot="next"),
+        lambda machine: machine.done(PutFenceDevice("a", "fence_redfish")),
+        lambda machine: machine.done(DeleteFenceDevice("a")),
+        lambda machine: restore(machine, backup(machine)),
+        lambda machine: machine.done(NoteRecoveryV2()),
+    ],
+)
+def test_a_late_off_frees_nothing(meanwhile):
+    machine = begun()
+    meanwhile(machine)
+    assert not fencing_view(machine.state, "b", 0).attempts
+    answer(machine)
+    assert (holder(machine), fence(machine).state) == ("a", "waiting")
+    assert "doesn't count" in fence(machine).error
+
+
+def test_a_host_that_is_back_gets_nothing_until_no_program_can_run():
+    machine = begun()
+    answer(machine, "failed", message="it hangs", unanswered=True)
+    assert "attempts of fence-" in problems(machine)
+    machine.done(SetNodeStatus("a", "ready"))
+    machine.register(volume("w"))
+    assert "is being fenced" in machine.do(ClaimVolumeV4("default", "w", "a", WRITE)).text
+    machine.pass_(99)
+    assert review(machine) == "waiting"
+    machine.pass_(1)
+    assert (review(machine), review(machine), holder(machine)) == ("waiting", "cancelled", "a")
+    machine.done(ClaimVolumeV4("default", "w", "a", WRITE))
+
+
+def test_another_node_repeats_the_attempt_of_a_dead_executor_whose_answer_is_then_dropped():
+    machine = begun()
+    assert "node b runs its fence program" in begin(machine, "c").text
+    machine.done(PutFenceDevice("c", "fence_ipmilan"))
+    machine.done(JoinQueue(*KEY, "c", "boot", "run"))
+    machine.done(SetNodeStatus("b", "down"))
+    assert begin(machine, "c").status == 200
+    assert machine.do(ReportFence(fence(machine).id, 1, "off")).status == 409
+    answer(machine)
+    assert holder(machine) == ""
+
+
+def test_the_dead_hosts_own_attach_holds_the_takeover_up_for_seconds_only():
+    machine = begun(fleet(attaches=True))
+    (attach,) = machine.state.attachments.calls
+    assert attach.executor == "a"
+    answer(machine)
+    for _ in range(7):
+        for call in machine.state.attachments.assigned_to("b"):
+            machine.done(ReportOutcomeV5(call.id, call.attempt, "OK"))
+        machine.pass_(1)
+    for call in machine.state.attachments.assigned_to("b"):
+        machine.done(ReportOutcomeV5(call.id, call.attempt, "OK"))
+    assert machine.state.standbys.get(*KEY, "b").state == "called"
+
+
+def test_an_automatic_volume_comes_to_no_node_without_a_device():
+    machine = fleet(claimed=False)
+    machine.done(put_node(node("plain")))
+    machine.done(PutAllocationsV4((allocation("plain", node_id="plain"),)))
+    for command in (
+        ClaimVolumeV4(*KEY, "c", WRITE),
+        ClaimVolumeV4(*KEY, "plain", WRITE),
+        JoinQueue(*KEY, "c", "boot", "r"),
+    ):
+        assert "has no fence device: volstore node fence-device set" in machine.do(command).text
+    assert "has no agent" in machine.do(PutFenceDevice("plain", "fence_ipmilan")).text
+    machine.done(SetFailover(*KEY, "manual"))
+    machine.done(ClaimVolumeV4(*KEY, "c", WRITE))
+    machine.done(SetFailover(*KEY, "automatic"))
+    machine.done(ClaimVolumeV4(*KEY, "c", WRITE))
+    assert "has the automatic volume v, but no fence device" in problems(machine)
+
+
+def test_a_standby_follows_its_nodes_device():
+    machine = fleet()
+    machine.done(DeleteFenceDevice("b"))
+    assert machine.state.standbys.get(*KEY, "b").obstacle == "its node has no fence device"
+    machine.done(SetNodeStatus("a", "down"))
+    assert "no standby waits" in begin(machine).text
+
+
+def test_the_setting_outlasts_a_register_and_ends_with_its_volume():
+    machine = fleet(claimed=False)
+    machine.register(volume("v", access_mode="single-node-writer", secrets={"k": "s"}))
+    assert is_automatic(machine.state, machine.volume("v"))
+    assert "updated: failover is automatic" in map(change_words, changes_of(machine.state, *KEY))
+    assert machine.do(SetFailover(*KEY, "auto")).status == 400
+    machine.done(DeregisterVolume(*KEY))
+    assert not machine.state.failover.volumes
+
+
+@pytest.mark.parametrize(
+    ("program", "options", "why"),
+    [
+        ("../fence_x", {}, "without a directory"),
+        ("fence_x\n", {}, "without a directory"),
+        ("reboot", {}, "named like"),
+        ("fence_scsi", {}, "doesn't prove"),
+        ("fence_x", {"Action": "reboot"}, "chooses the action"),
+        ("fence_x", {"ip\naction": "reboot"}, "option's name"),
+        ("fence_x", {"action=reboot#": "x"}, "option's name"),
+        ("fence_x", {"ip": "sneaky\naction=reboot"}, "only letters"),
+        ("fence_x", {"password": "sneaky\raction=reboot"}, "one line"),
+        ("fence_x", {"password": "sneaky\n"}, "one line"),
+        ("fence_x", {"password": " sneaky"}, "one line"),
+        ("fence_x", {"password": '"sneaky"'}, "one line"),
+        ("fence_x", {"password-script": "sneaky"}, "a command"),
+        ("fence_x", {"ipmitool_path": "/sneaky"}, "a command"),
+        ("fence_x", {"ssh-options": "sneaky"}, "a command"),
+        ("fence_x", {"missing-as-off": "1"}, "no proof"),
+        ("fence_x", {"username": "-oProxyCommand=sneaky"}, "not begin with -"),
+        ("fence_x", {"plug": "vm;sneaky"}, "only letters"),
+        ("fence_x", {"plug": ""}, "needs a value"),
+    ],
+)
+def test_a_device_smuggles_nothing(program, options, why):
+    outcome = Machine().do(PutFenceDevice("a", program, options))
+    assert (outcome.status, why in outcome.text, "sneaky" in outcome.text) == (400, True, False)
+
+
+def test_a_device_that_calls_a_living_host_off_is_not_used():
+    machine = fleet()
+    machine.done(AssignCheckers("a", ("b",)))
+    revision = machine.state.failover.devices.get("a").revision
+    assert machine.do(ReportCheck("c", "a", revision, "on")).status == 409
+    machine.done(ReportCheck("b", "a", revision, "failed", "wrong password"))
+    assert "fails on node b (up): wrong password" in problems(machine)
+    for again in (False, True):
+        machine.done(ReportCheck("b", "a", revision, "off", again=again))
+        assert "says that the host is off" in problems(machine)
+    machine.done(SetNodeStatus("a", "down"))
+    assert "called it off while it ran" in begin(machine).text
+    machine.done(ReportCheck("b", "a", revision, "on"))
+    assert begin(machine).status == 200
+
+
+def test_a_check_just_after_a_power_cut_does_not_spoil_the_device():
+    machine = fleet()
+    machine.done(AssignCheckers("a", ("b",)))
+    check = ReportCheck("b", "a", machine.state.failover.devices.get("a").revision, "off")
+    for _ in range(2):  # its answer was lost
+        machine.done(check)
+    machine.done(SetNodeStatus("a", "down"))
+    machine.done(replace(check, again=True))
+    assert (problems(machine), begin(machine).status) == ("", 200)
+
+
+def test_health_names_the_brake_twins_and_a_lone_controller():
+    machine = fleet(attaches=True)
+    machine.done(PutFenceDevice("c", "fence_ipmilan", {"ip": "bmc-a", "password": PASSWORD}))
+    assert "has the same one" in problems(machine)
+    for id in "ac":
+        machine.done(SetNodeStatus(id, "down"))
+    assert "2 of 3 hosts are silent" in problems(machine)
+    machine.done(SetNodeStatus("a", "ready"))
+    machine.done(SetNodeStatus("b", "down"))
+    assert "no other node could detach" in problems(machine)
+
+
+def test_a_restore_pauses_failover_and_keeps_the_present_fences():
+    machine = fleet()
+    before = backup(machine)
+    answer(begun(machine))
+    restore(machine, before)
+    assert (paused(machine.state), review(machine), holder(machine)) == ("a backup was restored", "off", "")
+    assert paused(machine.restored().state)
+    machine.done(PauseFailover(False))
+    report(machine, "a", boot="next")
+    assert (paused(machine.state), review(machine)) == ("", "lifted")
+
+
+def test_a_lease_outlasts_a_backup_with_another_log_time():
+    other = fleet()
+    machine = fleet()
+    machine.pass_(1000)
+    restore(begun(machine), backup(other), foreign=True)
+    assert fence(machine).lease_until - machine.state.log_time == 100 * 10**9
+
+
+def test_after_a_recovery_the_hosts_are_checked_before_failover_resumes():
+    machine = fleet()
+    machine.done(SetNodeStatus("a", "down"))
+    machine.done(NoteRecoveryV2())
+    assert "failover is paused (the cluster was recovered)" in begin(machine).text
+    assert "hosts-checked" in machine.do(PauseFailover(False)).text
+    machine.done(ConfirmNodes())
+    machine.done(PauseFailover(False))
+    assert begin(machine).status == 200
+
+
+def test_a_node_with_a_device_is_removed_only_by_hand_and_with_it():
+    machine = begun()
+    answer(machine)
+    machine.pass_(200)
+    assert not any(steps(machine.state, 1, running=True))
+    machine.done(DeleteNode("a"))
+    assert (machine.state.failover.devices.get("a"), review(machine)) == (None, "lifted")
+
+
+def test_only_the_last_fences_are_kept(monkeypatch):
+    monkeypatch.setattr(tables, "KEPT", 2)
+    machine = fleet()
+    for _ in range(4):
+        answer(begun(machine), "on")
+        machine.done(SetNodeStatus("a", "ready"))
+        assert review(machine) == "cancelled"
+    assert len(machine.state.failover.fences) == 2
+
+
+def test_options_reach_only_checkers_and_the_executor():
+    machine, before = begun(), fleet()
+    machine.done(AssignCheckers("b", ("c",)))
+    views = {id: fencing_view(machine.state, id, machine.state.log_time) for id in "abc"}
+    assert [(len(view.attempts), len(view.checks)) for view in views.values()] == [(0, 0), (1, 0), (0, 1)]
+    assert views["b"].attempts[0].lease_ns == 90 * 10**9
+    changed = PutFenceDevice("a", "fence_ipmilan", {"password": f"new {PASSWORD}"})
+    machine.done(changed)
+    shown = repr((changed, list(machine.state.failover.devices), list(differences(before.state, machine.state))))
+    assert ("options: changed" in shown, PASSWORD in shown) == (True, False)

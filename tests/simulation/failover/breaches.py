@@ -1,0 +1,60 @@
+"""Deliberate faults: each switches one rule of the product off, and the simulator must notice."""
+
+from __future__ import annotations
+
+import contextlib
+from unittest import mock
+
+from volstore.core.attachments import fences
+from volstore.core.failover import fencing, rules
+from volstore.core.failover.rows import Fence
+from volstore.core.failover.tables import Failover
+from volstore.node.plugins.fence_programs import OFF, FencePrograms
+from volstore.server.leader import fencing as planning
+from volstore.server.leader import heartbeats
+from volstore.server.leader.heartbeats import Heartbeats
+
+
+def _returning(owner, name, value):
+    return owner, name, lambda *_, **__: value
+
+
+async def _without_status(self, device, seconds):
+    return await self._run(device, "off", {0: OFF}, min(60, seconds))
+
+
+def _own_turn(state, node_id):
+    fence = state.failover.fence_of(node_id)
+    return "it runs" if fence is not None and fence.state != "waiting" else ""
+
+
+_BY_FORCE = fences, "fence", lambda *given, _fence=fences.fence, **named: _fence(*given, **{**named, "force": True})
+_ALL_ARE_HEARD = _returning(Heartbeats, "has_outlived", True)
+_NO_BRAKE = _returning(planning, "too_many_silent", "")
+
+BREACHES = {
+    "a failed program frees": ("no proof", (fencing, "_fail", lambda state, it, *_, **__: fencing._confirm(state, it))),
+    "off needs no status": ("no proof", (FencePrograms, "switch_off", _without_status)),
+    "a late answer counts": ("late answer", _returning(fencing, "outdated", ""), _BY_FORCE),
+    "a host gets work during its fence": ("work during a fence", _returning(Failover, "under_way", False)),
+    "a fence ends while a program may run": ("off after its fence", (Fence, "open_until", property(lambda fence: 0))),
+    "a fence is lifted without a new boot": ("lifted early", _returning(fencing, "_is_clean", True)),
+    "manual volumes count": ("no automatic volume", _returning(rules, "is_automatic", True)),
+    "nobody needs to wait": ("no standby", _returning(fencing, "next_up", True)),
+    "several at a time": ("two at a time", (fencing, "_turn", _own_turn)),
+    "no brake": ("many are silent", _returning(planning.FencePlanner, "_is_braked", False)),
+    "only hosts that are down count as silent": ("many are silent", _ALL_ARE_HEARD),
+    "the pause is ignored": ("paused", _returning(fencing, "paused", "")),
+    "down in the state is enough": ("healthy", _returning(Heartbeats, "is_lost", True), _ALL_ARE_HEARD),
+    "a paused leader trusts its timers": ("healthy", (Heartbeats, "was_paused", False), _ALL_ARE_HEARD, _NO_BRAKE),
+    "a new leader has no patience": ("healthy", (heartbeats, "FINDING_A_LEADER", -11.5), _ALL_ARE_HEARD, _NO_BRAKE),
+}
+"""By name: the rule that must be found broken, and what to replace. Some need the brakes off, which would hide them."""
+
+
+@contextlib.contextmanager
+def made(name):
+    with contextlib.ExitStack() as stack:
+        for replacement in BREACHES[name][1:]:
+            stack.enter_context(mock.patch.object(*replacement))
+        yield

@@ -1,0 +1,263 @@
+"""A host: its power, its link, what it can write to, its fence device, and its node agent."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from itertools import count
+from types import SimpleNamespace
+
+import msgspec
+
+from tests.core.attachments.test_attachments import managed
+from tests.core.machine import allocation
+from tests.simulation.failover.servers import SETTINGS, Server
+from tests.simulation.loop import NodeLoop
+from volstore.api.attachments.endpoints import ReadWork
+from volstore.common.fence_devices import ATTRIBUTE
+from volstore.core.attachments.commands import ReportAttachmentsV2, ReportOutcomeV5
+from volstore.core.attachments.rows import TargetState, VolumeState
+from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.claims.commands import ClaimVolumeV4, ReleaseClaim
+from volstore.core.claims.rows import WRITE
+from volstore.core.failover.commands import ReportCheck, ReportFence
+from volstore.core.standbys.commands import JoinQueue
+from volstore.core.store.errors import NoLeader
+from volstore.node.fencing import FenceWork
+from volstore.node.heartbeats import Heartbeats
+from volstore.node.plugins.fence_programs import FAILED, FencePrograms, Found
+from volstore.node.registry import Refused
+from volstore.node.work import RegistryUnavailable, Work
+from volstore.server.leader.duties import hear
+
+WORKS, FAILS, HANGS, LATE, IDLE = "works", "fails", "hangs", "answers late", "does nothing"
+"""A fence device's moods. IDLE: `off` succeeds without an effect."""
+
+
+class Host:
+    """`wants`: the volumes for which it runs a service. `mounted`: what it can write to, with the allocation."""
+
+    def __init__(self, world, name, *, serves):
+        self.world, self.name, self.serves = world, name, serves
+        self.wants, self.mounted = [], {}
+        self.powered, self.linked, self.frozen = False, True, False
+        self.boots, self.device = 0, WORKS
+        self.agent = self.server = None
+        self.troubled_at = 0.0
+        """When it last had a fault of its own."""
+
+    @property
+    def boot_id(self):
+        return f"boot-{self.boots}"
+
+    @property
+    def healthy(self):
+        return self.powered and self.linked and not self.frozen and self.agent is not None
+
+    def _loops(self):
+        return [process.loop for process in (self.agent, self.server) if process is not None]
+
+    def _changed(self, what):
+        self.troubled_at = self.world.now
+        self.world.say(f"{self.name} {what}")
+        self.world.elect()
+
+    def power_on(self):
+        if not self.powered:
+            self.powered, self.boots = True, self.boots + 1
+            self.server = Server(self.world, self) if self.serves else None
+            self.start_agent()
+
+    def power_off(self):
+        for process in filter(None, (self.agent, self.server)):
+            process.end()
+        self.powered, self.frozen, self.mounted, self.agent, self.server = False, False, {}, None, None
+        self._changed("is off")
+
+    def link(self, up):
+        self.linked = up
+        self._changed("has its link" if up else "is cut off")
+
+    def freeze(self, frozen):
+        self.frozen = frozen and self.powered
+        for loop in self._loops():
+            loop.pause(freeze=False) if frozen else loop.resume()
+        self._changed("is frozen" if frozen else "thaws")
+
+    def stop_agent(self):
+        if self.agent is not None:
+            self.agent.end()
+            self.agent = None
+            self._changed("has lost its agent")
+
+    def start_agent(self):
+        if self.powered and self.agent is None:
+            self.agent = Agent(self)
+            if self.frozen:
+                self.agent.loop.pause(freeze=False)
+            self._changed(f"starts its agent in {self.boot_id}")
+
+
+class Programs(FencePrograms):
+    """The real order of `off` and `status`, over simulated devices. A device goes on when its caller is gone."""
+
+    def __init__(self, caller):
+        super().__init__(None)
+        self._caller = caller
+
+    async def _run(self, device, action, results, seconds):
+        world, host = self._caller.world, self._caller.world.hosts[device.node_id]
+        mood = host.device if self._caller.linked else FAILS
+        if mood == FAILS:
+            await asyncio.sleep(0.5)
+            return Found(FAILED, "no answer")
+        if action == "off" and mood != IDLE:
+            world.switch_off(host, world.random.uniform(0, seconds) if mood == HANGS else 0.1)
+        if mood == HANGS:
+            await asyncio.sleep(seconds)
+            return Found(FAILED, "it hangs", unanswered=True)
+        await asyncio.sleep(0.2)
+        code = 0 if action == "off" or host.powered else 2
+        if mood == LATE:
+            await asyncio.sleep(world.random.uniform(0.5, 0.95) * seconds)
+        return Found(results[code])
+
+
+class Agent:
+    """A node agent, and the `Registry` of its real parts. Its services are as under `volstore run`."""
+
+    def __init__(self, host):
+        self.host, self.world = host, host.world
+        self.loop = NodeLoop(self.world.scheduler, offset=self.world.random.uniform(0, 1e5), failed=self.world.crashed)
+        self.identity = SimpleNamespace(id=host.name)
+        self._at = self.world.random.randrange(len(self.world.members))
+        self._news = None
+        self._heartbeats = Heartbeats(self, lambda error: None)
+        self._fencing = FenceWork(self, Programs(self), self.loop.time)
+        self._fencing.got_device = self._heartbeats.hurry
+        self._tasks = list(map(self.loop.create_task, (self._heartbeats.run(), self._fencing.run(), self._run())))
+
+    @property
+    def linked(self):
+        return self.host.agent is self and self.host.linked
+
+    def end(self):
+        """Its tasks reach nothing while they end."""
+        for task in self._tasks:
+            task.cancel()
+        self.loop.resume()
+
+    # The way to the servers.
+
+    async def _ask(self, do, seconds):
+        """As the client: each member in turn. One that is gone doesn't answer, and sends no reset."""
+        members = self.world.members
+        for _ in members:
+            at = self._at
+            server, deadline = members[at].server, self.loop.time() + seconds
+            if self.linked and server is not None and server.answers:
+                with contextlib.suppress(NoLeader):
+                    return await do(server, deadline)
+            await asyncio.sleep(max(0, deadline - self.loop.time()))
+            if at == self._at:
+                self._at = (at + 1) % len(members)
+        raise RegistryUnavailable("no member answers")
+
+    async def _commit(self, command, seconds=3.0):
+        async def submit(server, deadline):
+            await server.clock.prepare(command, server, deadline)
+            await server.barrier(deadline=deadline)
+            if not self.linked:
+                raise NoLeader
+            return self.world.apply(command)
+
+        return await self._ask(submit, seconds)
+
+    async def heartbeat(self, seconds):
+        async def send(server, deadline):
+            async def ask(question, deadline):
+                while True:
+                    await server.barrier(deadline=deadline)
+                    if (answer := self.world.leader.leading.answer(question)) is not None:
+                        self.world.rules.heard(self.host)
+                        return answer
+                    await asyncio.sleep(0.1)
+
+            return (await hear(self.host.name, ask, server, deadline)).ttl / 1e9
+
+        return await self._ask(send, seconds)
+
+    async def poll(self, index):
+        asked_at = self.loop.time()
+
+        async def read(server, deadline):
+            await server.barrier(deadline=deadline)
+            query = ReadWork(self.host.name, asked_at, self.loop.time, server.log_now)
+            return msgspec.json.decode((await query.answer(server.state, None)).json.raw, type=Work)
+
+        while self.world.state.attachments.host(self.host.name).work_index <= index:
+            self._news = self.loop.create_future()
+            await self._news
+        return await self._ask(read, 2.0)
+
+    def wake(self):
+        if self._news is not None and not self._news.done():
+            self._news.set_result(None)
+
+    async def done(self, method, path, body, seconds):
+        if path.endswith("/outcome"):
+            id = path.split("/")[3]
+            command = ReportFence(id, body["Attempt"], body["Result"], body["Message"], body["Unanswered"])
+        else:
+            command = ReportCheck(self.host.name, body["NodeID"], body["Revision"], body["Result"], "", body["Again"])
+        if (outcome := await self._commit(command, seconds)).status != 200:
+            raise Refused(outcome.status, outcome.text)
+
+    # Mounts and services.
+
+    async def _run(self):
+        report = managed(self.host.name, attaches=self.world.attaches)
+        node = msgspec.structs.replace(report.node, attributes={ATTRIBUTE: "/usr/sbin"})
+        while True:
+            with contextlib.suppress(RegistryUnavailable):
+                await self._commit(msgspec.structs.replace(report, node=node))
+                break
+        state, index = self.world.state, 0
+        self._heartbeats.registered(SETTINGS.timing(state, self.host.name, state.node_count()).ttl)
+        self.world.rules.heard(self.host)
+        for failures in count():
+            try:
+                work = await self._fencing.poll(index)
+                await self._follow(work)
+                index = work.index
+            except RegistryUnavailable:
+                await asyncio.sleep(min(failures, 1))
+
+    async def _follow(self, work):
+        host, own = self.host, f"{self.host.name}-{self.host.boot_id}"
+        for gone in work.revoked:
+            host.mounted.pop(gone.external_id.removeprefix("ext-"), None)
+        for one in work.attachments:
+            for claim in one.claims:
+                if claim.released:
+                    if host.mounted.get(claim.volume_id) == claim.allocation_id:
+                        del host.mounted[claim.volume_id]
+                elif claim.allocation_id != own:  # a hold ends with its boot
+                    await self._commit(ReleaseClaim("default", claim.volume_id, claim.allocation_id, 3))
+                elif one.state == "attached" and claim.volume_id not in host.mounted:
+                    self.world.rules.mounts(host, claim.volume_id, work.index)
+                    host.mounted[claim.volume_id] = own
+        volumes = tuple(
+            VolumeState("p", f"ext-{id}", True, (TargetState(user, "published"),)) for id, user in host.mounted.items()
+        )
+        await self._commit(ReportAttachmentsV2(host.name, host.boot_id, work.index, volumes))
+        for call in work.operations:
+            await self._commit(ReportOutcomeV5(call.id, call.attempt, "OK"))
+        queued = {one.volume_id: one for one in work.standbys if one.run_id == own}
+        for id in host.wants:
+            if id not in queued:
+                await self._commit(JoinQueue("default", id, host.name, host.boot_id, own))
+            elif queued[id].state == "called":
+                await self._commit(PutAllocationsV4((allocation(own, node_id=host.name),)))
+                if (await self._commit(ClaimVolumeV4("default", id, own, WRITE))).status != 200:
+                    raise RegistryUnavailable("not yet")

@@ -1,0 +1,122 @@
+"""What must hold in every run. The rules know what truly happened, and ask the product's own functions nothing."""
+
+from __future__ import annotations
+
+from volstore.core.attachments.commands import FenceNodeV3, ReportAttachmentsV2
+from volstore.core.failover.commands import BeginFence, PauseFailover, ReportFence, ReviewFence
+from volstore.core.nodes.commands import ReportNodeV2, SetNodeStatus
+
+RECOVERS_IN = 9.0
+"""Seconds after the end of its own fault within which a host must be heard, also past two silent members."""
+BEATS = 2.5
+"""Hosts whose last heartbeats are so close fell silent together."""
+
+
+class Broken(Exception):
+    """Its text begins with the rule's name."""
+
+
+class Rules:
+    def __init__(self, world):
+        self.world = world
+        self.paused = False
+        self._heard = {}
+        self._attempts = {}
+        """The index of each host's last attempt, while its fence has no proof."""
+        self._back = {}
+        """The index at which each host was last heard in the log."""
+        self._off = {}
+        """The boot that each fence has ended, until it is lifted."""
+        self._shut = {name: [] for name in world.hosts}
+        """The ranges of indexes in which each host was to get no work."""
+        self._switching = {}
+
+    def _demand(self, condition, text):
+        if not condition:
+            self.world.crashed(Broken(text))
+
+    def heard(self, host):
+        self._heard[host.name] = self.world.now
+
+    def mounts(self, host, volume, work_index):
+        self.world.say(f"{host.name} mounts {volume}")
+        others = [one.name for one in self.world.hosts.values() if volume in one.mounted]
+        self._demand(not others, f"two writers: {host.name} mounts {volume}, which {others} can write")
+        shut = any(first <= work_index < end for first, end in self._shut[host.name])
+        self._demand(not shut, f"work during a fence: {host.name} was given {volume}")
+
+    def switches(self, host, seconds):
+        """A device was told to switch the host off, and does so in `seconds`."""
+        now = self.world.now
+        others = [name for name, until in self._switching.items() if name != host.name and until > now]
+        self._demand(not others, f"two at a time: {host.name} and {others} are being switched off")
+        self._switching[host.name] = max(self._switching.get(host.name, 0), now + seconds)
+
+    def loses_power(self, host):
+        shut = self._shut[host.name]
+        self._demand(shut and shut[-1][1] > self.world.state.index, f"off after its fence: {host.name}")
+
+    def holders(self):
+        return {(row.volume_id, row.node_id) for row in self.world.state.attachments.rows if row.claims}
+
+    def applied(self, command, had):
+        """A command was accepted; `had`: the `holders` before it."""
+        state = self.world.state
+        for volume, name in sorted(had - self.holders()):
+            self._left(command, volume, self.world.hosts[name])
+        match command:
+            case PauseFailover():
+                self.paused = command.paused
+            case BeginFence():
+                self._begun(self.world.hosts[command.node_id])
+            case SetNodeStatus(status="ready"):
+                self._back[command.id] = state.index
+            case ReportNodeV2():
+                self._back[command.node.id] = state.index
+            case ReportFence() if (fence := state.failover.fences.get(command.id)).state == "off":
+                self._off[fence.node_id] = state.attachments.host(fence.node_id).boot_id
+            case ReviewFence() if (fence := state.failover.fences.get(command.id)).ended:
+                self._ended(self.world.hosts[fence.node_id])
+            case FenceNodeV3():
+                self._off.pop(command.node_id, None)
+
+    def _left(self, command, volume, host):
+        said = isinstance(command, ReportAttachmentsV2) and command.node_id == host.name
+        proven = isinstance(command, ReportFence) and command.result == "off"
+        self._demand(said or proven or isinstance(command, FenceNodeV3), f"no proof: {volume} left {host.name}")
+        self._demand(volume not in host.mounted, f"no proof: {volume} left {host.name}, which can write it")
+        if proven:
+            back = self._back.get(host.name, 0) > self._attempts[host.name]
+            self._demand(not back, f"late answer: it freed {volume} after {host.name} had come back")
+
+    def _begun(self, host):
+        world, state = self.world, self.world.state
+        self._attempts[host.name] = state.index
+        if not self._shut[host.name] or self._shut[host.name][-1][1] <= state.index:
+            self._shut[host.name].append([state.index, float("inf")])
+        self._demand(not self.paused, f"paused: {host.name} is fenced")
+        automatic = {row.volume_id for row in state.attachments.on_node(host.name)} & world.automatic
+        self._demand(automatic, f"no automatic volume: {host.name} is fenced")
+        waiting = [row for row in state.standbys.rows if row.volume_id in automatic and row.node_id != host.name]
+        self._demand(waiting, f"no standby: {host.name} is fenced")
+        healthy = host.healthy and world.now - host.troubled_at > RECOVERS_IN
+        self._demand(not healthy, f"healthy: {host.name} is fenced")
+        counted = [name for name in world.hosts if not state.attachments.host(name).fenced]
+        since = max(self._heard[host.name] + BEATS, world.now - 21)
+        silent = [name for name in counted if self._heard[name] <= since]
+        self._demand(len(silent) <= 1 or 3 * len(silent) <= len(counted), f"many are silent: {silent} of {counted}")
+
+    def _ended(self, host):
+        state = self.world.state
+        self._shut[host.name][-1][1] = state.index
+        if host.name in self._off:
+            new = state.attachments.host(host.name).boot_id != self._off.pop(host.name)
+            self._demand(new and not host.mounted, f"lifted early: {host.name} has reported no new, empty boot")
+
+    def at_rest(self):
+        """Long after the last fault."""
+        world = self.world
+        for volume in world.volumes:
+            self._demand(world.writer(volume), f"stuck: nobody has {volume}")
+        self._demand(not world.state.failover.present(), f"stuck: {world.state.failover.present()}")
+        self._demand(world.machine.restored().fsm.digest() == world.machine.fsm.digest(), "a snapshot differs")
