@@ -23,7 +23,7 @@ from volstore.core.attachments.commands import (
     ReportOutcomeV4,
     ReportOutcomeV5,
 )
-from volstore.core.attachments.rows import DETACH, TargetState, VolumeState
+from volstore.core.attachments.rows import DETACH, Condition, TargetState, VolumeState
 from volstore.core.claims.allocation_commands import PutAllocationsV4
 from volstore.core.claims.commands import ClaimVolumeV3, ClaimVolumeV4, DetachVolume, ReleaseClaim
 from volstore.core.codec import Stamped, encode
@@ -41,6 +41,7 @@ from volstore.core.legacy.commands import (
 from volstore.core.nodes.commands import DeleteNode, ReportNodeV2, SetNodeStatus, UpdateDrainV2
 from volstore.core.nodes.rows import Drain, reported
 from volstore.core.store.outcomes import Idempotency, decode_outcome
+from volstore.core.usage.commands import ReportConditions
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV4
 from volstore.core.volumes.rows import Volume
 from volstore.server.leader.timekeeping import LogClock
@@ -202,6 +203,7 @@ def _of_a_fleet(draw: Random, number: int) -> tuple[commands.Command, ...]:
         ReleaseClaim("default", "managed", id, 3),
         report(host, "boot", draw.randrange(2 * number + 1), there if draw.random() < 0.3 else ()),
         outcome(f"op-{draw.randrange(2 * number + 1)}-0", 1, draw.choice(("OK", "INTERNAL"))),
+        ReportConditions(host, (Condition("q", "ext-managed", host, ("", "worn")[number % 2]),)),
         (FenceNode, FenceNodeV2, FenceNodeV3)[number % 3](host, draw.random() < 0.3, "simulated", True),
         (
             UpdateDrainV2(host, Drain() if draw.random() < 0.2 else None, True)
@@ -283,6 +285,8 @@ class RegistryFlavour:
         attachments = machine.fsm.state.attachments
         if len(there := attachments.of_volume("q", "ext-managed")) > 1:
             return f"volume managed of a single node is had by {there}"
+        if left := [one for one in attachments.conditions if attachments.get(one.key) is None]:
+            return f"conditions have outlived their attachments: {left}"
         for call in attachments.calls:
             row = attachments.get(call.attachment_key)
             if row is None or row.operation_id != call.id or (call.kind == DETACH and row.claims):

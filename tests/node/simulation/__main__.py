@@ -23,6 +23,7 @@ def main() -> int:
     parser.add_argument("--forgets", action="store_true", help="agents that are killed lose their records")
     parser.add_argument("--mistake", choices=list(MISTAKES), help="switch this rule of the product off")
     parser.add_argument("--level", type=int, default=LEVEL, help="the feature level of the oldest member")
+    parser.add_argument("--calls", type=int, default=1, help="the most that a controller gets at once")
     asked = parser.parse_args()
     with made(MISTAKES[asked.mistake]) if asked.mistake else nullcontext():
         return _run(asked)
@@ -34,7 +35,9 @@ def _say(text: str) -> None:
 
 
 def _run(asked: argparse.Namespace) -> int:
-    world = partial(World, restores=asked.restores, loses=asked.loses, forgets=asked.forgets, level=asked.level)
+    world = partial(
+        World, restores=asked.restores, loses=asked.loses, forgets=asked.forgets, level=asked.level, calls=asked.calls
+    )
     if asked.seed is not None:
         broken = world(asked.seed, show=_say).run(asked.seconds)
         _say(broken or "all rules hold")

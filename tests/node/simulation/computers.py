@@ -144,7 +144,7 @@ class Driver:
 
     def connect(self) -> None:
         """A new agent has its own limits."""
-        self.node_calls, self.controller_calls = asyncio.Semaphore(8), asyncio.Semaphore(1)
+        self.node_calls, self.controller_calls = asyncio.Semaphore(8), asyncio.Semaphore(self.computer.world.calls)
 
     @property
     def why_not(self) -> str:

@@ -43,7 +43,7 @@ MISTAKES = {
         calls.settle, "and not row.staged", "", "no detach before the node is done", 6
     ),
     "a call is another's once its lease is over": Mistake(
-        calls.follow_time, "call.lease_until <= state.log_time", "True", "one controller's call for a disk", 0
+        calls.follow_time, "passed(state.log_time)", "passed(NEVER - 1)", "one controller's call for a disk", 0
     ),
     "a detach after an uncertain attach is confirmed": Mistake(
         calls._succeed, "row.doubt and not call.confirmed", "False", "", 0

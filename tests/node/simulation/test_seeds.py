@@ -38,6 +38,11 @@ def test_a_registry_that_goes_back_to_a_backup_gives_no_disk_to_two_hosts(seed: 
     assert World(seed, restores=True, level=level).run(FAULTY_SECONDS) == ""
 
 
+@pytest.mark.parametrize("seed", [8, 9, 10])
+def test_the_rules_hold_with_several_calls_at_once(seed: int) -> None:
+    assert World(seed, calls=3, restores=seed == 10).run(FAULTY_SECONDS) == ""
+
+
 def test_an_agent_that_lost_its_records_gives_no_disk_away() -> None:
     assert World(701, forgets=True, level=FOUND_AT).run(FAULTY_SECONDS) == ""
 

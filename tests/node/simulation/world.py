@@ -55,7 +55,7 @@ from volstore.core.legacy.commands import (
     ReportOutcomeV3,
 )
 from volstore.core.nodes.commands import ReportNodeV2, SetNodeStatus
-from volstore.core.nodes.rows import Node, NodeInfo
+from volstore.core.nodes.rows import Node, NodeInfo, calls_attribute, reported
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.logtime import MAX_STEP
@@ -131,11 +131,14 @@ class World:
         loses: bool = False,
         forgets: bool = False,
         level: int = LEVEL,
+        calls: int = 1,
         show: Callable[[str], None] | None = None,
     ) -> None:
         """`restores`: the registry goes back to backups. `forgets`: an agent that is killed loses its records.
-        `loses`: it goes back without knowing its later state. `level`: that of the oldest member."""
+        `loses`: it goes back without knowing its later state. `level`: that of the oldest member. `calls`: the most
+        that a controller gets at once."""
         self.level = level
+        self.calls = calls
         self.draw = Random(seed)
         self._show = show
         self.scheduler = Scheduler()
@@ -270,7 +273,7 @@ class World:
                 self._heard[name] = self.scheduler.now
                 told = self._told(computer)
                 if known is None or not _says(known, told):
-                    self.do(PutManagedNode(told))
+                    self.do(self._report_of(told))
             elif known is not None and known.status == "ready" and self.scheduler.now > self._heard[name] + TTL_SECONDS:
                 self.do(SetNodeStatus(name, "down"))
         gone = [
@@ -282,6 +285,12 @@ class World:
         if gone:
             self.do(SweepClaimsV2(tuple(gone)))
         self.later(5.0, self._hear)
+
+    def _report_of(self, told: Node) -> Command:
+        if self.calls == 1:
+            return PutManagedNode(told)
+        attributes = {calls_attribute(ATTACHING): str(self.calls)}
+        return ReportNodeV2(msgspec.structs.replace(reported(told), attributes=attributes), True)
 
     def _told(self, computer: Computer) -> Node:
         info = NodeInfo(id=computer.name)
