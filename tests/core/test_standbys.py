@@ -7,8 +7,10 @@ import random
 import pytest
 
 from tests.core.attachments.test_attachments import managed, report
+from tests.core.backups.test_restore import backup_of, restore
 from tests.core.machine import Machine, allocation, drain_node, fingerprint, node, put_managed_node, volume
 from volstore.backup.differences import differences
+from volstore.core.attachments import problems
 from volstore.core.attachments.commands import FenceNodeV3, ReportOutcomeV5
 from volstore.core.attachments.rows import ASSIGNED
 from volstore.core.claims.allocation_commands import PutAllocationsV4
@@ -176,6 +178,26 @@ def test_a_queue_waits_for_its_disk_under_another_name():
     machine.done(ReleaseClaim("default", "alias", "d", 3))
     report(machine, "d")
     assert states(machine) == "a:called"
+
+
+def test_a_service_that_can_run_nowhere_is_a_problem():
+    machine = fleet(queued="ab")
+    machine.done(drain_node("a", True))
+    assert not list(problems.of_volume(machine.state, machine.volume("v"), 0))
+    machine.done(SetNodeStatus("b", "down"))
+    (found,) = problems.of_volume(machine.state, machine.volume("v"), 0)
+    assert found.text == "no standby can take volume v (a: its node is drained; b: its node is down)"
+    assert found in problems.of_registry(machine.state, 0)
+
+
+def test_a_restored_queue_follows_the_present_fences():
+    machine = held()
+    backup = backup_of(machine)
+    machine.done(LeaveQueue(*KEY, "c", "run"))
+    machine.done(FenceNodeV3("a", True, force=True))
+    restore(machine, backup)
+    assert states(machine) == "b:called c:waiting a:waiting"
+    assert machine.restored().state.digest() == machine.state.digest()
 
 
 def anything(machine, chance, boots):

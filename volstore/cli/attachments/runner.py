@@ -137,21 +137,18 @@ class Runner:
         """Run the command. Returns its status; None if it was stopped because the volume must leave."""
         service = self._service
         variables = {name: value for name, value in os.environ.items() if name != systemd.SOCKET_VARIABLE}
-        with contextlib.ExitStack() as stack:
-            try:
-                # While the directory is open the volume stays, even if the command has no file open there.
-                stack.callback(os.close, os.open(directory, os.O_RDONLY | os.O_DIRECTORY))
-                workload = Workload(service.command, {**variables, "VOLSTORE_PATH": directory}, cgroup, service.user)
-            except OSError as error:
-                complain(f"Error: {service.command[0]} can't be run: {error}")
-                return NOT_FOUND if isinstance(error, FileNotFoundError) else CAN_NOT_RUN
-            self._workload = workload
-            try:
-                self._say(f"running: {service.volume} is at {directory}")
-                is_taken = await self._supervise(workload)
-            finally:
-                status = workload.kill()
-                self._workload = None
+        try:
+            workload = Workload(service.command, {**variables, "VOLSTORE_PATH": directory}, cgroup, service.user)
+        except OSError as error:
+            complain(f"Error: {service.command[0]} can't be run: {error.strerror}")
+            return NOT_FOUND if isinstance(error, FileNotFoundError) else CAN_NOT_RUN
+        self._workload = workload
+        try:
+            self._say(f"running: {service.volume} is at {directory}")
+            is_taken = await self._supervise(workload)
+        finally:
+            status = workload.kill()
+            self._workload = None
         return None if is_taken and self._ending is None else status
 
     async def _supervise(self, workload: Workload) -> bool:
@@ -239,7 +236,7 @@ class Runner:
         """The answer's last line. Raises Failed."""
         line: dict[str, Any] = {}
         async for line in self._ask(what, more):
-            if line.get("Kind") == "waits":
+            if line.get("Kind") == "waits" and what == "hold":
                 self._say(f"waits: {line['Text']}")
             elif line.get("Kind") == "revoked":
                 self._is_fenced = True

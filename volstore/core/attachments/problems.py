@@ -12,6 +12,7 @@ from volstore.core.claims.holders import claims_of
 from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import Plugin
+from volstore.core.standbys.rows import WAITING
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import fence_advice, for_people, node_name
@@ -30,6 +31,7 @@ PLUGIN_UNHEALTHY, PLUGIN_FLAPS, OPERATION_FAILS = "plugin-unhealthy", "plugin-fl
 MOUNT_BROKEN, MOUNT_MISSING, UNMOUNT_STUCK = "mount-broken", "mount-missing", "unmount-stuck"
 HOST_VOLUME_UNAVAILABLE = "host-volume-unavailable"
 VOLUME_ABNORMAL = "volume-abnormal"
+STANDBYS_BLOCKED = "standbys-blocked"
 
 
 class Problem(NamedTuple):
@@ -61,6 +63,8 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     for call in attachments.calls:
         yield from _of_call(state, call)
     yield from _of_hosts(state)
+    for key in state.standbys.queues():
+        yield from _of_queue(state, key)
     for volume in state.host_volumes.all():
         if volume.state == UNAVAILABLE and not volume.leaving and not _is_lost(state, volume.node_id):
             yield _unavailable(state, volume)
@@ -79,6 +83,15 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
         yield from _of_attachment(state, row, now, only=key)
         if (call := state.attachments.call(row.operation_id)) is not None:
             yield from _of_call(state, call)
+    yield from _of_queue(state, key)
+
+
+def _of_queue(state: State, key: Key) -> Iterator[Problem]:
+    """A service that runs nowhere, as none of its standbys can take the volume."""
+    rows = state.standbys.of_volume(*key)
+    if rows and all(row.state == WAITING and row.obstacle for row in rows):
+        whys = "; ".join(f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows[:_NAMED])
+        yield Problem(STANDBYS_BLOCKED, f"no standby can take volume {_label(key)} ({whys})", "", "", *key)
 
 
 # Nodes and plugins.

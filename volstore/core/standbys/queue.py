@@ -104,7 +104,7 @@ def follow(state: State, events: Iterable[Event]) -> None:
 
 def follow_all(state: State) -> None:
     """As `follow`, for a restored state."""
-    for key in sorted({(row.namespace, row.volume_id) for row in state.standbys.rows}):
+    for key in state.standbys.queues():
         settle(state, key)
 
 

@@ -27,6 +27,10 @@ class Standbys:
     def has_queue(self, key: Key) -> bool:
         return key in self._by_volume
 
+    def queues(self) -> list[Key]:
+        """The volumes that have standbys, in order."""
+        return sorted(self._by_volume)
+
     def of_volume(self, namespace: str, volume_id: str) -> list[Standby]:
         """The volume's queue, in order."""
         return sorted(self._by_volume.get((namespace, volume_id), {}).values(), key=lambda row: row.place)
