@@ -15,6 +15,8 @@ from volstore.api.common.resource import Resource
 from volstore.api.failover.endpoints import FENCE_DEVICES, FENCES, SETTINGS
 from volstore.api.host_volumes.endpoints import HOST_VOLUMES
 from volstore.api.host_volumes.group_claims import GROUP_CLAIMS
+from volstore.api.lifecycle.operations import OPERATIONS
+from volstore.api.lifecycle.snapshots import SNAPSHOTS
 from volstore.api.namespaces import NAMESPACES
 from volstore.api.nodes.endpoints import NODES
 from volstore.api.nodes.plugins import PLUGINS
@@ -31,11 +33,13 @@ RESOURCES: tuple[Resource[Any], ...] = (
     METHODS,
     NAMESPACES,
     NODES,
+    OPERATIONS,
     PLUGINS,
     POLICIES,
     POOLS,
     ROLES,
     RULES,
+    SNAPSHOTS,
     SETTINGS,
     STANDBYS,
     TOKENS,

@@ -121,6 +121,8 @@ _KINDS: tuple[_Kind, ...] = (
         lambda state: state.standbys.rows,
         lambda row: f"{row.namespace}/{row.volume_id} on node {row.node_id}",
     ),
+    ("volume snapshot", lambda state: state.lifecycle.snapshots, lambda row: f"{row.namespace}/{row.name}"),
+    ("operation", lambda state: state.lifecycle.unfinished(), lambda row: f"{row.id} ({row.kind})"),
     ("host volume", lambda state: state.host_volumes.all(), _in_namespace),
     ("host volume claim", lambda state: state.host_volumes.claims, _in_namespace),
     ("class", lambda state: state.classes, lambda row: row.name),

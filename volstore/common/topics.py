@@ -17,5 +17,7 @@ TOPICS = (
     "Node",
     "NodePool",
     "Operator",
+    "VolumeOperation",
+    "VolumeSnapshot",
     "Standby",
 )

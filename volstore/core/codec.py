@@ -25,6 +25,8 @@ import volstore.core.failover.commands
 import volstore.core.history.commands
 import volstore.core.host_volumes.commands
 import volstore.core.legacy.commands
+import volstore.core.lifecycle.reports
+import volstore.core.lifecycle.requests
 import volstore.core.namespaces.commands
 import volstore.core.nodes.commands
 import volstore.core.standbys.commands

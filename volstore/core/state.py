@@ -21,6 +21,7 @@ from volstore.core.events import Event, PluginChanged, Restored, VolumeChanged
 from volstore.core.failover.tables import Failover
 from volstore.core.history.recorder import Recorder
 from volstore.core.host_volumes.tables import HostVolumes
+from volstore.core.lifecycle.tables import Lifecycle
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, FullNamespace, Namespace
 from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, NodePool, Plugin
 from volstore.core.nodes.tables import Draining, Instances, Nodes
@@ -87,6 +88,7 @@ class State:
         self.standbys = Standbys(self.tombstones, self.note)
         self.classes = Rows(CLASS, "classes", VolumeClass, lambda row: row.name, self.tombstones, self.note)
         self.failover = Failover(self.tombstones, self.note)
+        self.lifecycle = Lifecycle(self.tombstones, self.note)
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -110,6 +112,7 @@ class State:
         yield Stored(self.classes, self.classes.load, bool(self.classes))
         yield from self.failover.stored()
         yield Stored(self.attachments.conditions, self.attachments.conditions.load, bool(self.attachments.conditions))
+        yield from self.lifecycle.stored()
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

@@ -124,16 +124,19 @@ async def test_a_volume_of_another_plugin_or_in_conflict_is_refused_with_409(api
     assert "cannot be updated" in text
 
 
-async def test_a_feature_that_volstore_does_not_do_says_so_with_501(api: Api) -> None:
-    for method, path in (
-        ("PUT", "/v1/volume/csi/v/create"),
-        ("DELETE", "/v1/volume/csi/v/delete"),
-        ("GET", "/v1/volumes/snapshot"),
-        ("POST", "/v1/volumes/snapshot"),
-        ("DELETE", "/v1/volumes/snapshot"),
+async def test_a_plugin_without_a_controller_says_so_with_501(api: Api) -> None:
+    await api.report_node()
+    await api.register("v")
+    new = volume("w", RequestedCapabilities=[{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}])
+    for method, path, body in (
+        ("PUT", "/v1/volume/csi/w/create", {"Volumes": [{**new, "Name": "w"}]}),
+        ("DELETE", "/v1/volume/csi/v/delete", None),
+        ("GET", "/v1/volumes/snapshot?plugin_id=plugin-id1", None),
+        ("POST", "/v1/volumes/snapshot", {"Snapshots": [{"SourceVolumeID": "v", "Name": "s"}]}),
+        ("DELETE", "/v1/volumes/snapshot?plugin_id=plugin-id1&snapshot_id=s", None),
     ):
-        status, _, text = await api.do(method, path, data=b"x" * 100 if method != "GET" else None)
-        assert (status, "does not support creating volumes" in text) == (501, True), path
+        status, _, text = await api.do(method, path, json=body)
+        assert (status, "plugin has no controller" in text) == (501, True), (path, text)
 
 
 async def test_a_detach_finds_nothing_to_release_and_says_what_is_missing(api: Api) -> None:

@@ -34,6 +34,7 @@ from volstore.core.legacy.commands import (
     ReplaceRegistry,
     ReplaceState,
 )
+from volstore.core.lifecycle.reports import AskPlugins
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespaceV2
 from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, SweepNode
 
@@ -78,6 +79,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         RestoreForeignBackup,
         RestoreBackupV2,
         EndDrain,
+        AskPlugins,
         PutClass,
         DeleteClass,
         AssignCheckers,

@@ -97,6 +97,18 @@ from volstore.core.legacy.commands import (
     ReportOutcomeV2,
     ReportOutcomeV3,
 )
+from volstore.core.lifecycle.reports import AnswerQuestion, AskPlugins, RenewLease, ReportCall, ReportExpansion
+from volstore.core.lifecycle.requests import (
+    CancelVolumeOperation,
+    CreateVolumes,
+    DeleteSnapshot,
+    DeleteVolume,
+    ExpandVolume,
+    RegisterAndExpand,
+    TakeSnapshots,
+    WantedSnapshot,
+)
+from volstore.core.lifecycle.rows import Question
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespaceV2
 from volstore.core.nodes.commands import (
     DeleteNode,
@@ -194,6 +206,20 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (RegisterVolumesV2((volume("w"), volume("w", namespace="other"))), set()),
     (RegisterVolumesV2((volume("w", namespace="other"),)), set()),
     (DeregisterVolume("default", "v"), {"write"}),
+    (CreateVolumes((volume("w"),)), {"write"}),
+    (CreateVolumes((volume("w", namespace="other"),)), set()),
+    (RegisterAndExpand((volume("w"),)), {"write"}),
+    (ExpandVolume("default", "v", 1), {"write"}),
+    (DeleteVolume("default", "v"), {"write"}),
+    (DeleteVolume("other", "v"), set()),
+    (TakeSnapshots("default", (WantedSnapshot("v", "s"),)), {"write"}),
+    (DeleteSnapshot("default", "p", "s"), {"write"}),
+    (CancelVolumeOperation("vop-1-0"), set()),
+    (ReportCall("vop-1-0", 1, "OK"), {"n1", "n2"}),
+    (RenewLease("vop-1-0", 1), {"n1", "n2"}),
+    (AnswerQuestion("ask-1-0", "OK"), {"n1", "n2"}),
+    (ReportExpansion("n1", "p", "ext-v", 1), {"n1"}),
+    (AskPlugins((Question(call="ListVolumes", plugin_id="p", node_id="n1", args=b"{}"),)), set()),
     (ClaimVolume("default", "v", "a1", 0), {"write", "n1"}),
     (ClaimVolume("default", "v", "a2", 0), {"write", "n2"}),
     (ClaimVolume("default", "v", "a1", 0, node_id="n2"), {"write"}),

@@ -33,6 +33,11 @@ OPERATIONS = [one for one in ALL_OPERATIONS if not one[0].path.startswith("/v1/a
 HOST_VOLUME = "11111111-0000-4000-8000-000000000000"
 BODIES: dict[str, Any] = {
     "registerVolumes": {"Volumes": [volume("v")]},
+    "createVolume": {"Volumes": [volume("v")]},
+    "expandVolume": {"RequestedCapacityMin": 1},
+    "createSnapshot": {"Snapshots": [{"SourceVolumeID": "v", "Name": "s"}]},
+    "renewLease": {"Attempt": 1},
+    "reportExpansion": {"PluginID": "plugin-id1", "ExternalID": "v", "CapacityBytes": 1},
     "putVolumes": {"Volumes": [volume("v")]},
     "reportNode": {"Name": "v", "CSINodePlugins": {"plugin-id1": {"Healthy": True}}},
     "setNodeStatus": {"Status": "ready"},

@@ -6,6 +6,7 @@ import asyncio
 import heapq
 from collections.abc import Callable, Generator
 from functools import partial
+from itertools import islice
 from operator import attrgetter
 
 from msgspec import Struct
@@ -33,6 +34,9 @@ from volstore.api.attachments.views import (
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
 from volstore.api.failover.work import fencing_view, secrets_in
+from volstore.api.lifecycle import work as lifecycle
+from volstore.api.lifecycle.operations import OperationView, named_view
+from volstore.api.lifecycle.work import some_node
 from volstore.api.volumes.watch import work_of
 from volstore.core.acl.callers import Rights
 from volstore.core.attachments.commands import CancelOperation, FenceNodeV3, ReportAttachmentsV2, ReportOutcomeV5
@@ -55,10 +59,14 @@ from volstore.core.backups.restored import call_waits, waits
 from volstore.core.claims.rows import READ
 from volstore.core.failover.rules import BEING_FENCED
 from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.lifecycle.expanding import owed_by
+from volstore.core.lifecycle.requests import CancelVolumeOperation
+from volstore.core.lifecycle.rows import OPERATION_PREFIX
 from volstore.core.standbys.rows import Standby
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.store.logtime import MAX_STEP
+from volstore.core.volumes.rows import Capability, MountOptions
 from volstore.core.wording import for_people, node_name
 from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest
 from volstore.http.auth.caller import HttpCaller
@@ -124,6 +132,8 @@ class ReadWork(Struct, frozen=True):
             if row and (secret or row.mount_flags or row.publish_context)
         }
         shown |= secrets_in(view.fencing)
+        view.operations.extend(lifecycle.assigned(state, host.id))
+        shown |= {f"{one.namespace}/{one.volume_id}" for one in state.lifecycle.assigned_to(host.id) if one.secrets}
         if shown:
             self.audited.concerns(sorted(shown))
             await self.audited.attempted()
@@ -162,7 +172,10 @@ def _attachment(state: State, row: Attachment) -> HostAttachmentView:
     why, operation = waits(state, row), state.attachments.call(row.operation_id)
     if state.failover.under_way(row.node_id):
         why = BEING_FENCED.format(row.node_id)
+    disk = state.lifecycle.disks.get((row.plugin_id, row.external_id))
     return HostAttachmentView(
+        expand_to=owed_by(disk, row),
+        root=lifecycle.root_view(disk),
         namespace=row.namespace,
         volume_id=row.volume_id,
         awaits=_awaited(state, operation) if operation is not None else "",
@@ -232,7 +245,9 @@ def _assigned(state: State, operation: Operation, log_now: int) -> AssignedView:
         secrets = _secrets(state, row)
         if operation.kind == ATTACH:
             args |= {
-                "volume_capability": _capability(row),
+                "volume_capability": lifecycle.csi_capability(
+                    Capability(row.access_mode, row.attachment_mode), MountOptions(row.fs_type, row.mount_flags)
+                ),
                 "readonly": False,
                 "volume_context": row.volume_context,
             }
@@ -243,22 +258,10 @@ def _assigned(state: State, operation: Operation, log_now: int) -> AssignedView:
         plugin_id=operation.plugin_id,
         # This server's log time may lag by a move that it hasn't applied yet.
         lease_ns=max(0, operation.lease_until - MAX_STEP - log_now),
+        long=False,
         args=args,
         secrets=secrets,
     )
-
-
-def _capability(row: Attachment) -> dict[str, object]:
-    """CSI's VolumeCapability."""
-    mode = {"mode": row.access_mode.upper().replace("-", "_")}
-    if row.attachment_mode == "block-device":
-        return {"block": {}, "access_mode": mode}
-    mount: dict[str, object] = {}
-    if row.fs_type:
-        mount["fs_type"] = row.fs_type
-    if row.mount_flags:
-        mount["mount_flags"] = list(row.mount_flags)
-    return {"mount": mount, "access_mode": mode}
 
 
 class ReadHost(Struct, frozen=True):
@@ -457,22 +460,18 @@ async def _only_news(call: Call, command: ReportAttachmentsV2) -> ReportAttachme
 
 
 async def _outcome(call: Call) -> Reply:
-    body = _OUTCOME.of(call.body)
+    body, id = _OUTCOME.of(call.body), call.path_id("missing operation ID")
+    done = await commit(call, lifecycle.outcome_command(id, body) or _attach_outcome(id, body))
+    return done.reply(Json(encode(ReportedView(index=done.index))))
+
+
+def _attach_outcome(id: str, body: OutcomeBody) -> ReportOutcomeV5:
     context = body.result.get("publish_context") or {}
     if not isinstance(context, dict) or not all(isinstance(value, str) for value in context.values()):
         raise ApiError(400, "validation: Result.publish_context: expected an object of strings")
     if sum(len(key) + len(value) for key, value in context.items()) > PUBLISH_CONTEXT_BYTES:
         raise ApiError(400, f"validation: Result.publish_context has more than {PUBLISH_CONTEXT_BYTES} bytes")
-    command = ReportOutcomeV5(
-        call.path_id("missing operation ID"),
-        body.attempt,
-        body.code[:64],
-        body.message[:LONGEST],
-        context,
-        body.unanswered,
-    )
-    done = await commit(call, command)
-    return done.reply(Json(encode(ReportedView(index=done.index))))
+    return ReportOutcomeV5(id, body.attempt, body.code[:64], body.message[:LONGEST], context, body.unanswered)
 
 
 async def _fence(call: Call) -> Reply:
@@ -492,7 +491,8 @@ async def _confirm(call: Call) -> Reply:
 
 
 async def _cancel(call: Call) -> Reply:
-    done = await commit(call, CancelOperation(call.path_id("missing operation ID")))
+    id = call.path_id("missing operation ID")
+    done = await commit(call, CancelVolumeOperation(id) if id.startswith(OPERATION_PREFIX) else CancelOperation(id))
     return done.reply()
 
 
@@ -500,10 +500,6 @@ def _own(call: Call, state: State, rights: Rights) -> bool:
     """Only for the node itself, as the answer contains secrets."""
     node = state.node(call.ids[0])
     return node is not None and bool(node.secret_hash) and node.secret_hash == rights.node_secret_hash
-
-
-def _some_node(call: Call, state: State, rights: Rights) -> bool:
-    return bool(rights.node_secret_hash)
 
 
 WORK = Read(
@@ -531,7 +527,7 @@ STATUS = Read(
 REPORT = Write(
     route="PUT /v1/node/{id}/attachments",
     name="reportAttachments",
-    before_body=_some_node,
+    before_body=some_node,
     denial="the secret of the node",
     stepwise=_read_report,
     summary="Report all volumes of a node",
@@ -543,7 +539,7 @@ REPORT = Write(
 OUTCOME = Write(
     route="PUT /v1/operation/{id}/outcome",
     name="reportOutcome",
-    before_body=_some_node,
+    before_body=some_node,
     denial="the secret of the node",
     summary="Report the result of an operation's attempt",
     answer=ReportedView,
@@ -568,7 +564,7 @@ UNFENCE = Write(
 CANCEL = Write(
     route="DELETE /v1/operation/{id}",
     name="cancelOperation",
-    summary="Treat a detach that doesn't succeed as done",
+    summary="Cancel an operation on a volume, dismiss a leaked one, or treat a detach that doesn't succeed as done",
     statuses=(404,),
     reply=_cancel,
 )
@@ -587,11 +583,13 @@ MOST = 100
 
 
 class OperationsView(View):
-    """The 100 that failed most often, of `Total`. `NodeNames`: those of their nodes, by ID."""
+    """The 100 that failed most often, of `Total`. `NodeNames`: those of their nodes, by ID. `VolumeOperations`: the
+    first 100 leaked and unfinished operations on volumes."""
 
     node_names: dict[str, str]
     operations: list[CallStatusView]
     total: int
+    volume_operations: list[OperationView]
 
 
 def _operations(caller: HttpCaller, state: State) -> OperationsView:
@@ -599,7 +597,9 @@ def _operations(caller: HttpCaller, state: State) -> OperationsView:
     operations: list[Operation] = heapq.nlargest(MOST, state.attachments.calls, key=attrgetter("failures"))
     fences = _fences(state)
     shown = [*fences, *(_operation_status(state, operation, sees) for operation in operations)]
+    of_volumes = (one for one in (*state.lifecycle.leaked(), *state.lifecycle.unfinished()) if sees(one.namespace))
     return OperationsView(
+        volume_operations=[named_view(state, one) for one in islice(of_volumes, MOST)],
         node_names={node.id: node.name for operation in shown if (node := state.node(operation.node_id))},
         operations=shown,
         total=len(state.attachments.calls) + len(fences),
@@ -610,7 +610,7 @@ LIST = Read(
     route="GET /v1/operations",
     name="listOperations",
     need=Need(area=("node", "read")),
-    summary="The attaches, detaches and fences that haven't succeeded yet",
+    summary="The attaches, detaches, fences and operations on volumes that haven't ended yet, and leaks",
     answer=OperationsView,
     parameters=READS,
     ask=lambda call: immediate(partial(_operations, call.caller)),

@@ -38,10 +38,20 @@ class HostClaimView(_View, frozen=True, kw_only=True):
     volume_id: str
 
 
+class RootView(_View, frozen=True, kw_only=True):
+    """What users get of a disk's file system: a subdirectory, or its top. Empty values stay as they are."""
+
+    group: str
+    mode: str
+    owner: str
+    subdirectory: str
+
+
 class HostAttachmentView(_View, frozen=True, kw_only=True):
     """A physical volume that the node has, gets or loses. It includes secrets while it is claimed. `Awaits`: the
     controller call that it waits for, in words. `Code`: gRPC's name of the error, until a failed call is
-    repeated. `Namespace` and `VolumeID`: the volume as which it came to the node."""
+    repeated. `Namespace` and `VolumeID`: the volume as which it came to the node. `ExpandTo`: the bytes to which the
+    node must grow its file system, or 0."""
 
     access_mode: str
     attachment_mode: str
@@ -52,11 +62,13 @@ class HostAttachmentView(_View, frozen=True, kw_only=True):
     claims: list[HostClaimView]
     epoch: int
     error: str
+    expand_to: int
     external_id: str
     fs_type: str
     mount_flags: list[str]
     plugin_id: str
     publish_context: dict[str, str]
+    root: RootView | None
     secrets: dict[str, str]
     staged: bool
     state: str
@@ -64,13 +76,15 @@ class HostAttachmentView(_View, frozen=True, kw_only=True):
 
 
 class AssignedView(_View, frozen=True, kw_only=True):
-    """A controller call assigned to this node. `Args` are the fields of the CSI request."""
+    """A controller call assigned to this node. `Args` are the fields of the CSI request. `Long`: it has no
+    deadline but its lease, which the node renews."""
 
     args: dict[str, Any]
     attempt: int
     id: str
     kind: str
     lease_ns: int
+    long: bool
     plugin_id: str
     secrets: dict[str, str]
 
@@ -174,6 +188,24 @@ class OutcomeBody(StrictBody, frozen=True, kw_only=True):
     message: str = ""
     result: dict[str, Any] = {}
     unanswered: bool = False
+
+
+class LeaseBody(StrictBody, frozen=True, kw_only=True):
+    attempt: Count
+
+
+class LeaseView(_View, frozen=True, kw_only=True):
+    """`LeaseNs` counts from when the request was sent."""
+
+    index: int
+    lease_ns: int
+
+
+class ExpansionBody(StrictBody, frozen=True, kw_only=True):
+    plugin_id: str
+    external_id: str
+    capacity_bytes: Count
+    error: str = ""
 
 
 class HostVolumeBody(StrictBody, frozen=True, kw_only=True):

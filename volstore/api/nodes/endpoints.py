@@ -76,6 +76,7 @@ NO_NODES = frozenset(
         "drain",
         "eligibility",
         "evaluate",
+        "expansion",
         "fence",
         "fence-check",
         "fence-device",

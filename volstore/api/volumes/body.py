@@ -260,7 +260,7 @@ def of(state: State, given: Volume, row: Volume, visible: Visible, schedulable: 
     if given.topologies and given.topologies != row.topologies:
         yield "its Topologies are ignored: a volume that exists stays where it is"
     if given.requested_capacity_min > row.capacity > 0:
-        yield "the requested capacity is noted, but volstore doesn't expand volumes"
+        yield "the requested capacity is noted, but the disk hasn't been expanded"
     if not given.requested_capabilities and row.create_index != row.modify_index:
         kept = [shown for name, shown in _STAYING.items() if getattr(row, name) and not getattr(given, name)]
         request = given.requested_topologies

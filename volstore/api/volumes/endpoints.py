@@ -1,8 +1,9 @@
-"""The endpoints of volumes: list, read, register, deregister, parse, restore, and refusals of what volstore lacks."""
+"""The endpoints of volumes: list, read, register, deregister, parse, and restore."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from dataclasses import replace as replaced
 from functools import partial
 from typing import Any
@@ -16,6 +17,7 @@ from volstore.api.common.parameters import AS_OF, FORCE, NODE_ID, PLUGIN_ID, TYP
 from volstore.api.common.views import View, encode
 from volstore.api.history import ReadPast, not_found, past_moment
 from volstore.api.host_volumes.endpoints import list_host_volumes
+from volstore.api.lifecycle import registering
 from volstore.api.operator.cluster_admin import ClusterAdmin
 from volstore.api.volumes import body as volume_body
 from volstore.api.volumes.body import REGISTER, WithEmpty, read_volumes
@@ -38,6 +40,7 @@ from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights, sees_allocati
 from volstore.core.attachments.claiming import listed_refusal
 from volstore.core.history.reading import own_changes
 from volstore.core.history.table import RESTORES
+from volstore.core.lifecycle.requests import MOST
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -59,7 +62,6 @@ from volstore.http.auth.rights import (
     READ_VOLUME,
     Need,
     allows_somewhere,
-    nothing,
     visible_namespaces,
 )
 from volstore.http.json.parameters import (
@@ -68,31 +70,23 @@ from volstore.http.json.parameters import (
     INDEX,
     LISTING,
     NAMESPACE,
-    NEXT_TOKEN,
-    PER_PAGE,
     PREFIX,
     WAIT,
-    WRITING,
     Parameter,
 )
-from volstore.http.json.reader import PIECE_BYTES, read_json
+from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import REQUESTS, Object, Text, printable
 from volstore.http.limits.scheduler import apart, next_slice
 from volstore.http.limits.table import LIGHT_BODY
 from volstore.http.server.call import Call, path_disagrees
 from volstore.http.server.commit import Pieces, Prepare, Refused, commit, further, repeats, unless
-from volstore.http.server.declaration import Admin, Local, NotFound, Query, Read, Write
-from volstore.http.server.registry import Contact
+from volstore.http.server.declaration import Admin, NotFound, Query, Read, Write
+from volstore.http.server.registry import Contact, freshness
 from volstore.http.watch.waiters import Topic
 
 _EMPTY_LIST = b"[]"
 MISSING_ID = "missing volume ID"
-
-NOT_OURS = (
-    "volstore does not support creating volumes, nor deleting, listing or snapshotting them at their provider: "
-    "it registers volumes that exist"
-)
 
 
 class ListVolumes(Struct, frozen=True):
@@ -195,10 +189,16 @@ def _read(call: Call) -> Query:
 
 async def _register(call: Call) -> Reply:
     command = _put_volumes(call)
+    asks = registering.asks_plugins(call.service.registry.state, command)
+    if asks and len(command.volumes) <= MOST and not call.cuts:
+        index, warnings = await registering.register(call, command)
+        answer = _Registered(call, warnings)
+        answer.add(command)
+        return Reply(json=answer.json(index), headers=freshness(index, Contact(last_contact=0, known_leader=True)))
+    answer = _Registered(call, registering.unchecked(command) if asks else [])
     if call.cuts:
-        return await _register_in_pieces(call, command)
+        return await _register_in_pieces(call, command, answer)
     done = await commit(call, command, _NOT_TOO_LARGE)
-    answer = _Registered(call)
     answer.add(command)
     return done.reply(answer.json(done.index))
 
@@ -207,20 +207,25 @@ _NOT_TOO_LARGE: Prepare[RegisterVolumesV4] = unless(rewriting_refusal)
 
 
 def _put_volumes(call: Call) -> RegisterVolumesV4:
-    """Each volume is in the namespace that it names, as in Nomad since 1.3, otherwise in the request's."""
     volumes = read_volumes(call.body) if call.batch is None else call.batch
     if len(volumes) == 1 and call.ids:
         volumes = (_named_by_path(volumes[0], call.ids[0]),)
-    namespace = call.query.namespace
-    placed = tuple([volume if volume.namespace else replace(volume, namespace=namespace) for volume in volumes])
-    empty = {(volume.namespace, volume.id): volume.empty for volume in placed if isinstance(volume, WithEmpty)}
-    if empty:
-        placed = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in placed])
+    volumes, empty = placed(volumes, call.query.namespace)
     if_exists = 412 if call.only_if_absent else 409 if call.service.settings.strict_register else 0
-    return RegisterVolumesV4(placed, call.query.flag("keep_secrets"), if_exists, empty)
+    return RegisterVolumesV4(volumes, call.query.flag("keep_secrets"), if_exists, empty)
 
 
-async def _register_in_pieces(call: Call, command: RegisterVolumesV4) -> Reply:
+def placed(given: Sequence[Volume], namespace: str) -> tuple[tuple[Volume, ...], dict[Key, tuple[str, ...]]]:
+    """The volumes of a body, and the names of what each gave as empty. Each is in the namespace that it names, as in
+    Nomad since 1.3, otherwise in the request's."""
+    volumes = tuple([volume if volume.namespace else replace(volume, namespace=namespace) for volume in given])
+    empty = {(volume.namespace, volume.id): volume.empty for volume in volumes if isinstance(volume, WithEmpty)}
+    if empty:
+        volumes = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in volumes])
+    return volumes, empty
+
+
+async def _register_in_pieces(call: Call, command: RegisterVolumesV4, answer: _Registered) -> Reply:
     """Check all volumes before any is written. Only a failure or another request can stop it halfway."""
     pieces = await Pieces.begin(call, command)
     registry, seen, commands, is_repeated = call.service.registry, set[Key](), [], repeats(call)
@@ -236,7 +241,6 @@ async def _register_in_pieces(call: Call, command: RegisterVolumesV4) -> Reply:
             refusal = check_merge(registry.state, piece) or rewriting_refusal(registry.state, piece)
             if refusal is not None and not is_repeated:
                 raise ApiError(*refusal)
-    answer = _Registered(call)
     for number, piece in enumerate(commands):
         await pieces.commit(number, piece)
         answer.add(piece)
@@ -270,14 +274,14 @@ class _Registered:
 
     __slots__ = ("_call", "_texts", "_views", "_weight")
 
-    def __init__(self, call: Call) -> None:
+    def __init__(self, call: Call, warnings: list[tuple[str, str]]) -> None:
         self._call, self._weight = call, 0
         self._views: list[bytes] = []
-        self._texts: list[tuple[str, str]] = []
+        self._texts = warnings
 
     def add(self, command: RegisterVolumesV4) -> None:
         """Add the volumes of a command that was just applied."""
-        state, rights, texts = self._call.service.registry.state, _rights(self._call), self._texts
+        state, rights, texts = self._call.service.registry.state, caller_rights(self._call), self._texts
         sees: Sees = nobody if rights is None else partial(sees_allocation, state, rights)
         asked = self._call.query.text("namespace")
 
@@ -309,7 +313,7 @@ class _Registered:
         )
 
 
-def _rights(call: Call) -> Rights | None:
+def caller_rights(call: Call) -> Rights | None:
     """The caller's rights; None if its token was removed after the volumes were registered. The request isn't refused
     then, as it was executed."""
     try:
@@ -329,10 +333,6 @@ async def _deregister(call: Call) -> Reply:
 
 def _still_listed(state: State, command: DeregisterVolume) -> Refusal | None:
     return listed_refusal(state, state.volume(command.namespace, command.id))
-
-
-def _not_ours(call: Call) -> Reply:
-    raise ApiError(501, NOT_OURS)
 
 
 def may_register(call: Call, state: State, rights: Rights) -> bool:
@@ -412,33 +412,6 @@ DEREGISTER = Write(
     parameters=(NAMESPACE, FORCE, INDEX, WAIT),
     statuses=(404,),
     reply=_deregister,
-)
-_PAGED = (PLUGIN_ID, PER_PAGE, NEXT_TOKEN)
-
-
-def _unsupported(route: str, name: str, *parameters: Parameter) -> Local:
-    return Local(
-        route=route,
-        name=name,
-        need=nothing,
-        summary="Not supported",
-        parameters=parameters,
-        largest_body=PIECE_BYTES,  # the body isn't checked: the caller should learn that the operation doesn't exist
-        statuses=(501,),
-        reply=_not_ours,
-    )
-
-
-CREATE = _unsupported("PUT /v1/volume/csi/{id}/create", "createVolume", *WRITING)
-DELETE = _unsupported("DELETE /v1/volume/csi/{id}/delete", "deleteVolume", *WRITING)
-LIST_SNAPSHOTS = _unsupported("GET /v1/volumes/snapshot", "listSnapshots", *_PAGED)
-CREATE_SNAPSHOT = _unsupported("PUT /v1/volumes/snapshot", "createSnapshot", *WRITING)
-DELETE_SNAPSHOT = _unsupported(
-    "DELETE /v1/volumes/snapshot",
-    "deleteSnapshot",
-    PLUGIN_ID,
-    Parameter("snapshot_id", "The snapshot's ID at its provider."),
-    *WRITING,
 )
 
 

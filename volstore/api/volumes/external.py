@@ -1,4 +1,4 @@
-"""`/v1/volumes/external`: a plugin's storage as known to the registry, without asking the provider.
+"""`/v1/volumes/external`: a plugin's storage. If no node agent can ask the plugin for it, the registry's is shown.
 
 `nomad volume status -verbose` reads it for each plugin with a controller, and fails without it.
 """
@@ -9,14 +9,19 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import chain, islice
 
+from msgspec import Struct, field
+
 from volstore.api.common.parameters import PLUGIN_ID
 from volstore.api.common.views import View, encode
+from volstore.api.lifecycle.asking import page
+from volstore.api.lifecycle.work import CsiVolume
 from volstore.core.acl.rights import Acl
+from volstore.core.lifecycle import placement, rows
+from volstore.core.nodes import executors as able
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
-from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import LIST_VOLUMES, READ_VOLUME, Need, visible_namespaces
 from volstore.http.json.parameters import NAMESPACE, NEXT_TOKEN, PER_PAGE, READS
 from volstore.http.json.replies import Json, Reply
@@ -59,24 +64,30 @@ class ExternalVolumes(AtOnce):
     namespace: str | None
     start: Key | None
     size: int
-    caller: HttpCaller
+    call: Call
 
     async def answer(self, state: State, contact: Contact) -> Reply:
-        if state.plugin(self.plugin_id) is None:
+        plugin = state.plugin_row(self.plugin_id)
+        if plugin is None:
             raise NotFound("no such plugin")
-        acl = self.caller.rights(state).acl
+        refusal = placement.plugin_refusal(state, plugin.id, (able.LIST_VOLUMES,), "unimplemented for this plugin")
+        if refusal is None:
+            return await _of_driver(self.call, plugin.id)
+        if not plugin.present or (refusal.status != 501 and placement.is_served(state, plugin.id)):
+            raise ApiError(*refusal)
+        acl = self.call.caller.rights(state).acl
         visible = visible_namespaces(state, acl, LIST_VOLUMES)
-        rows = _rows(state, VolumeQuery(namespace=self.namespace, plugin_id=self.plugin_id), self.start, visible)
+        found = _rows(state, VolumeQuery(namespace=self.namespace, plugin_id=self.plugin_id), self.start, visible)
         shown: list[Volume] = []
         next_token, stored = "", 0
-        for volume in islice(rows, LOOKED_AT):
+        for volume in islice(found, LOOKED_AT):
             next_token = f"{volume.namespace}.{volume.id}"
             if volume.plugin_id == self.plugin_id:
                 shown.append(volume)
                 stored += state.volume_bytes(volume.namespace, volume.id)
                 if len(shown) == self.size or stored >= MOST_BYTES:
                     break
-        if next(rows, None) is None:
+        if next(found, None) is None:
             next_token = ""
         return Reply(
             json=Json(
@@ -88,6 +99,52 @@ class ExternalVolumes(AtOnce):
                 )
             )
         )
+
+
+class _Condition(Struct):
+    abnormal: bool = False
+    message: str = ""
+
+
+class _Status(Struct):
+    published_node_ids: list[str] = []
+    volume_condition: _Condition = field(default_factory=_Condition)
+
+
+class _Entry(Struct):
+    volume: CsiVolume
+    status: _Status = field(default_factory=_Status)
+
+
+class _Page(Struct):
+    entries: list[_Entry] = []
+    next_token: str = ""
+
+
+async def _of_driver(call: Call, plugin_id: str) -> Reply:
+    """Disks of namespaces that the caller may not list are left out, so a page may be short."""
+    listed = await page(call, rows.LIST_VOLUMES, plugin_id, able.LIST_VOLUMES, _Page, {})
+    state = call.service.registry.state
+    acl, views = call.caller.rights(state).acl, []
+    for entry in listed.entries:
+        volume, condition, disk = entry.volume, entry.status.volume_condition, (plugin_id, entry.volume.volume_id)
+        owner = state.first_on_disk(*disk) or state.lifecycle.disks.get(disk)
+        if owner is not None and not acl.allows_one(LIST_VOLUMES, owner.namespace):
+            continue
+        reads = acl.management or acl.allows_one(READ_VOLUME, (owner or call.query).namespace)
+        views.append(
+            ExternalVolumeView(
+                capacity_bytes=volume.capacity_bytes,
+                clone_id=volume.content_source.volume.get("volume_id", ""),
+                external_id=volume.volume_id,
+                is_abnormal=condition.abnormal,
+                published_external_node_ids=entry.status.published_node_ids,
+                snapshot_id=volume.content_source.snapshot.get("snapshot_id", ""),
+                status=condition.message,
+                volume_context=volume.volume_context if reads else {},
+            )
+        )
+    return Reply(json=Json(encode(ExternalVolumesView(listed.next_token, views))))
 
 
 def _rows(state: State, query: VolumeQuery, after: Key | None, visible: tuple[str, ...] | None) -> Iterator[Volume]:
@@ -127,7 +184,7 @@ def _ask(call: Call) -> Query:
         None if query.namespace == "*" else query.namespace,
         (namespace, id) if namespace else None,
         min(query.per_page or MOST, MOST),
-        call.caller,
+        call,
     )
 
 
@@ -135,10 +192,10 @@ LIST = Read(
     route="GET /v1/volumes/external",
     name="listExternalVolumes",
     need=Need(LIST_VOLUMES),
-    summary="The storage of one plugin, as far as it is registered",
+    summary="The storage of one plugin: as it lists it, or else as far as it is registered",
     answer=ExternalVolumesView,
     parameters=(NAMESPACE, PLUGIN_ID, PER_PAGE, NEXT_TOKEN, *READS),
-    statuses=(404,),
+    statuses=(404, 409, 501, 502),
     ask=_ask,
     blocking=False,
 )

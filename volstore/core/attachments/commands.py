@@ -9,6 +9,7 @@ from volstore.core.backups import unlisted
 from volstore.core.backups.restored import cause
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import CANCELLED, NODE_FENCED, NODE_REPORTED, REQUEST
+from volstore.core.lifecycle import outcomes
 from volstore.core.quota import LOOKED_AT
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
@@ -22,6 +23,7 @@ def _report(state: State, command: ReportAttachmentsV2) -> Refusal | None:
     refusal = reports.take_report(state, command)
     if refusal is None:
         unlisted.revoke(state, command.node_id)
+        outcomes.follow_mounts(state, command.node_id)
     return refusal
 
 
@@ -131,6 +133,7 @@ def _fence(state: State, command: FenceNodeV2) -> Refusal | None:
     refusal = fences.fence(state, command.node_id, on=command.on, reason=command.reason, force=command.force)
     if refusal is None:
         unlisted.revoke(state, command.node_id)
+        outcomes.follow_node(state, command.node_id)
     return refusal
 
 

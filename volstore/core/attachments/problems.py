@@ -10,6 +10,7 @@ from volstore.core.attachments.rows import ATTACH, ATTACHING, DETACHING, LEAVING
 from volstore.core.backups.restored import silence, unchecked, waits
 from volstore.core.claims.holders import claims_of
 from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
+from volstore.core.lifecycle import problems as of_operations
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import Plugin
 from volstore.core.standbys.rows import WAITING
@@ -62,6 +63,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
         yield from _of_attachment(state, row, now)
     for call in attachments.calls:
         yield from _of_call(state, call)
+    yield from (Problem(*found) for found in of_operations.of_all(state))
     yield from _of_hosts(state)
     for key in state.standbys.queues():
         yield from _of_queue(state, key)
@@ -92,6 +94,7 @@ def _of_queue(state: State, key: Key) -> Iterator[Problem]:
     if rows and all(row.state == WAITING and row.obstacle for row in rows):
         whys = "; ".join(f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows[:_NAMED])
         yield Problem(STANDBYS_BLOCKED, f"no standby can take volume {_label(key)} ({whys})", "", "", *key)
+    yield from (Problem(*found) for found in of_operations.of_one(state, volume))
 
 
 # Nodes and plugins.

@@ -10,6 +10,7 @@ from volstore.core.backups import recovery, unlisted
 from volstore.core.backups.upload import Rebuilding
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import REQUEST
+from volstore.core.lifecycle import restoring
 from volstore.core.nodes.commands import carry_over
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -170,6 +171,7 @@ def replace_state(
         return Refusal(400, f"validation: the backup can't be restored: {error}")
     state.put_on(backup, foreign=foreign)
     if (after := state.successor) is not None:
+        restoring.keep(state, after)
         if keep_fences:
             fences.keep(state, after)
         if keep_access:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from volstore.core.attachments import fences
 from volstore.core.attachments.rows import Loss
+from volstore.core.lifecycle import restoring
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 
@@ -19,6 +20,7 @@ LEAP = 10**9
 
 def note(state: State, *, leaps: bool) -> None:
     begin(state, recovered=True, checked=False, leaps=leaps)
+    restoring.stop_all(state)
     for host in list(state.attachments.hosts):
         if host.fenced:  # the fence may have ended in the lost part
             fences.forget(state, host)

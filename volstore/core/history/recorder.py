@@ -75,6 +75,11 @@ class Recorder:
         self._cause = cause
         self._context = None
 
+    @property
+    def caller(self) -> Caller | None:
+        """Of the present command."""
+        return self._caller
+
     def volume(self, state: Present, old: Volume | None, new: Volume | None, claimants: Collection[str] | None) -> None:
         """Record that a volume was added, changed or removed; `claimants` as in events.VolumeChanged."""
         volume = new or old

@@ -7,6 +7,7 @@ from msgspec import field
 from volstore.core.acl.commands import description_errors, errors_refusal, name_errors
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import REQUEST
+from volstore.core.lifecycle import guards
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, Choice, FullNamespace, Namespace, TaskRules
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
@@ -97,6 +98,8 @@ def _delete_namespace(state: State, command: DeleteNamespace) -> Refusal | None:
     allocation = next(iter(state.allocations(namespace=command.name)), None)
     if allocation is not None:
         return Refusal(409, f"namespace {name} has allocations, {allocation.id} among them: they must go first")
+    if refusal := guards.namespace_refusal(state, command.name):
+        return refusal
     state.remove_namespace(command.name)
     return None
 

@@ -21,6 +21,7 @@ from volstore.core.claims.holders import running_on
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import NODE_DRAINED, NODE_GONE, REQUEST, SWEPT
 from volstore.core.host_volumes import commands as host_volumes
+from volstore.core.lifecycle import outcomes
 from volstore.core.nodes.plugins import Agreed, follow_node
 from volstore.core.nodes.rows import (
     BUILT_IN_POOLS,
@@ -162,6 +163,7 @@ def _move_node(state: State, old: Node | None, new: Node, agreed: dict[str, Agre
     state.put_node(moved)
     follow_node(state, old, moved, agreed)
     operations.follow_node(state, moved.id)
+    outcomes.follow_node(state, moved.id)
 
 
 def manage(state: State, node_id: str) -> None:
@@ -169,6 +171,7 @@ def manage(state: State, node_id: str) -> None:
     if state.attachments.host(node_id) is None:
         state.attachments.put_host(Host(id=node_id, work_index=state.index))
     operations.follow_node(state, node_id)
+    outcomes.follow_node(state, node_id)
 
 
 def weighed(state: State, node: ReportedNode, *, trusted: bool) -> tuple[ReportedNode, dict[str, Agreed]]:
@@ -361,6 +364,7 @@ def _delete_node(state: State, command: DeleteNode) -> Refusal | None:
     state.remove_node(command.id)
     follow_node(state, old, None)
     release_node(state, command.id)
+    outcomes.follow_node(state, command.id)
     host_volumes.release_node(state, old)
     return None
 

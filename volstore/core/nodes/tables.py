@@ -217,6 +217,10 @@ class Instances:
         """The number of the plugin's controllers that say that it needs one."""
         return self._requiring[plugin_id]
 
+    def states_calls(self, plugin_id: str) -> bool:
+        """Whether any of the plugin's controllers is given a number of calls at once."""
+        return plugin_id in self._calls
+
     def least_calls(self, plugin_id: str) -> int:
         """The least number of calls at once that any of the plugin's controllers is given; 1 if none states one."""
         return min(self._calls.get(plugin_id, ()), default=1)

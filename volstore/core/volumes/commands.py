@@ -24,6 +24,7 @@ from volstore.core.claims.access_modes import own_modes
 from volstore.core.claims.holders import claims, holders, is_alive
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
+from volstore.core.lifecycle import guards
 from volstore.core.nodes.plugins import release_plugin
 from volstore.core.nodes.rows import Plugin
 from volstore.core.quota import LEAST_REWRITTEN, any_grows, namespace_full, volume_cost
@@ -90,7 +91,7 @@ class RegisterVolumesV4(RegisterVolumesV2, frozen=True, tag="put-volumes"):
     empty: dict[Key, tuple[str, ...]] = field(default_factory=dict)
 
 
-def _merge_volumes(state: State, command: RegisterVolumesV2) -> Refusal | None:
+def merge_volumes(state: State, command: RegisterVolumesV2) -> Refusal | None:
     refusal = check_merge(state, command)
     if refusal is not None:
         return refusal
@@ -99,7 +100,7 @@ def _merge_volumes(state: State, command: RegisterVolumesV2) -> Refusal | None:
         rows = [_row(state, None, given, command) for given in volumes]
         state.add_volumes(rows)
     else:
-        rows = [_put(state, given, command) for given in volumes]
+        rows = [put_volume(state, given, command) for given in volumes]
     for row in rows if state.attachments.rows.rows else ():
         for attachment in state.attachments.of_volume(row.plugin_id, row.external_id):
             state.attachments.touch(attachment.node_id, state.index)  # its secrets may have changed
@@ -111,7 +112,7 @@ def _update_volumes(state: State, command: RegisterVolumesV3) -> Refusal | None:
         existing = state.volume(given.namespace, given.id)
         return given if given.secrets or existing is None else replace(given, secrets=existing.secrets)
 
-    return _merge_volumes(state, RegisterVolumesV2(tuple(keeping(volume) for volume in command.volumes)))
+    return merge_volumes(state, RegisterVolumesV2(tuple(keeping(volume) for volume in command.volumes)))
 
 
 def _may_register(state: State, rights: Rights, command: RegisterVolumesV2 | RegisterVolumesV3) -> bool:
@@ -185,7 +186,7 @@ def _register_at_level_8(command: RegisterVolumesV4) -> Command | None:
 
 Declaration(
     RegisterVolumesV2,
-    apply=_merge_volumes,
+    apply=merge_volumes,
     level=3,
     may=_may_register,
     cause=REQUEST,
@@ -209,7 +210,7 @@ Declaration(
 )
 Declaration(
     RegisterVolumesV4,
-    apply=_merge_volumes,
+    apply=merge_volumes,
     level=9,
     may=_may_put,
     cause=REQUEST,
@@ -365,6 +366,8 @@ def check_merge(state: State, command: RegisterVolumesV2) -> Refusal | None:
                 f"volume {volume.id} is in nonexistent namespace {short(volume.namespace)}: "
                 "validation: a volume is registered in a namespace that exists",
             )
+        if state.lifecycle.operations.rows and (refusal := guards.register_refusal(state, volume)):
+            return refusal
         existing = state.volume(volume.namespace, volume.id)
         if existing is not None:
             if put is not None and put.if_exists:
@@ -530,7 +533,7 @@ def _options(existing: Volume, given: Volume) -> MountOptions | None:
     return options
 
 
-def _put(state: State, given: Volume, command: RegisterVolumesV2) -> DatedVolume:
+def put_volume(state: State, given: Volume, command: RegisterVolumesV2) -> DatedVolume:
     existing = state.volume(given.namespace, given.id)
     row = _row(state, existing, given, command)
     state.put_volume(row, None if existing is None else ())
@@ -697,7 +700,7 @@ def _attached_refusal(state: State, volume: Volume | None) -> Refusal | None:
     for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):
         if (row.namespace, row.volume_id) == (volume.namespace, volume.id):
             return Refusal(409, f"volume in use: {volume.id}: {claiming.words(row)}")
-    return None
+    return guards.deregister_refusal(state, volume)
 
 
 def _may_deregister(state: State, rights: Rights, command: DeregisterVolume) -> bool:

@@ -78,6 +78,8 @@ class Endpoint:
     """`body` if it is a batch. Large ones are read in turns, before the endpoint runs."""
     stepwise: Callable[[bytes], Generator[None, None, Any]] | None = None
     """Reads a large `body` that is no batch in turns. Its result is the only member of the call's `batch`."""
+    takes_secrets: bool = False
+    """It reads the header with secrets for a plugin, from the call's `origin`."""
     reveals: bool = False
     """The answer may contain secrets, so the request is in the audit log although it is a read."""
     query: tuple[Parameter, ...] = field(init=False)

@@ -253,7 +253,8 @@ class HttpServer:
         if caller.restricted and not path.startswith(HEALTH):
             self._rate.take(caller.name(self._registry.state))
         audited.begins(endpoint.name, caller, ids, query, always=is_noted(endpoint, method))
-        origin = origin_of(request, path, raw_query) if not isinstance(endpoint, (Read, Write)) else NO_ORIGIN
+        has_origin = endpoint.takes_secrets or not isinstance(endpoint, (Read, Write))
+        origin = origin_of(request, path, raw_query) if has_origin else NO_ORIGIN
         limit = endpoint.body_limit(self._settings.max_body_bytes)
         stray = not limit and request.has_body()
         if caller.restricted and (endpoint.body is not None or stray or not isinstance(endpoint, Read)):

@@ -20,7 +20,8 @@ from volstore.http.server.settings import HttpSettings
 
 MOST_HEADERS = 100
 _LONGEST_KEY = 255
-_WHO_ASKS = ("X-Nomad-Token", "Authorization", "X-Request-Id")
+SECRETS_HEADER = "X-Nomad-CSI-Secrets"
+_WHO_ASKS = ("X-Nomad-Token", "Authorization", "X-Request-Id", SECRETS_HEADER)
 _HOW_TO_ANSWER = ("Accept", "Last-Event-ID", "User-Agent", LAYOUT_HEADER)
 
 

@@ -1,0 +1,1 @@
+"""The endpoints that create, expand, snapshot and delete volumes through their plugin, and those of operations."""

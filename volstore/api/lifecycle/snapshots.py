@@ -1,0 +1,249 @@
+"""The endpoints of volumes' snapshots: Nomad's, which go to the plugin, and the list of those that were taken here."""
+
+from __future__ import annotations
+
+from functools import partial
+from operator import attrgetter
+
+from msgspec import Struct
+
+from volstore.api.common.filters import schema_of
+from volstore.api.common.paging import Order
+from volstore.api.common.parameters import PLUGIN_ID
+from volstore.api.common.resource import Events, Resource, Right, Watched
+from volstore.api.common.schemas import IDENTIFIER, NAME, TEXT_MAP
+from volstore.api.common.views import View, encode
+from volstore.api.lifecycle.asking import header_secrets, page
+from volstore.api.lifecycle.operations import DETACH, VOLUME_ID, OperationView, Waiting
+from volstore.api.lifecycle.volumes import WRITES, BegunView, answer, may_change
+from volstore.api.lifecycle.work import CsiSnapshot
+from volstore.core.lifecycle import placement, rows
+from volstore.core.lifecycle.requests import MOST, DeleteSnapshot, TakeSnapshots, WantedSnapshot, operations_in
+from volstore.core.lifecycle.rows import VOLUME_SNAPSHOT, VolumeSnapshot
+from volstore.core.nodes.executors import LIST_SNAPSHOTS
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.rights import LIST_VOLUMES, Need
+from volstore.http.json.parameters import (
+    BLOCKING,
+    LISTING,
+    NAMESPACE,
+    NEXT_TOKEN,
+    PER_PAGE,
+    PREFIX,
+    READS,
+    WAIT,
+    Parameter,
+)
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import REQUESTS, ListOf, Object
+from volstore.http.server.call import Call
+from volstore.http.server.commit import commit
+from volstore.http.server.declaration import Query, Read, Write
+from volstore.http.watch.waiters import NOTHING
+
+
+class SnapshotView(View):
+    """`ID` and `ExternalSourceVolumeID` are the driver's. `CreateTime`: seconds since 1970. Of a snapshot that wasn't
+    taken here, only what the driver lists is known."""
+
+    create_index: int
+    create_time: int
+    external_source_volume_id: str
+    id: str
+    is_ready: bool
+    modify_index: int
+    name: str
+    namespace: str
+    plugin_id: str
+    scheduled: bool
+    size_bytes: int
+    source_volume_id: str
+
+
+class SnapshotsView(View):
+    next_token: str
+    snapshots: list[SnapshotView]
+
+
+class TakenView(View):
+    """`Snapshots`: those that exist by now. `Operations`: those that the request began or joined."""
+
+    operations: list[OperationView]
+    snapshots: list[SnapshotView]
+
+
+def snapshot_view(row: VolumeSnapshot) -> SnapshotView:
+    return SnapshotView(
+        create_index=row.create_index,
+        create_time=row.created,
+        external_source_volume_id=row.external_id,
+        id=row.id,
+        is_ready=row.ready,
+        modify_index=row.modify_index,
+        name=row.name,
+        namespace=row.namespace,
+        plugin_id=row.plugin_id,
+        scheduled=row.scheduled,
+        size_bytes=row.size,
+        source_volume_id=row.volume_id,
+    )
+
+
+_LISTS = Right(LIST_VOLUMES)
+SNAPSHOTS = Resource[VolumeSnapshot](
+    kind=VOLUME_SNAPSHOT,
+    rows=lambda state: state.lifecycle.snapshots,
+    id=attrgetter("key"),
+    namespace=attrgetter("namespace"),
+    right=_LISTS,
+    view=lambda state, row: snapshot_view(row),
+    item=snapshot_view,
+    schema=schema_of(SnapshotView),
+    order=Order(lambda row: f"{row.create_index:020}.{row.key}", sort=True),
+    missing_id="missing SnapshotID",
+    not_found="snapshot not found",
+    events=Events(
+        topic="VolumeSnapshot",
+        right=_LISTS,
+        payload="Snapshot",
+        keys=lambda row: tuple(dict.fromkeys((row.id, row.name, row.volume_id, row.plugin_id))),
+    ),
+    search=None,
+)
+
+
+def _ours(call: Call) -> Query:
+    query = call.query
+    namespace, volume_id, plugin_id = query.namespace, query.text("volume_id"), query.text("plugin_id")
+    prefix = query.text("prefix")
+    return SNAPSHOTS.list_where(
+        call,
+        lambda row: volume_id in ("", row.volume_id) and plugin_id in ("", row.plugin_id) and row.id.startswith(prefix),
+        (lambda state: state.lifecycle.snapshots_of(namespace, volume_id)) if volume_id and namespace != "*" else None,
+    )
+
+
+class _Entry(Struct):
+    snapshot: CsiSnapshot
+
+
+class _Page(Struct):
+    entries: list[_Entry] = []
+    next_token: str = ""
+
+
+async def _of_driver(call: Call, secrets: dict[str, str], state: State) -> Reply:
+    """Snapshots of namespaces that the caller may not list are left out, so a page may be short."""
+    plugin_id = call.query.text("plugin_id")
+    unsupported = "plugin does not support listing snapshots"
+    if refusal := placement.plugin_refusal(state, plugin_id, (LIST_SNAPSHOTS,), unsupported):
+        raise ApiError(*refusal)
+    listed = await page(call, rows.LIST_SNAPSHOTS, plugin_id, LIST_SNAPSHOTS, _Page, secrets)
+    state = call.service.registry.state
+    acl, views = call.caller.rights(state).acl, []
+    for entry in listed.entries:
+        one = entry.snapshot
+        row, source = state.lifecycle.snapshot(plugin_id, one.snapshot_id), (plugin_id, one.source_volume_id)
+        owner = row or state.first_on_disk(*source) or state.lifecycle.disks.get(source)
+        if owner is None or acl.allows_one(LIST_VOLUMES, owner.namespace):
+            views.append(
+                SnapshotView(
+                    create_index=row.create_index if row else 0,
+                    create_time=one.creation_time.seconds,
+                    external_source_volume_id=one.source_volume_id,
+                    id=one.snapshot_id,
+                    is_ready=one.ready_to_use,
+                    modify_index=row.modify_index if row else 0,
+                    name=row.name if row else "",
+                    namespace=owner.namespace if owner else "",
+                    plugin_id=plugin_id,
+                    scheduled=row is not None and row.scheduled,
+                    size_bytes=one.size_bytes,
+                    source_volume_id=row.volume_id if row else "",
+                )
+            )
+    return Reply(json=Json(encode(SnapshotsView(listed.next_token, views))))
+
+
+class _Wanted(Struct, frozen=True):
+    snapshots: tuple[WantedSnapshot, ...] = ()
+
+
+_SNAPSHOT: Object[WantedSnapshot] = Object(
+    WantedSnapshot,
+    {
+        "SourceVolumeID": ("volume_id", NAME),
+        "Name": ("name", NAME),
+        "PluginID": ("plugin_id", IDENTIFIER),
+        "Parameters": ("parameters", TEXT_MAP),
+        "Secrets": ("secrets", TEXT_MAP),
+    },
+    passed=("ID", "ExternalSourceVolumeID", "SizeBytes", "CreateTime", "IsReady"),
+)
+_WANTED: Object[_Wanted] = Object(_Wanted, {"Snapshots": ("snapshots", ListOf(_SNAPSHOT, most=MOST))}, passed=REQUESTS)
+
+
+async def _take(call: Call) -> Reply:
+    waiting, wanted, namespace = Waiting(call), read_json(call.body, _WANTED).snapshots, call.query.namespace
+    done = await commit(call, TakeSnapshots(namespace, wanted))
+    state, ids = call.service.registry.state, operations_in(done.outcome)
+    plugins = {one.volume_id: row.plugin_id for one in wanted if (row := state.volume(namespace, one.volume_id))}
+    await waiting.succeeded(ids, attrgetter("snapshot_id"))
+    named = call.service.registry.state.lifecycle.snapshot_named
+    found = (named(plugins.get(one.volume_id, ""), namespace, one.name) for one in wanted)
+    return answer(call, TakenView(waiting.views(ids), [snapshot_view(row) for row in found if row]))
+
+
+async def _delete(call: Call) -> Reply:
+    waiting, query = Waiting(call), call.query
+    command = DeleteSnapshot(query.namespace, query.text("plugin_id"), query.text("snapshot_id"), header_secrets(call))
+    ids = operations_in((await commit(call, command)).outcome)
+    await waiting.succeeded(ids)
+    return answer(call, BegunView(waiting.views(ids)) if waiting.detached else None)
+
+
+LIST = Read(
+    route="GET /v1/snapshots",
+    name="listVolumeSnapshots",
+    need=_LISTS,
+    summary="List the snapshots that were taken here, oldest first",
+    answer=list[SnapshotView],
+    parameters=(NAMESPACE, VOLUME_ID, PLUGIN_ID, PREFIX, *LISTING, *BLOCKING),
+    ask=_ours,
+)
+LIST_AT_PLUGIN = Read(
+    route="GET /v1/volumes/snapshot",
+    name="listSnapshots",
+    need=Need(LIST_VOLUMES),
+    summary="Ask a plugin for its snapshots",
+    answer=SnapshotsView,
+    parameters=(NAMESPACE, PLUGIN_ID, PER_PAGE, NEXT_TOKEN, *READS),
+    statuses=(404, 409, 501, 502),
+    takes_secrets=True,
+    ask=lambda call: Watched(NOTHING, lambda state, index: True, partial(_of_driver, call, header_secrets(call))),
+    blocking=False,
+)
+TAKE = Write(
+    route="PUT /v1/volumes/snapshot",
+    name="createSnapshot",
+    before_body=may_change,
+    denial=WRITES,
+    summary="Take snapshots of volumes",
+    answer=TakenView,
+    parameters=(NAMESPACE, DETACH, WAIT),
+    statuses=(404, 501, 502),
+    body=_WANTED,
+    reply=_take,
+)
+DELETE = Write(
+    route="DELETE /v1/volumes/snapshot",
+    name="deleteSnapshot",
+    denial='csi-write-volume in the snapshot\'s namespace, and plugin { policy = "read" }',
+    summary="Delete a snapshot through its plugin",
+    parameters=(NAMESPACE, PLUGIN_ID, Parameter("snapshot_id", "The snapshot's ID at its provider."), DETACH, WAIT),
+    statuses=(404, 501, 502),
+    takes_secrets=True,
+    reply=_delete,
+)

@@ -1,0 +1,264 @@
+"""The endpoints that create, expand and delete volumes, and the one that shows a volume's disk."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from volstore.api.attachments.views import RootView
+from volstore.api.common.resource import immediate
+from volstore.api.common.schemas import IDENTIFIER
+from volstore.api.common.views import View, encode
+from volstore.api.lifecycle.asking import header_secrets
+from volstore.api.lifecycle.operations import DETACH, OperationView, Waiting, named_view
+from volstore.api.lifecycle.registering import until_grown
+from volstore.api.lifecycle.work import root_view
+from volstore.api.volumes.body import REGISTER, listed
+from volstore.api.volumes.endpoints import MISSING_ID, caller_rights, may_register, placed
+from volstore.api.volumes.views import VolumeView, without_claims
+from volstore.core.acl.callers import Rights
+from volstore.core.lifecycle.requests import MOST, CreateVolumes, DeleteVolume, ExpandVolume, may_write, operations_in
+from volstore.core.lifecycle.rows import CREATE, LEAKED
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.commands import rewriting_refusal
+from volstore.core.volumes.rows import Key, Volume
+from volstore.http.auth.rights import READ_VOLUME, Need
+from volstore.http.json.parameters import BOOLEAN, NAMESPACE, READS, WAIT, Parameter
+from volstore.http.json.reader import InvalidBody, read_json
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import REQUESTS, Integer, Object, SchemaError
+from volstore.http.server.call import Call, path_disagrees
+from volstore.http.server.commit import commit, unless
+from volstore.http.server.declaration import NotFound, Read, Write
+from volstore.http.server.registry import Contact, freshness
+
+WRITES = 'csi-write-volume in {namespace}, and plugin { policy = "read" }'
+
+
+class CreatedView(View):
+    """`Volumes`: those that exist by now, without claims. `Operations`: those that the request began or joined."""
+
+    index: int
+    known_leader: bool
+    last_contact: int
+    next_token: str
+    operations: list[OperationView]
+    volumes: list[VolumeView]
+    warnings: str
+
+
+class BegunView(View):
+    """The answer to a detached request."""
+
+    operations: list[OperationView]
+
+
+class _CreateSchema:
+    """The body of a register, in which each volume may name a `Class`."""
+
+    def read(self, value: object) -> list[tuple[Volume, str]]:
+        members = value.get("Volumes", [value]) if isinstance(value, dict) else None
+        classes = []
+        for member in members if isinstance(members, list) else ():
+            try:
+                classes.append(IDENTIFIER.read(member.pop("Class", "")) if isinstance(member, dict) else "")
+            except SchemaError as error:
+                raise error.inside("Class") from None
+        volumes = REGISTER.read(value)
+        if len(volumes) > MOST:
+            raise SchemaError(f"Volumes: one request creates at most {MOST}")
+        return list(zip(volumes, classes if len(classes) == len(volumes) else [""] * len(volumes), strict=True))
+
+    def schema(self) -> dict[str, Any]:
+        whole = REGISTER.schema()
+        volume = whole["anyOf"][0]["properties"]["Volumes"]["items"]
+        volume["properties"] = {**volume["properties"], "Class": IDENTIFIER.schema()}
+        return whole
+
+
+_CREATE = _CreateSchema()
+
+
+def _create_command(call: Call) -> CreateVolumes:
+    try:
+        read = read_json(call.body, _CREATE)
+    except InvalidBody as error:
+        raise ApiError(
+            error.status, error.text.replace("validation: missing volume def", "missing volume def")
+        ) from None
+    if len(read) == 1:
+        (volume, class_name), path_id = read[0], call.path_id(MISSING_ID)
+        if not volume.id and (class_name or volume.plugin_id):
+            read = [(replace(volume, id=path_id), class_name)]
+        elif volume.id not in ("", path_id):
+            raise path_disagrees("volume", path_id, volume.id)
+    volumes, empty = placed([volume for volume, _ in read], call.query.namespace)
+    query = call.query
+    return CreateVolumes(
+        volumes,
+        keep_secrets=query.flag("keep_secrets"),
+        if_exists=412 if call.only_if_absent else 0,
+        empty=empty,
+        classes={(volume.namespace, volume.id): name for volume, (_, name) in zip(volumes, read, strict=True) if name},
+        if_missing=query.flag("if_missing"),
+        node_id=query.text("node_id"),
+    )
+
+
+async def _create(call: Call) -> Reply:
+    waiting, command = Waiting(call), _create_command(call)
+    done = await commit(call, command, unless(rewriting_refusal))
+    keys = [(volume.namespace, volume.id) for volume in command.volumes]
+    return await _finished(call, waiting, operations_in(done.outcome), keys)
+
+
+async def _finished(call: Call, waiting: Waiting, ids: Sequence[str], keys: Iterable[Key]) -> Reply:
+    await waiting.succeeded(ids)
+    warnings = await until_grown(call, waiting, ids)
+    state = call.service.registry.state
+    rows = filter(None, (state.volume(*key) for key in keys)) if caller_rights(call) is not None else ()
+    view = CreatedView(
+        index=state.index,
+        known_leader=True,
+        last_contact=0,
+        next_token="",
+        operations=waiting.views(ids),
+        volumes=[without_claims(state, row, state.plugin_row(row.plugin_id)) for row in rows],
+        warnings=listed(warnings) if warnings else "",
+    )
+    return answer(call, view)
+
+
+def answer(call: Call, view: View | None) -> Reply:
+    """The answer after a wait: its index is the present one."""
+    headers = freshness(call.service.registry.state.index, Contact(last_contact=0, known_leader=True))
+    return Reply(json=None if view is None else Json(encode(view)), headers=headers)
+
+
+class _Bounds(Struct, frozen=True):
+    low: int = 0
+    high: int = 0
+
+
+_BOUNDS: Object[_Bounds] = Object(
+    _Bounds,
+    {"RequestedCapacityMin": ("low", Integer(minimum=0)), "RequestedCapacityMax": ("high", Integer(minimum=0))},
+    passed=REQUESTS,
+)
+
+
+async def _expand(call: Call) -> Reply:
+    waiting, bounds = Waiting(call), read_json(call.body, _BOUNDS)
+    if not bounds.low:
+        raise ApiError(400, "validation: missing RequestedCapacityMin: the bytes that the volume shall have")
+    key = call.query.namespace, call.path_id(MISSING_ID)
+    done = await commit(call, ExpandVolume(*key, bounds.low, bounds.high))
+    return await _finished(call, waiting, operations_in(done.outcome), [key])
+
+
+async def _delete(call: Call) -> Reply:
+    waiting = Waiting(call)
+    done = await commit(call, DeleteVolume(call.query.namespace, call.path_id(MISSING_ID), header_secrets(call)))
+    ids = operations_in(done.outcome)
+    if waiting.detached:
+        return answer(call, BegunView(waiting.views(ids)))
+    one = await waiting.operation(ids[0], lambda one: False)
+    if one.kind != CREATE:
+        await waiting.succeeded(ids)
+    elif one.partner:  # the create is cancelled, and this removes what it has made
+        clean_up = await waiting.operation(one.partner, lambda one: one.rounds)
+        if clean_up.state == LEAKED:
+            raise ApiError(clean_up.status, clean_up.error)
+    return answer(call, None)
+
+
+def may_change(call: Call, state: State, rights: Rights) -> bool:
+    return may_write(rights, call.query.namespace)
+
+
+def _may_create(call: Call, state: State, rights: Rights) -> bool:
+    return bool(rights.node_secret_hash) or may_register(call, state, rights)
+
+
+class DiskView(View):
+    """`CSIName` is empty for a disk that wasn't made here. `ExpandTo`: the bytes to which its file system must still
+    grow, or 0. `Operations`: the volume's unfinished ones."""
+
+    csi_name: str
+    class_: str
+    expand_error: str
+    expand_to: int
+    operations: list[OperationView]
+    root: RootView | None
+
+
+def _disk(namespace: str, id: str, state: State) -> DiskView:
+    volume = state.volume(namespace, id)
+    if volume is None:
+        raise NotFound("volume not found")
+    disk = state.lifecycle.disk_of(volume)
+    operations = [named_view(state, one) for one in state.lifecycle.unfinished_of(namespace, id)]
+    if disk is None:
+        return DiskView("", "", "", 0, operations, None)
+    return DiskView(disk.csi_name, disk.class_name, disk.expand_error, disk.expand_to, operations, root_view(disk))
+
+
+CREATE_VOLUMES = Write(
+    route="PUT /v1/volume/csi/{id}/create",
+    by_post=False,
+    name="createVolume",
+    before_body=_may_create,
+    denial='csi-write-volume in the namespace of each volume, and plugin { policy = "read" }; '
+    "csi-mount-volume in that of a source from another one",
+    summary="Create volumes through their plugin; a known ID is updated, and expanded if it asks for more",
+    answer=CreatedView,
+    parameters=(
+        NAMESPACE,
+        DETACH,
+        WAIT,
+        Parameter("if_missing", "Leave an existing volume as it is, and join any create of its ID.", BOOLEAN),
+        Parameter("node_id", "Create it where this node can reach it."),
+        Parameter("keep_secrets", "An existing volume keeps its secrets if none are given.", BOOLEAN),
+    ),
+    statuses=(404, 412, 501, 502),
+    body=_CREATE,
+    reply=_create,
+)
+EXPAND = Write(
+    route="PUT /v1/volume/csi/{id}/expand",
+    name="expandVolume",
+    before_body=may_change,
+    denial=WRITES,
+    summary="Expand a volume, and change nothing else",
+    answer=CreatedView,
+    parameters=(NAMESPACE, DETACH, WAIT),
+    statuses=(404, 501, 502),
+    body=_BOUNDS,
+    reply=_expand,
+)
+DELETE = Write(
+    route="DELETE /v1/volume/csi/{id}/delete",
+    name="deleteVolume",
+    denial=WRITES,
+    summary="Delete a volume's disk through its plugin, and then the volume",
+    parameters=(NAMESPACE, DETACH, WAIT),
+    statuses=(404, 501, 502),
+    takes_secrets=True,
+    reply=_delete,
+)
+DISK = Read(
+    route="GET /v1/volume/csi/{id}/disk",
+    name="readVolumeDisk",
+    need=Need(READ_VOLUME, node_secret=True),
+    summary="How a volume's disk was made, and what is pending for it",
+    answer=DiskView,
+    parameters=(NAMESPACE, *READS),
+    statuses=(404,),
+    ask=lambda call: immediate(partial(_disk, call.query.namespace, call.path_id(MISSING_ID))),
+    blocking=False,
+)

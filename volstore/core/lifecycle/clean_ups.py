@@ -1,0 +1,128 @@
+"""Clean-ups: they remove a disk or snapshot that may exist under a name, and that no row lists.
+
+CSI can't look a name up. So each round repeats the call that makes the thing, which answers with its ID, and deletes
+that. Rounds are repeated, ever more rarely, until one has begun after the last moment at which a late call is expected.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.lifecycle import operations
+from volstore.core.lifecycle.rows import (
+    CLEAN_UP,
+    CREATE_VOLUME,
+    CUT_SNAPSHOT,
+    DELETE_VOLUME,
+    DONE,
+    LEAKED,
+    NEVER,
+    QUEUED,
+    REMOVE_SNAPSHOT,
+    SECOND,
+    VolumeOperation,
+)
+from volstore.core.rules import Refusal, quoted
+from volstore.core.state import State
+
+_FIRST_PAUSE = 5 * SECOND
+_ABSENT = ("INVALID_ARGUMENT", "OUT_OF_RANGE", "NOT_FOUND", "RESOURCE_EXHAUSTED")
+"""A driver that had the thing would have answered with it instead."""
+
+
+def begin(state: State, of: VolumeOperation, found: str = "", *, resumes: bool = False) -> str:
+    """Queue the clean-up after a create or snapshot. `found`: the ID of what it made, if that is known. `resumes`: the
+    create goes on after the first round."""
+    one = VolumeOperation(
+        kind=CLEAN_UP,
+        call=of.call,
+        plugin_id=of.plugin_id,
+        namespace=of.namespace,
+        volume_id=of.volume_id,
+        name=of.name,
+        csi_name=of.csi_name,
+        external_id=of.external_id,
+        volume=of.volume,
+        topologies=of.topologies,
+        parameters=of.parameters,
+        secrets=of.secrets,
+        caller=of.caller,
+        place=of.place,
+        home=of.home,
+        executor=of.executor,
+        doubt=True,
+        late_until=of.late_until,
+        partner=of.id if resumes else "",
+        with_source=False,
+        looked_at=state.log_time,
+    )
+    return operations.begin(state, _removing(one, found) if found else one)
+
+
+def is_listed(state: State, one: VolumeOperation, id: str) -> bool:
+    """Whether the disk or snapshot is one that the registry keeps."""
+    if one.of_snapshot:
+        return state.lifecycle.snapshot(one.plugin_id, id) is not None
+    key = one.plugin_id, id
+    return state.first_on_disk(*key) is not None or state.lifecycle.disks.get(key) is not None
+
+
+def _removing(one: VolumeOperation, id: str) -> VolumeOperation:
+    if one.of_snapshot:
+        return replace(one, call=REMOVE_SNAPSHOT, snapshot_id=id)
+    return replace(one, call=DELETE_VOLUME, external_id=id)
+
+
+def succeeded(state: State, one: VolumeOperation, id: str) -> None:
+    if one.call in (DELETE_VOLUME, REMOVE_SNAPSHOT) or is_listed(state, one, id):
+        _end_round(state, one)
+    else:
+        operations.rest(state, _removing(one, id))
+
+
+def refused(state: State, one: VolumeOperation) -> None:
+    """The driver has refused the call for good."""
+    if one.call in (DELETE_VOLUME, REMOVE_SNAPSHOT):
+        leak(state, one, one.error)
+    elif one.copies and not one.with_source and one.code in ("ALREADY_EXISTS", "INVALID_ARGUMENT", "OUT_OF_RANGE"):
+        operations.rest(state, replace(one, with_source=True))
+    elif one.code in _ABSENT and not one.with_source:
+        _end_round(state, one)
+    else:
+        leak(state, one, one.error)
+
+
+def leak(state: State, one: VolumeOperation, why: str) -> None:
+    """End any operation that may have left something behind."""
+    id = one.snapshot_id if one.of_snapshot else one.external_id
+    what = f"a {'snapshot' if one.of_snapshot else 'disk'} named {quoted(one.csi_name)}"
+    text = f"plugin {one.plugin_id} may have {what}{f' with the ID {quoted(id)}' if id else ''} that nothing lists"
+    operations.end(state, one, LEAKED, Refusal(409, f"{text}: {why}"))
+    _resume(state, one)
+
+
+def _end_round(state: State, one: VolumeOperation) -> None:
+    one = replace(one, rounds=one.rounds + 1, with_source=False, failures=0, refusals=0, code="", error="")
+    if one.looked_at >= one.late_until:
+        operations.end(state, one, DONE)
+    else:
+        again = min(one.late_until, state.log_time + _FIRST_PAUSE * 4 ** min(one.rounds - 1, 4))
+        if one.of_snapshot:
+            one = replace(one, call=CUT_SNAPSHOT, snapshot_id="")
+        else:
+            one = replace(one, call=CREATE_VOLUME, external_id="")
+        operations.store(state, replace(one, state=QUEUED, not_before=again))
+    _resume(state, one)
+
+
+def _resume(state: State, one: VolumeOperation) -> None:
+    waiting = state.lifecycle.operations.get(one.partner)
+    if waiting is not None and (waiting.state, waiting.not_before, waiting.partner) == (QUEUED, NEVER, one.id):
+        operations.rest(state, waiting)
+
+
+def abandon(state: State, one: VolumeOperation, how: str, refusal: Refusal, found: str = "") -> None:
+    """End a create or snapshot without a result, and clean up what it may have made."""
+    if found or one.doubt:
+        one = replace(one, partner=begin(state, one, found))
+    operations.end(state, one, how, refusal)

@@ -1,0 +1,258 @@
+"""Creates: the checks before any call, the driver's name of a disk, and the volume that a result becomes."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.attachments.claiming import reaches
+from volstore.core.lifecycle import clean_ups, guards, operations, placement, texts
+from volstore.core.lifecycle.operations import unique_name
+from volstore.core.lifecycle.rows import (
+    CANCELLED,
+    CREATE,
+    CREATE_VOLUME,
+    DONE,
+    FAILED,
+    NEVER,
+    QUEUED,
+    CallResult,
+    Disk,
+    Root,
+    VolumeOperation,
+)
+from volstore.core.nodes.executors import executors
+from volstore.core.nodes.plugins import put_plugin
+from volstore.core.nodes.rows import Plugin
+from volstore.core.rules import Refusal, quoted, short
+from volstore.core.state import State
+from volstore.core.store.frozen import NOTHING
+from volstore.core.volumes.commands import RegisterVolumesV4, merge_form_refusal, put_volume
+from volstore.core.volumes.rows import ACCESS_MODES_TODAY, REDACTED, Topology, TopologyRequest, Volume
+
+MOST_COPIES = 3
+"""How often a copy is begun before its create fails."""
+
+
+def filled(state: State, given: Volume, class_name: str) -> tuple[Volume, Root | None] | Refusal:
+    """The whole definition of a new volume of a class."""
+    return Refusal(404, f"class not found: {short(class_name)}")
+
+
+def missing_refusal(given: Volume) -> Refusal | None:
+    """Nomad's list of what a definition lacks."""
+    faults = {
+        "missing volume id": not given.id,
+        "missing plugin id": not given.plugin_id,
+        "only one of snapshot_id and clone_id is allowed": given.snapshot_id and given.clone_id,
+        "must include at least one capability block": not given.requested_capabilities,
+    }
+    found = [text for text, is_so in faults.items() if is_so]
+    return Refusal(400, f"validation: {', '.join(found)}") if found else None
+
+
+def _form_refusal(given: Volume) -> Refusal | None:
+    if refusal := missing_refusal(given):
+        return refusal
+    if not given.name:
+        return Refusal(400, "validation: missing Name: the plugin needs a name for the volume")
+    if 0 < given.requested_capacity_max < given.requested_capacity_min:
+        return Refusal(400, "validation: LimitBytes cannot be less than RequiredBytes")
+    form = merge_form_refusal(given, as_nomad=True)
+    for wanted in given.requested_capabilities:
+        if wanted.access_mode and wanted.access_mode not in ACCESS_MODES_TODAY:
+            return Refusal(400, f"validation: unknown volume access mode: {short(wanted.access_mode)} ({form})")
+    if form is None and given.mount_options is not None and given.mount_options.mount_flags == (REDACTED,):
+        form = f"validation: the mount flag {REDACTED} is what a read shows: give the flags themselves"
+    return None if form is None else Refusal(400, form)
+
+
+def planned(
+    state: State, given: Volume, class_name: str, empty: tuple[str, ...], node_id: str
+) -> VolumeOperation | Refusal:
+    """The operation that would make a volume with a new ID, without a name for the driver yet. `node_id`: the node
+    that must reach it."""
+    root = None
+    if class_name:
+        whole = filled(state, given, class_name)
+        if isinstance(whole, Refusal):
+            return whole
+        given, root = whole
+    if refusal := _form_refusal(given):
+        return refusal
+    if state.namespace(given.namespace) is None:
+        return Refusal(400, f"validation: volume {given.id} is in nonexistent namespace {short(given.namespace)}")
+    if state.plugin_row(given.plugin_id) is None:
+        return Refusal(400, f"no CSI plugin named: {short(given.plugin_id)} could be found")
+    request = given.requested_topologies
+    if node_id and (near := placement.topology_of(state, node_id, given.plugin_id)) is not None:
+        if request is not None and request.required and not reaches(near, request.required):
+            return Refusal(409, f"validation: node {node_id} is outside the required topology of volume {given.id}")
+        request = TopologyRequest((near,), (near,))
+    one = VolumeOperation(
+        kind=CREATE,
+        call=CREATE_VOLUME,
+        plugin_id=given.plugin_id,
+        namespace=given.namespace,
+        volume_id=given.id,
+        name=given.name,
+        volume=replace(given, secrets=NOTHING, external_id="", capacity=0, context=NOTHING, topologies=()),
+        empty=empty,
+        topologies=request,
+        secrets=given.secrets,
+        class_name=class_name,
+        root=root,
+        place=request.required if request is not None else (),
+    )
+    return _with_source(state, one, given) if one.copies else one
+
+
+def _with_source(state: State, one: VolumeOperation, given: Volume) -> VolumeOperation | Refusal:
+    """A copy is made where its source is, and its files are in the same subdirectory."""
+    place: tuple[Topology, ...] = ()
+    home = subdirectory = ""
+    if given.clone_id:
+        if bar := guards.barred(state, given.plugin_id, given.clone_id):
+            return Refusal(409, f"volume {quoted(given.clone_id)} can't be cloned now: {guards.bar_words(bar)}")
+        if source := state.first_on_disk(given.plugin_id, given.clone_id):
+            place = source.topologies
+        if disk := state.lifecycle.disks.get((given.plugin_id, given.clone_id)):
+            home, subdirectory = disk.home, (disk.root or Root()).subdirectory
+    else:
+        name = quoted(given.snapshot_id)
+        if drop := state.lifecycle.dropping(given.plugin_id, given.snapshot_id, state.log_time):
+            return Refusal(409, f"validation: snapshot {name} is deleted by operation {drop.id}")
+        if snapshot := state.lifecycle.snapshot(given.plugin_id, given.snapshot_id):
+            if not snapshot.ready:
+                return Refusal(409, f"snapshot {name} isn't ready yet: repeat this when it is")
+            place, home, subdirectory = snapshot.place, snapshot.home, snapshot.subdirectory
+    root = replace(one.root or Root(), subdirectory=subdirectory)
+    return replace(one, place=place or one.place, home=home, root=root if root != Root() else None)
+
+
+def start_refusal(state: State, one: VolumeOperation) -> Refusal | None:
+    """The refusal of a planned create that joins no other."""
+    unsupported = "plugin does not support creating volumes"
+    if one.copies:
+        unsupported += " from a snapshot" if one.volume is not None and one.volume.snapshot_id else " as clones"
+    refusal = placement.plugin_refusal(
+        state, one.plugin_id, placement.abilities(one), unsupported, no_controller="plugin has no controller"
+    )
+    if refusal is not None or one.class_name:
+        return refusal
+    disk = state.lifecycle.disk_named(one.plugin_id, one.name)
+    other = state.first_on_disk(disk.plugin_id, disk.external_id) if disk else None
+    if other is not None and other.namespace == one.namespace:
+        return name_refusal(one, other.id)
+    making = state.lifecycle.naming(one.plugin_id, one.name, state.log_time, snapshot=False)
+    if making is not None and making.kind == CREATE and not making.ended and making.namespace == one.namespace:
+        return name_refusal(one, making.volume_id) if making.volume_id != one.volume_id else None
+    return None
+
+
+def name_refusal(one: VolumeOperation, other_id: str) -> Refusal:
+    text = texts.INCOMPATIBLE.format(name=quoted(one.name))
+    return Refusal(409, f"{text}: volume {other_id} has this name, and the plugin would give both the same disk")
+
+
+def begin(state: State, one: VolumeOperation) -> str:
+    return operations.begin(
+        state, replace(one, csi_name=one.name if _keeps_name(state, one) else unique_name(state, one))
+    )
+
+
+def _keeps_name(state: State, one: VolumeOperation) -> bool:
+    """Whether the driver gets the user's name, as from Nomad. A disk that has it already then becomes the volume.
+
+    That is wrong for a copy and a class's volume, which must be new, and for a disk that may land outside its topology,
+    which is then deleted.
+    """
+    if one.class_name or one.copies:
+        return False
+    if one.place and not placement.fitting(executors(state, one.plugin_id, *placement.abilities(one)), one.place):
+        return False
+    lifecycle, now = state.lifecycle, state.log_time
+    disk = lifecycle.disk_named(one.plugin_id, one.name)
+    if disk is not None and (disk.namespace != one.namespace or state.first_on_disk(one.plugin_id, disk.external_id)):
+        return False
+    # Many drivers use the name as the ID, so a late delete of that ID would hit the new disk.
+    held = lifecycle.naming(one.plugin_id, one.name, now, snapshot=False)
+    return held is None and lifecycle.barring(one.plugin_id, one.name, now) is None
+
+
+def succeeded(state: State, one: VolumeOperation, result: CallResult) -> None:
+    assert one.volume is not None
+    disk = state.lifecycle.disks.get((one.plugin_id, result.id))
+    other = state.first_on_disk(one.plugin_id, result.id)
+    owner = other or disk
+    if one.cancelled:
+        found = "" if owner else result.id
+        clean_ups.abandon(state, replace(one, doubt=False), CANCELLED, cancellation(one), found)
+    elif owner is not None and owner.namespace != one.namespace and one.csi_name == one.name:
+        operations.rest(state, replace(one, csi_name=unique_name(state, one), doubt=False, late_until=0))
+    elif other is not None or (owner is not None and one.csi_name != one.name):
+        text = texts.INCOMPATIBLE.format(name=quoted(one.name))
+        operations.end(state, one, FAILED, Refusal(409, f"{text}: the plugin answered with another volume's disk"))
+    elif _is_outside(one, result):
+        text = f"validation: plugin {one.plugin_id} made volume {one.volume_id} outside its required topology"
+        if one.csi_name != one.name:
+            clean_ups.abandon(state, one, FAILED, Refusal(400, text), result.id)
+        elif disk is not None:
+            operations.end(state, one, FAILED, Refusal(400, text))
+        else:
+            clean_ups.leak(state, replace(one, external_id=result.id), f"{text}; it may be older, so it isn't deleted")
+    else:
+        _register(state, one, one.volume, result, disk)
+
+
+def cancellation(one: VolumeOperation) -> Refusal:
+    return Refusal(409, f"validation: operation {one.id} was cancelled")
+
+
+def _is_outside(one: VolumeOperation, result: CallResult) -> bool:
+    """A disk's topology may have fewer segments than the request, or more."""
+    required = one.topologies.required if one.topologies is not None else ()
+    if not (required and result.topologies):
+        return False
+    within = any(reaches(got, required) for got in result.topologies)
+    return not (within or any(reaches(wanted, result.topologies) for wanted in required))
+
+
+def _register(state: State, one: VolumeOperation, given: Volume, result: CallResult, kept: Disk | None) -> None:
+    """`kept`: the row of a deregistered disk that has become the volume again."""
+    if state.plugin_row(one.plugin_id) is None:  # its last instance has left since the call
+        put_plugin(state, Plugin(id=one.plugin_id, modify_index=state.index, touch_index=state.index))
+    given = replace(
+        given,
+        secrets=one.secrets,
+        external_id=result.id,
+        capacity=result.size,
+        context=result.context,
+        topologies=result.topologies,
+    )
+    put_volume(state, given, RegisterVolumesV4((), empty={(given.namespace, given.id): one.empty}))
+    is_local = bool(result.topologies) and reaches(one.executor_at, result.topologies)
+    made = Disk(
+        plugin_id=one.plugin_id,
+        external_id=result.id,
+        namespace=one.namespace,
+        volume_id=one.volume_id,
+        class_name=one.class_name,
+        root=one.root,
+        home=one.executor if is_local else "",
+        asked=(given.requested_capacity_min, given.requested_capacity_max),
+    )
+    disk = kept or made
+    late_until = max(disk.late_until, one.late_until)
+    state.lifecycle.put_disk(replace(disk, volume_id=one.volume_id, csi_name=one.csi_name, late_until=late_until))
+    operations.end(state, replace(one, external_id=result.id, late_until=0), DONE)
+
+
+def begin_again(state: State, one: VolumeOperation) -> None:
+    """A copy's attempt may have stopped halfway, and the driver would then answer a repetition with the torn disk. So
+    that is removed, and the copy is made under a new name."""
+    if one.rounds + 1 >= MOST_COPIES:
+        clean_ups.abandon(state, one, FAILED, Refusal(502, f"the copy was begun {MOST_COPIES} times: {one.error}"))
+        return
+    partner = clean_ups.begin(state, one, resumes=True)
+    again = replace(one, csi_name=unique_name(state, one), rounds=one.rounds + 1, doubt=False, late_until=0)
+    operations.store(state, replace(again, state=QUEUED, not_before=NEVER, partner=partner))

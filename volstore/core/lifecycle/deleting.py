@@ -1,0 +1,105 @@
+"""Deletes. Drivers delete a disk that is in use, so the registry alone protects it."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.attachments import claiming
+from volstore.core.backups.restored import silence, silent_host, unchecked
+from volstore.core.claims.holders import holders
+from volstore.core.lifecycle import clean_ups, operations, placement
+from volstore.core.lifecycle.rows import CREATE_VOLUME, DELETE, DELETE_VOLUME, DONE, Disk, VolumeOperation
+from volstore.core.nodes.executors import CREATE_DELETE
+from volstore.core.nodes.plugins import release_plugin
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+from volstore.core.store.frozen import NOTHING
+from volstore.core.volumes.rows import TopologyRequest, Volume
+
+
+def in_use(state: State, volume: Volume) -> str:
+    """Who has or may have the disk; "" if nobody has."""
+    disk, attachments = (volume.plugin_id, volume.external_id), state.attachments
+    if volume.in_use:
+        return f"claimed by {holders(state, volume)}"
+    for row in attachments.of_volume(*disk):
+        return claiming.words(row)
+    for node_id in (*attachments.unlisted_on(*disk), *attachments.nameless_on(*disk)):
+        return f"node {node_id} has a mount of it that nothing lists: unmount it there"
+    if why := unchecked(state):
+        return why
+    if node_id := silent_host(state, volume.plugin_id, controllers=False, but=""):
+        return silence(state, node_id)
+    for other in state.sharing_disk(volume, 1):
+        which = f"volume {other.id}" if other.namespace == volume.namespace else "a volume of another namespace"
+        return f"{which} names the same disk: deregister one of them first"
+    return ""
+
+
+def begin(state: State, volume: Volume, secrets: dict[str, str]) -> str | Refusal:
+    """Queue the delete, or join the running one. `secrets` override the volume's."""
+    lifecycle, disk = state.lifecycle, state.lifecycle.disk_of(volume)
+    if not volume.external_id:
+        return Refusal(400, f"validation: volume {volume.id} has no external ID, so it has no disk: deregister it")
+    if why := in_use(state, volume):
+        return Refusal(409, f"volume in use: {volume.id}: {why}")
+    for one in lifecycle.on_disk(volume.plugin_id, volume.external_id):
+        if one.kind != DELETE or one.cancelled:
+            return Refusal(409, f"volume in use: {volume.id}: operation {one.id} ({one.kind}) isn't finished")
+        lifecycle.store_quietly(replace(one, secrets=one.secrets | secrets))
+        return one.id
+    for one in lifecycle.cloning(volume.plugin_id, volume.external_id):
+        return Refusal(409, f"volume in use: {volume.id}: operation {one.id} clones it")
+    refusal = placement.plugin_refusal(
+        state,
+        volume.plugin_id,
+        (CREATE_DELETE,),
+        "plugin does not support deleting volumes",
+        down=f'failed to find instances of controller plugin "{volume.plugin_id}": ',
+    )
+    if refusal := refusal or operations.crowd_refusal(state, volume.namespace):
+        return refusal
+    earlier = lifecycle.barring(volume.plugin_id, volume.external_id, state.log_time)
+    one = VolumeOperation(
+        kind=DELETE,
+        call=DELETE_VOLUME,
+        plugin_id=volume.plugin_id,
+        namespace=volume.namespace,
+        volume_id=volume.id,
+        name=volume.name,
+        csi_name=disk.csi_name if disk else "",
+        external_id=volume.external_id,
+        secrets=volume.secrets | secrets,
+        place=volume.topologies,
+        home=disk.home if disk else "",
+        late_until=earlier.late_until if earlier else 0,
+    )
+    return operations.begin(state, one)
+
+
+def succeeded(state: State, one: VolumeOperation) -> None:
+    volume = state.volume(one.namespace, one.volume_id)
+    assert volume is not None, "a volume can't be deregistered while it is being deleted"
+    if (disk := state.lifecycle.disk_of(volume)) is not None:
+        state.lifecycle.remove_disk(disk)
+        if disk.late_until > state.log_time:
+            _watch(state, one, volume, disk)
+    state.remove_volume(volume.namespace, volume.id)
+    release_plugin(state, volume.plugin_id)
+    operations.end(state, one, DONE)
+
+
+def _watch(state: State, one: VolumeOperation, volume: Volume, disk: Disk) -> None:
+    """An unanswered attempt of the disk's create may make it again."""
+    asked = Volume(
+        volume.id,
+        mount_options=volume.mount_options,
+        secrets=NOTHING,
+        parameters=volume.parameters,
+        requested_capabilities=volume.requested_capabilities,
+        requested_capacity_min=disk.asked[0],
+        requested_capacity_max=disk.asked[1],
+    )
+    topologies = volume.requested_topologies or TopologyRequest(volume.topologies)
+    create = replace(one, call=CREATE_VOLUME, external_id="", volume=asked, topologies=topologies)
+    clean_ups.begin(state, replace(create, late_until=disk.late_until))

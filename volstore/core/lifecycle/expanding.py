@@ -1,0 +1,150 @@
+"""Expansions: the controller grows the disk, and then a node that writes to it grows its file system.
+
+A volume takes the requested capacity only when its disk has it. So a failed request changes nothing, and a smaller size
+may be asked for afterwards.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.attachments.rows import Attachment
+from volstore.core.claims.rows import WRITE
+from volstore.core.lifecycle import guards, operations, placement, texts
+from volstore.core.lifecycle.rows import DONE, EXPAND, EXPAND_VOLUME, CallResult, Disk, VolumeOperation
+from volstore.core.nodes import executors as able
+from volstore.core.rules import Refusal, quoted
+from volstore.core.state import State
+from volstore.core.volumes.commands import size
+from volstore.core.volumes.rows import Capability, Volume, dated
+
+UNSUPPORTED = "expand is not implemented by this controller plugin"
+_SHARING = 100
+"""The most other volumes of the disk that take its new capacity."""
+_SHOWN = 1024
+
+
+def grows(volume: Volume, low: int, high: int) -> bool:
+    """Whether these bounds ask for a larger disk. A registered volume's capacity may be unknown, so bounds that it has
+    already ask for nothing."""
+    return low > volume.capacity and (low, high) != (volume.requested_capacity_min, volume.requested_capacity_max)
+
+
+def running(state: State, volume: Volume) -> VolumeOperation | None:
+    return next(
+        (one for one in state.lifecycle.on_disk(volume.plugin_id, volume.external_id) if one.kind == EXPAND), None
+    )
+
+
+def bounds_refusal(volume: Volume, low: int, high: int) -> Refusal | None:
+    for other, name in ((low, "min"), (volume.capacity, "current")):
+        if 0 < high < other:
+            text = f"max requested capacity ({size(high)}) less than or equal to {name} ({size(other)})"
+            return Refusal(400, f"validation: {text}")
+    return None
+
+
+def expansion_refusal(state: State, volume: Volume, low: int, high: int, *, waits: bool = False) -> Refusal | None:
+    """`waits`: it may be queued although no controller is up."""
+    if not volume.external_id:
+        return Refusal(400, f"validation: volume {volume.id} has no external ID, by which its plugin would know it")
+    if (one := running(state, volume)) is not None:
+        is_same = one.volume is not None and one.volume.requested_capacity_min == low and not one.cancelled
+        if is_same and (one.namespace, one.volume_id) == (volume.namespace, volume.id):
+            return None
+        return Refusal(409, f"volume {volume.id} is being expanded by operation {one.id}: wait for it, or cancel it")
+    refusal = placement.plugin_refusal(state, volume.plugin_id, (able.EXPAND,), UNSUPPORTED)
+    if refusal is not None and refusal.status == 501:
+        return Refusal(501, f"validation: {refusal.text}")
+    if refusal is not None and not waits:
+        return refusal
+    if not able.expands_online(state, volume.plugin_id) and _is_used(state, volume):
+        return Refusal(409, f"{texts.ONLINE.format(disk=quoted(volume.external_id))}: unmount it first")
+    return guards.use_refusal(state, volume) or operations.crowd_refusal(state, volume.namespace)
+
+
+def _is_used(state: State, volume: Volume) -> bool:
+    attached = state.attachments.of_volume(volume.plugin_id, volume.external_id)
+    return bool(volume.in_use or attached or state.sharing_disk_in_use(volume))
+
+
+def begin(state: State, volume: Volume, low: int, high: int) -> str:
+    """Queue a valid expansion, or join the running one."""
+    if (one := running(state, volume)) is not None:
+        if volume.secrets != one.secrets:
+            state.lifecycle.store_quietly(replace(one, secrets=volume.secrets))
+        return one.id
+    disk = state.lifecycle.disk_of(volume)
+    asked = Volume(
+        volume.id,
+        mount_options=volume.mount_options,
+        requested_capabilities=(Capability(volume.access_mode, volume.attachment_mode),),
+        requested_capacity_min=low,
+        requested_capacity_max=high,
+    )
+    one = VolumeOperation(
+        kind=EXPAND,
+        call=EXPAND_VOLUME,
+        plugin_id=volume.plugin_id,
+        namespace=volume.namespace,
+        volume_id=volume.id,
+        name=volume.name,
+        external_id=volume.external_id,
+        volume=asked,
+        secrets=volume.secrets,
+        offline=not able.expands_online(state, volume.plugin_id),
+        place=volume.topologies,
+        home=disk.home if disk else "",
+    )
+    return operations.begin(state, one)
+
+
+def succeeded(state: State, one: VolumeOperation, result: CallResult) -> None:
+    assert one.volume is not None
+    low, high = one.volume.requested_capacity_min, one.volume.requested_capacity_max
+    capacity = result.size or low
+    first = state.first_on_disk(one.plugin_id, one.external_id)
+    for volume in (first, *state.sharing_disk(first, _SHARING)) if first is not None else ():
+        row = replace(dated(volume), capacity=max(capacity, volume.capacity))
+        if (volume.namespace, volume.id) == (one.namespace, one.volume_id):
+            row = replace(row, requested_capacity_min=low, requested_capacity_max=high)
+        state.put_volume(replace(row, modify_index=state.index, touch_index=state.index, modify_time=state.stamp), ())
+    # A driver that finds the disk grown by an earlier attempt may forget that its file system hasn't.
+    if result.needs_node or one.doubt:
+        disk = state.lifecycle.disks.get((one.plugin_id, one.external_id)) or Disk(
+            plugin_id=one.plugin_id, external_id=one.external_id, namespace=one.namespace, volume_id=one.volume_id
+        )
+        _put(state, replace(disk, expand_to=max(capacity, disk.expand_to), expanded_on=(), expand_error=""))
+    operations.end(state, replace(one, late_until=0), DONE)
+
+
+def owed_by(disk: Disk | None, row: Attachment) -> int:
+    """The size to which the attachment's node must grow the file system; 0 if it needn't."""
+    if disk is None or not disk.expand_to or row.node_id in disk.expanded_on:
+        return 0
+    return disk.expand_to if any(claim.mode == WRITE and not claim.released for claim in row.claims) else 0
+
+
+def take_report(state: State, node_id: str, plugin_id: str, external_id: str, capacity: int, error: str) -> None:
+    """A node has grown the file system, or failed to. A report of an earlier size says nothing."""
+    disk = state.lifecycle.disks.get((plugin_id, external_id))
+    if disk is None or not 0 < disk.expand_to <= capacity:
+        return
+    if error:
+        state.lifecycle.put_disk(replace(disk, expand_error=f"node {node_id}: {error[:_SHOWN]}"))
+        if not disk.expand_error:
+            state.attachments.touch(node_id, state.index)  # the request waits for this node's work
+        return
+    disk = replace(disk, expanded_on=tuple(sorted({*disk.expanded_on, node_id})), expand_error="")
+    if not any(owed_by(disk, row) for row in state.attachments.of_volume(plugin_id, external_id)):
+        disk = replace(disk, expand_to=0, expanded_on=())
+    _put(state, disk)
+
+
+def _put(state: State, disk: Disk) -> None:
+    if disk.csi_name or disk.expand_to:
+        state.lifecycle.put_disk(disk)
+    else:
+        state.lifecycle.remove_disk(disk)
+    for row in state.attachments.of_volume(disk.plugin_id, disk.external_id):
+        state.attachments.touch(row.node_id, state.index)

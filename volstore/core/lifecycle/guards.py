@@ -1,0 +1,54 @@
+"""What other commands may not do while operations run. Without operations nothing here refuses, so the commands of
+earlier levels keep their effect."""
+
+from __future__ import annotations
+
+from volstore.core.lifecycle.rows import DELETE, DELETE_VOLUME, LEAKED, VolumeOperation
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
+
+
+def barred(state: State, plugin_id: str, external_id: str) -> VolumeOperation | None:
+    """The operation because of which nobody may begin to use the disk. A leaked disk may be used once no delete of it
+    is expected any more."""
+    one = state.lifecycle.barring(plugin_id, external_id, state.log_time)
+    return None if one is None or (one.state == LEAKED and one.late_until <= state.log_time) else one
+
+
+def bar_words(one: VolumeOperation) -> str:
+    if one.ended:
+        act = "delete" if one.call == DELETE_VOLUME else "expand"
+        return f"its driver didn't answer a call of operation {one.id}, and may still {act} it for up to 15 minutes"
+    return f"it is being {'deleted' if one.call == DELETE_VOLUME else 'expanded offline'} by operation {one.id}"
+
+
+def use_refusal(state: State, volume: Volume) -> Refusal | None:
+    """The refusal of a claim, a snapshot, a clone or an expansion."""
+    one = barred(state, volume.plugin_id, volume.external_id) if state.lifecycle.operations.rows else None
+    return None if one is None else Refusal(409, f"volume {volume.id} can't be used now: {bar_words(one)}")
+
+
+def register_refusal(state: State, given: Volume) -> Refusal | None:
+    if (one := state.lifecycle.creating(given.namespace, given.id)) is not None:
+        return Refusal(409, f"volume {given.id} already exists: it is being created by operation {one.id}")
+    one = barred(state, given.plugin_id, (state.volume(given.namespace, given.id) or given).external_id)
+    if one is not None and one.call == DELETE_VOLUME:
+        return Refusal(409, f"the disk of volume {given.id} can't be registered now: {bar_words(one)}")
+    return None
+
+
+def deregister_refusal(state: State, volume: Volume) -> Refusal | None:
+    """Who deregisters expects the disk to stay."""
+    one = barred(state, volume.plugin_id, volume.external_id)
+    if one is not None and one.kind == DELETE and not one.ended:
+        return Refusal(409, f"volume in use: {volume.id}: {bar_words(one)}; wait for that, or cancel it")
+    return None
+
+
+def namespace_refusal(state: State, name: str) -> Refusal | None:
+    if count := state.lifecycle.snapshots_in(name):
+        return Refusal(409, f"namespace {short(name)} has {count} snapshots of volumes: delete them first")
+    if count := state.lifecycle.unfinished_in(name):
+        return Refusal(409, f"namespace {short(name)} has {count} unfinished operations: wait for them, or cancel them")
+    return None

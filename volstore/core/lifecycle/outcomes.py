@@ -1,0 +1,177 @@
+"""What follows when an attempt ends: by its node's report, with its lease, or with its node."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.attachments.unanswered_attach import LATE
+from volstore.core.history.changes import REQUEST
+from volstore.core.lifecycle import clean_ups, creating, deleting, expanding, operations, questions, snapshots, texts
+from volstore.core.lifecycle.rows import (
+    ASSIGNED,
+    CANCELLED,
+    CLEAN_UP,
+    CREATE,
+    CREATE_VOLUME,
+    CUT_SNAPSHOT,
+    DELETE,
+    DELETE_VOLUME,
+    EXPAND,
+    FAILED,
+    LEAKED,
+    QUEUED,
+    REMOVE_SNAPSHOT,
+    SNAPSHOT,
+    CallResult,
+    VolumeOperation,
+)
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
+
+MOST_REFUSALS = 10
+"""Errors of the driver in a row after which an operation gives up: about five minutes."""
+DUE_AT_ONCE = 256
+"""The most operations that one move of log time changes."""
+_GOES_ON = ("DEADLINE_EXCEEDED", "CANCELLED")
+"""The driver may go on with the call, whoever says so."""
+_PENDING = "ABORTED"
+"""The driver is still at it, or at another call for the volume. Long copies answer so for hours."""
+
+
+def take(state: State, one: VolumeOperation, code: str, message: str, result: CallResult, *, unanswered: bool) -> None:
+    """End the running attempt."""
+    state.recorder.begin(one.caller, REQUEST)
+    if code == "OK" and one.call in (CREATE_VOLUME, CUT_SNAPSHOT) and not result.id:
+        code, message = "INTERNAL", "the plugin's answer has no ID"
+    if code == "OK" or (code == "NOT_FOUND" and one.call in (DELETE_VOLUME, REMOVE_SNAPSHOT)):
+        _succeed(state, replace(one, failures=0, refusals=0, code="", error=""), result)
+    else:
+        _fail(state, one, code, message, state.counted_from if unanswered else 0)
+    operations.assign(state, one.plugin_id)
+
+
+def _succeed(state: State, one: VolumeOperation, result: CallResult) -> None:
+    if one.kind == CREATE:
+        creating.succeeded(state, one, result)
+    elif one.kind == EXPAND:
+        expanding.succeeded(state, one, result)
+    elif one.kind == DELETE:
+        deleting.succeeded(state, one)
+    elif one.kind == SNAPSHOT:
+        snapshots.cut(state, one, result)
+    elif one.kind == CLEAN_UP:
+        clean_ups.succeeded(state, one, result.id)
+    else:
+        snapshots.dropped(state, one)
+
+
+def _fail(state: State, one: VolumeOperation, code: str, message: str, open_at: int) -> None:
+    """`open_at`: the log time until which a call without an answer may have been sent; 0 if it had an answer."""
+    if not open_at and (code in _GOES_ON or (code == _PENDING and one.call == DELETE_VOLUME)):
+        open_at = state.counted_from
+    is_certain = not open_at and (code in texts.FINAL or code == "NOT_SENT")
+    is_refusal = not open_at and code not in (_PENDING, "NOT_SENT")
+    refusal = texts.of_operation(one, code, message)
+    one = replace(
+        one,
+        failures=one.failures + 1,
+        refusals=one.refusals + is_refusal,
+        late_until=max(one.late_until, open_at and open_at + LATE),
+        code=code,
+        status=refusal.status,
+        error=refusal.text,
+    )
+    if not is_certain:
+        one = _in_doubt(one)
+    is_busy = one.kind == CLEAN_UP and code == "FAILED_PRECONDITION"
+    if one.cancelled:
+        _give_up(state, one, CANCELLED, creating.cancellation(one))
+    elif (is_certain and code in texts.FINAL and not is_busy) or one.refusals >= MOST_REFUSALS:
+        _give_up(state, one, FAILED, refusal)
+    elif one.kind == CREATE and one.copies and not is_certain and (open_at or code != _PENDING):
+        creating.begin_again(state, one)
+    else:
+        operations.rest(state, one, min(2 ** min(one.failures - 1, 6), 60 if is_refusal else 15))
+
+
+def _in_doubt(one: VolumeOperation) -> VolumeOperation:
+    """A disk that the attempt made may lie on its executor's host."""
+    if one.kind == CREATE and one.executor_at is not None:
+        return replace(one, doubt=True, place=(one.executor_at,), home=one.executor)
+    return replace(one, doubt=True)
+
+
+def _give_up(state: State, one: VolumeOperation, how: str, refusal: Refusal) -> None:
+    if one.kind == CREATE:
+        clean_ups.abandon(state, one, how, refusal)
+    elif one.kind == SNAPSHOT:
+        snapshots.abandon(state, one, how, refusal)
+    elif one.kind != CLEAN_UP:
+        operations.end(state, one, how, refusal)
+    elif how == CANCELLED:
+        clean_ups.leak(state, one, "its clean-up was cancelled")
+    else:
+        clean_ups.refused(state, one)
+
+
+def cancel(state: State, id: str) -> Refusal | None:
+    """Cancel an operation, or dismiss a leaked one. A call that is running may still succeed."""
+    one = state.lifecycle.operations.get(id)
+    if one is None:
+        return Refusal(404, f"no operation {short(id)}: it is over, or never was")
+    if one.state == LEAKED:
+        operations.end(state, one, CANCELLED, Refusal(one.status, one.error))
+    elif one.state == ASSIGNED:
+        operations.store(state, replace(one, cancelled=True))
+    elif one.state == QUEUED:
+        _give_up(state, one, CANCELLED, creating.cancellation(one))
+        operations.assign(state, one.plugin_id)
+    elif one.state != CANCELLED:
+        return Refusal(409, f"operation {one.id} is over: it is {one.state}")
+    return None
+
+
+def follow_time(state: State) -> None:
+    """Log time moved: end leases, begin due attempts, and forget ended operations."""
+    questions.forget_expired(state)
+    plugins: set[str] = set()
+    for _ in range(DUE_AT_ONCE):
+        one = state.lifecycle.first_due(state.log_time)
+        if one is None:
+            break
+        plugins.add(one.plugin_id)
+        if one.ended:
+            state.lifecycle.forget(one.id, state.index)
+        elif one.state == ASSIGNED:
+            _fail(state, one, "UNKNOWN", f"node {one.executor} didn't say how the call ended", state.log_time)
+        else:
+            _wake(state, one)
+    for plugin_id in sorted(plugins):
+        operations.assign(state, plugin_id)
+
+
+def _wake(state: State, one: VolumeOperation) -> None:
+    state.lifecycle.store_quietly(replace(one, not_before=0))
+
+
+def follow_node(state: State, node_id: str) -> None:
+    """A node has reported, or was lost, fenced or removed."""
+    if not state.lifecycle.operations.rows:
+        return
+    node, host = state.node(node_id), state.attachments.host(node_id)
+    plugins = set(node.controller_plugins if node is not None else ())
+    if node is None or node.status == "down" or host is None or host.fenced:
+        for one in state.lifecycle.assigned_to(node_id):
+            plugins.add(one.plugin_id)
+            _fail(state, one, "UNKNOWN", f"node {node_id} was lost during the call", one.lease_until)
+    for plugin_id in sorted(plugins):
+        operations.assign(state, plugin_id)
+
+
+def follow_mounts(state: State, node_id: str) -> None:
+    """A node has reported its mounts. The delete of a disk that it has after all must stop."""
+    host = state.attachments.host(node_id)
+    for one in state.lifecycle.unfinished() if host is not None and host.unexpected else ():
+        volume = state.volume(one.namespace, one.volume_id)
+        if one.kind == DELETE and volume is not None and deleting.in_use(state, volume):
+            cancel(state, one.id)

@@ -1,0 +1,162 @@
+"""The commands of node agents about operations: results, leases and grown file systems; and questions to them."""
+
+from __future__ import annotations
+
+from msgspec import field
+
+from volstore.core.acl.callers import Rights, is_node_of_all
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.history.changes import REQUEST
+from volstore.core.lifecycle import expanding, operations, outcomes, questions
+from volstore.core.lifecycle.rows import SECOND, CallResult, Question, VolumeOperation
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+
+
+class ReportCall(Command, frozen=True, tag="report-call"):
+    """Take the result of an attempt: gRPC's `code`, or NOT_SENT. `unanswered`: the driver may still execute it."""
+
+    id: str
+    attempt: int
+    code: str
+    message: str = ""
+    result: CallResult = field(default_factory=CallResult)
+    unanswered: bool = False
+
+
+class RenewLease(Command, frozen=True, tag="renew-operation"):
+    id: str
+    attempt: int
+
+
+def _report(state: State, command: ReportCall) -> Refusal | None:
+    one = operations.attempt_of(state, command.id, command.attempt)
+    if isinstance(one, Refusal):
+        return one
+    outcomes.take(state, one, command.code, command.message, command.result, unanswered=command.unanswered)
+    return None
+
+
+def _is_executor(state: State, rights: Rights, command: ReportCall | RenewLease) -> bool:
+    """Any node may learn that an attempt is over."""
+    one = operations.attempt_of(state, command.id, command.attempt)
+    if isinstance(one, VolumeOperation):
+        return is_node_of_all(state, rights, {one.executor})
+    return bool(rights.node_secret_hash)
+
+
+def _may_pause(command: ReportCall, lag: int) -> bool:
+    """A pause before the next attempt counts from log time."""
+    return command.code != "OK" and lag > SECOND
+
+
+Declaration(
+    ReportCall,
+    apply=_report,
+    level=9,
+    may=_is_executor,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=_may_pause,
+    fall_back=None,
+)
+Declaration(
+    RenewLease,
+    apply=lambda state, command: operations.renew(state, command.id, command.attempt),
+    level=9,
+    may=_is_executor,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class ReportExpansion(Command, frozen=True, tag="report-expansion"):
+    """A node has grown a disk's file system to `capacity` bytes, or has failed with `error`."""
+
+    node_id: str
+    plugin_id: str
+    external_id: str
+    capacity: int
+    error: str = ""
+
+
+def _expanded(state: State, command: ReportExpansion) -> Refusal | None:
+    disk = command.plugin_id, command.external_id
+    if state.attachments.get((*disk, command.node_id)) is not None:
+        expanding.take_report(state, command.node_id, *disk, command.capacity, command.error)
+    return None
+
+
+Declaration(
+    ReportExpansion,
+    apply=_expanded,
+    level=9,
+    may=lambda state, rights, command: is_node_of_all(state, rights, {command.node_id}),
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.external_id, command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class AskPlugins(Command, frozen=True, tag="ask-plugins"):
+    """Hand questions to their nodes. The server proposes it for a caller whose rights it has checked. The outcome's
+    text lists their IDs."""
+
+    questions: tuple[Question, ...]
+
+
+def _ask(state: State, command: AskPlugins) -> Refusal | None:
+    ids = questions.ask(state, command.questions)
+    return ids if isinstance(ids, Refusal) else Refusal(200, " ".join(ids))
+
+
+class AnswerQuestion(Command, frozen=True, tag="answer-question"):
+    """`answer`: the driver's, as JSON."""
+
+    id: str
+    code: str
+    message: str = ""
+    answer: bytes = b""
+
+    def __repr__(self) -> str:
+        return f"AnswerQuestion({self.id}, {self.code})"
+
+
+def _was_asked(state: State, rights: Rights, command: AnswerQuestion) -> bool:
+    one = state.lifecycle.questions.get(command.id)
+    return bool(rights.node_secret_hash) if one is None else is_node_of_all(state, rights, {one.node_id})
+
+
+Declaration(
+    AskPlugins,
+    apply=_ask,
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: sorted({one.plugin_id for one in command.questions}),
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    AnswerQuestion,
+    apply=lambda state, command: questions.answer(state, command.id, command.code, command.message, command.answer),
+    level=9,
+    may=_was_asked,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)

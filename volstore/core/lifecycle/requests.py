@@ -1,0 +1,489 @@
+"""The commands by which users create, expand and delete volumes, take and delete snapshots, and cancel operations.
+
+Their outcome names the operations that they began or joined (`operations_in`).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+from msgspec import field
+from msgspec.structs import replace
+
+from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights, is_node_of_all
+from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace
+from volstore.core.history.changes import REQUEST
+from volstore.core.lifecycle import creating, deleting, expanding, operations, outcomes, placement, snapshots
+from volstore.core.lifecycle.rows import CLEAN_UP, LEAKED, QUEUED, VolumeOperation
+from volstore.core.nodes.executors import EXPAND, advertises
+from volstore.core.quota import namespace_full
+from volstore.core.rules import Refusal, quoted, short
+from volstore.core.state import State
+from volstore.core.store.frozen import Frozen
+from volstore.core.store.outcomes import Outcome
+from volstore.core.volumes.commands import RegisterVolumesV4, check_merge, merge_volumes
+from volstore.core.volumes.rows import Key, Volume
+
+MOST = 100
+"""The most volumes or snapshots of one request."""
+_REGISTER = DECLARATIONS[RegisterVolumesV4]
+
+
+def _begun(ids: Iterable[str]) -> Refusal:
+    """No refusal: status 200 carries the IDs to the proposer."""
+    return Refusal(200, " ".join(dict.fromkeys(filter(None, ids))))
+
+
+def operations_in(outcome: Outcome) -> list[str]:
+    return outcome.text.split()
+
+
+def _assign(state: State, plugin_ids: Iterable[str]) -> None:
+    for plugin_id in sorted(set(plugin_ids)):
+        operations.assign(state, plugin_id)
+
+
+def may_write(rights: Rights, namespace: str) -> bool:
+    return rights.acl.allows(WRITE_VOLUME, namespace) and rights.acl.allows_area("plugin", "read")
+
+
+# Creating, and expanding by a create or register.
+
+
+class CreateVolumes(RegisterVolumesV4, frozen=True, tag="create-volumes"):
+    """Begin a create for each new ID, or join the one that runs. A known ID is registered again, and expanded if it
+    asks for more. All are checked first.
+
+    `classes`: the class of each volume that names one. `if_missing`: known IDs stay as they are, and any running create
+    is joined. `node_id`: the node that must reach new volumes.
+    """
+
+    classes: dict[Key, str] = field(default_factory=dict)
+    if_missing: bool = False
+    node_id: str = ""
+
+
+class RegisterAndExpand(RegisterVolumesV4, frozen=True, tag="put-and-expand-volumes"):
+    """As RegisterVolumesV4, and a known volume that asks for more is expanded if its plugin can do that."""
+
+
+def _create(state: State, command: CreateVolumes) -> Refusal | None:
+    if not command.volumes:
+        return Refusal(400, "missing volume definition")
+    if command.node_id and state.node(command.node_id) is None:
+        return Refusal(400, f"validation: node_id {quoted(command.node_id)} is no node's ID")
+    for (_, id), count in Counter((given.namespace, given.id) for given in command.volumes).items():
+        if count > 1:
+            return Refusal(400, f"validation: volume id {quoted(id)} is given twice")
+    new: list[VolumeOperation] = []
+    known: list[Volume] = []
+    for given in command.volumes:
+        existing = state.volume(given.namespace, given.id)
+        plan = _plan_new(state, command, given) if existing is None else _plan_known(state, command, existing, given)
+        if isinstance(plan, Refusal):
+            return plan
+        if isinstance(plan, Volume):
+            known.append(plan)
+        elif plan is not None:
+            new.append(plan)
+    update = RegisterVolumesV4(tuple(known), command.keep_secrets, command.if_exists, command.empty)
+    growing = [given for given in known if _asks_for_more(state, given)]
+    if refusal := _together_refusal(state, new) or (_update_refusal(state, update, growing) if known else None):
+        return refusal
+    ids = [*(_update(state, update, growing) if known else ()), *(_begin(state, one) for one in new)]
+    _assign(state, [one.plugin_id for one in new] + [given.plugin_id for given in growing])
+    return _begun(ids)
+
+
+def _plan_new(state: State, command: CreateVolumes, given: Volume) -> VolumeOperation | Refusal:
+    """A new operation, or the one to join, which has an ID."""
+    key = given.namespace, given.id
+    running = state.lifecycle.creating(*key)
+    if running is not None and running.cancelled:
+        return Refusal(409, f"volume {given.id} is being created by operation {running.id}, which is being cancelled")
+    if running is not None and command.if_missing:
+        return running
+    one = creating.planned(state, given, command.classes.get(key, ""), command.empty.get(key, ()), command.node_id)
+    if isinstance(one, Refusal):
+        return one
+    if running is not None and (running.volume, running.class_name) == (one.volume, one.class_name):
+        return replace(running, secrets=one.secrets or running.secrets)
+    # One that only meets errors gives way: the user is correcting it.
+    if running is not None and not (running.state == QUEUED and running.refusals):
+        text = f"operation {running.id} creates it in another way: wait for it, or cancel it"
+        return Refusal(409, f"volume {given.id} already exists: {text}")
+    return creating.start_refusal(state, one) or one
+
+
+def _plan_known(state: State, command: CreateVolumes, existing: Volume, given: Volume) -> Volume | Refusal | None:
+    """The definition to register again; None if the volume stays as it is."""
+    class_name = command.classes.get((given.namespace, given.id))
+    if command.if_missing:
+        return None
+    if class_name is None:
+        return creating.missing_refusal(given) or replace(given, capacity=0)
+    disk = state.lifecycle.disk_of(existing)
+    sources = ((given.snapshot_id, existing.snapshot_id), (given.clone_id, existing.clone_id))
+    if disk is None or disk.class_name != class_name or any(new and new != old for new, old in sources):
+        return Refusal(409, f"volume {given.id} already exists, and wasn't made so from class {short(class_name)}")
+    if not expanding.grows(existing, given.requested_capacity_min, existing.requested_capacity_max):
+        return None
+    return Refusal(409, f"volume {given.id} already exists, and is smaller: expand it")
+
+
+def _together_refusal(state: State, plans: Sequence[VolumeOperation]) -> Refusal | None:
+    new = [one for one in plans if not one.id]
+    named: dict[tuple[str, str, str], str] = {}
+    for one in new:
+        other = named.setdefault((one.plugin_id, one.namespace, one.name), one.volume_id)
+        if other != one.volume_id and not one.class_name:
+            return creating.name_refusal(one, other)
+    counts = Counter(one.namespace for one in new)
+    return next(filter(None, (operations.crowd_refusal(state, *each) for each in counts.items())), None)
+
+
+def _begin(state: State, one: VolumeOperation) -> str:
+    if one.id:
+        state.lifecycle.store_quietly(one)
+        return one.id
+    if (replaced := state.lifecycle.creating(one.namespace, one.volume_id)) is not None:
+        outcomes.cancel(state, replaced.id)
+    return creating.begin(state, one)
+
+
+def _bounds(given: Volume) -> tuple[int, int]:
+    return given.requested_capacity_min, given.requested_capacity_max
+
+
+def _asks_for_more(state: State, given: Volume) -> bool:
+    """A register may state the capacity of a disk that was grown by hand."""
+    existing = state.volume(given.namespace, given.id)
+    return (
+        existing is not None
+        and given.capacity < given.requested_capacity_min
+        and expanding.grows(existing, *_bounds(given))
+    )
+
+
+def _stored(state: State, given: Volume) -> Volume:
+    volume = state.volume(given.namespace, given.id)
+    assert volume is not None
+    return volume
+
+
+def _update_refusal(
+    state: State, command: RegisterVolumesV4, growing: Sequence[Volume], *, waits: bool = False
+) -> Refusal | None:
+    if refusal := check_merge(state, command):
+        return refusal
+    disks: set[tuple[str, str]] = set()
+    for given in growing:
+        volume = _stored(state, given)
+        if (volume.plugin_id, volume.external_id) in disks:
+            return Refusal(400, f"validation: volume {volume.id} and another of this request would expand one disk")
+        disks.add((volume.plugin_id, volume.external_id))
+        if refusal := expanding.expansion_refusal(state, volume, *_bounds(given), waits=waits):
+            return refusal
+    return None
+
+
+def _update(state: State, command: RegisterVolumesV4, growing: Sequence[Volume]) -> list[str]:
+    """Register checked volumes. Those that grow keep their bounds until they have."""
+    keys = {(given.namespace, given.id) for given in growing}
+    volumes = tuple(
+        replace(given, requested_capacity_min=0, requested_capacity_max=0)
+        if (given.namespace, given.id) in keys
+        else given
+        for given in command.volumes
+    )
+    refusal = merge_volumes(state, replace(command, volumes=volumes))
+    assert refusal is None, "it was checked with its bounds"
+    return [expanding.begin(state, _stored(state, given), *_bounds(given)) for given in growing]
+
+
+def _register_and_expand(state: State, command: RegisterAndExpand) -> Refusal | None:
+    growing = [given for given in command.volumes if _asks_for_more(state, given) and _expands(state, given)]
+    if refusal := _update_refusal(state, command, growing, waits=True):
+        return refusal if check_merge(state, command) else Refusal(refusal[0], f"unable to update volume: {refusal[1]}")
+    ids = _update(state, command, growing)
+    _assign(state, (given.plugin_id for given in growing))
+    return _begun(ids)
+
+
+def _expands(state: State, given: Volume) -> bool:
+    """Otherwise a register only notes the requested capacity."""
+    volume = _stored(state, given)
+    if (disk := state.lifecycle.disk_of(volume)) is not None and disk.csi_name:
+        return True
+    plugin_id = volume.plugin_id
+    return bool(volume.external_id) and placement.is_served(state, plugin_id) and advertises(state, plugin_id, EXPAND)
+
+
+def _may_create(state: State, rights: Rights, command: CreateVolumes) -> bool:
+    """A node may create at first use: from a class, and where it may mount."""
+    if not rights.node_secret_hash:
+        return _REGISTER.may(state, rights, command) and all(_may_copy(state, rights, one) for one in command.volumes)
+    node_id = state.access.node_of(rights.node_secret_hash)
+    if not command.if_missing or command.node_id not in ("", node_id) or not is_node_of_all(state, rights, {node_id}):
+        return False
+    return all(
+        (given.namespace, given.id) in command.classes
+        and not (given.snapshot_id or given.clone_id)
+        and state.access.acl_of_node(node_id).allows(MOUNT, given.namespace)
+        for given in command.volumes
+    )
+
+
+def _may_copy(state: State, rights: Rights, given: Volume) -> bool:
+    """Copying from another namespace needs the right to mount there. A class names the plugin of its volumes, so the
+    source is looked for under each plugin."""
+    if not (given.snapshot_id or given.clone_id):
+        return True
+    owners: set[str] = set()
+    for plugin_id in state.plugin_rows():
+        disk = plugin_id, given.clone_id
+        sources = (state.first_on_disk(*disk), state.lifecycle.disks.get(disk)) if given.clone_id else ()
+        snapshot = state.lifecycle.snapshot(plugin_id, given.snapshot_id)
+        if given.plugin_id in ("", plugin_id):
+            owners |= {row.namespace for row in (*sources, snapshot) if row is not None}
+    return all(rights.acl.allows(MOUNT, namespace) for namespace in owners - {given.namespace})
+
+
+Declaration(
+    CreateVolumes,
+    apply=_create,
+    level=9,
+    may=_may_create,
+    cause=REQUEST,
+    cost=_REGISTER.cost,
+    quota=_REGISTER.quota,
+    names=_REGISTER.names,
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    RegisterAndExpand,
+    apply=_register_and_expand,
+    level=9,
+    may=_REGISTER.may,
+    cause=REQUEST,
+    cost=_REGISTER.cost,
+    quota=_REGISTER.quota,
+    names=_REGISTER.names,
+    fresh_time=None,
+    fall_back=_REGISTER.fall_back,
+)
+
+# Expanding and deleting.
+
+
+class ExpandVolume(Command, frozen=True, tag="expand-volume"):
+    """Grow a volume to at least `low` bytes, and at most `high` (0: any)."""
+
+    namespace: str
+    id: str
+    low: int
+    high: int = 0
+
+
+def _expand(state: State, command: ExpandVolume) -> Refusal | None:
+    volume = state.volume(command.namespace, command.id)
+    if volume is None:
+        return Refusal(404, f"volume not found: {short(command.id)}")
+    if refusal := expanding.bounds_refusal(volume, command.low, command.high):
+        return refusal
+    if command.low <= volume.capacity:
+        return None
+    if refusal := expanding.expansion_refusal(state, volume, command.low, command.high):
+        return refusal
+    id = expanding.begin(state, volume, command.low, command.high)
+    operations.assign(state, volume.plugin_id)
+    return _begun([id])
+
+
+class DeleteVolume(Command, frozen=True, tag="delete-volume"):
+    """Delete a volume's disk, and then the volume. A create of the ID that still runs is cancelled instead. `secrets`
+    override the volume's."""
+
+    namespace: str
+    id: str
+    secrets: dict[str, str] = field(default_factory=dict)
+
+    def __repr__(self) -> str:
+        return f"DeleteVolume({self.namespace}/{self.id})"
+
+
+def _delete(state: State, command: DeleteVolume) -> Refusal | None:
+    if (making := state.lifecycle.creating(command.namespace, command.id)) is not None:
+        return outcomes.cancel(state, making.id) or _begun([making.id])
+    volume = state.volume(command.namespace, command.id)
+    if volume is None:
+        return Refusal(404, f"volume not found: {short(command.id)}")
+    id = deleting.begin(state, volume, command.secrets)
+    if isinstance(id, Refusal):
+        return id
+    operations.assign(state, volume.plugin_id)
+    return _begun([id])
+
+
+Declaration(
+    ExpandVolume,
+    apply=_expand,
+    level=9,
+    may=lambda state, rights, command: may_write(rights, command.namespace),
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [in_namespace(command.namespace, command.id)],
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    DeleteVolume,
+    apply=_delete,
+    level=9,
+    may=lambda state, rights, command: may_write(rights, command.namespace),
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [in_namespace(command.namespace, command.id)],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# Snapshots.
+
+
+class WantedSnapshot(Frozen, frozen=True):
+    """`plugin_id`, if given, must be the volume's."""
+
+    volume_id: str = ""
+    name: str = ""
+    plugin_id: str = ""
+    parameters: dict[str, str] = field(default_factory=dict)
+    secrets: dict[str, str] = field(default_factory=dict)
+
+    def __repr__(self) -> str:
+        return f"WantedSnapshot({self.volume_id}, {self.name})"
+
+
+class TakeSnapshots(Command, frozen=True, tag="take-snapshots"):
+    """Begin all of these snapshots, or none."""
+
+    namespace: str
+    wanted: tuple[WantedSnapshot, ...]
+
+
+def _take(state: State, command: TakeSnapshots) -> Refusal | None:
+    volumes, names = [], set[tuple[str, str]]()
+    for wanted in command.wanted:
+        volume = state.volume(command.namespace, wanted.volume_id)
+        if volume is None:
+            return Refusal(404, f"no such volume {quoted(wanted.volume_id)}")
+        if wanted.plugin_id not in ("", volume.plugin_id):
+            if state.plugin_row(wanted.plugin_id) is None:
+                return Refusal(404, f"no such plugin {quoted(wanted.plugin_id)}")
+            return Refusal(
+                400, f"validation: volume {volume.id} is of plugin {volume.plugin_id}, not of {wanted.plugin_id}"
+            )
+        if refusal := snapshots.take_refusal(state, volume, wanted.name):
+            return refusal
+        if (volume.plugin_id, wanted.name) in names:
+            return Refusal(400, f"validation: snapshot name {quoted(wanted.name)} is given twice")
+        names.add((volume.plugin_id, wanted.name))
+        volumes.append(volume)
+    if refusal := operations.crowd_refusal(state, command.namespace, len(volumes)):
+        return refusal
+    begun = [
+        snapshots.take(state, volume, wanted.name, wanted.parameters, wanted.secrets)
+        for volume, wanted in zip(volumes, command.wanted, strict=True)
+    ]
+    return _begun(id for id in begun if isinstance(id, str))
+
+
+def _snapshot_quota(state: State, command: TakeSnapshots, most_bytes: int) -> Refusal | None:
+    is_full = state.lifecycle.snapshot_sizes.of(command.namespace) >= most_bytes
+    return namespace_full(command.namespace, "snapshots", most_bytes) if is_full else None
+
+
+class DeleteSnapshot(Command, frozen=True, tag="delete-snapshot"):
+    """Delete a snapshot by its driver's ID. `namespace` counts only for one that wasn't taken here."""
+
+    namespace: str
+    plugin_id: str
+    id: str
+    secrets: dict[str, str] = field(default_factory=dict)
+
+    def __repr__(self) -> str:
+        return f"DeleteSnapshot({self.plugin_id}, {self.id})"
+
+
+def _drop(state: State, command: DeleteSnapshot) -> Refusal | None:
+    if not command.id:
+        return Refusal(400, "validation: missing SnapshotID")
+    row = state.lifecycle.snapshot(command.plugin_id, command.id)
+    if row is None and state.namespace(command.namespace) is None:
+        return Refusal(400, f"validation: nonexistent namespace {short(command.namespace)}")
+    id = snapshots.drop(
+        state, row or snapshots.unlisted(command.plugin_id, command.id, command.namespace), command.secrets
+    )
+    return id if isinstance(id, Refusal) else _begun([id])
+
+
+def _may_drop(state: State, rights: Rights, command: DeleteSnapshot) -> bool:
+    return may_write(rights, (state.lifecycle.snapshot(command.plugin_id, command.id) or command).namespace)
+
+
+Declaration(
+    TakeSnapshots,
+    apply=_take,
+    level=9,
+    may=lambda state, rights, command: may_write(rights, command.namespace),
+    cause=REQUEST,
+    cost=None,
+    quota=_snapshot_quota,
+    names=lambda command: [in_namespace(command.namespace, one.volume_id) for one in command.wanted],
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    DeleteSnapshot,
+    apply=_drop,
+    level=9,
+    may=_may_drop,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [f"{command.plugin_id}/{command.id}"],
+    fresh_time=None,
+    fall_back=None,
+)
+
+# Cancelling.
+
+
+class CancelVolumeOperation(Command, frozen=True, tag="cancel-volume-operation"):
+    """Cancel an operation, or dismiss a leaked one."""
+
+    id: str
+
+
+def _may_cancel(state: State, rights: Rights, command: CancelVolumeOperation) -> bool:
+    """Leaks are the operator's."""
+    one = state.lifecycle.operations.get(command.id)
+    return one is not None and one.kind != CLEAN_UP and one.state != LEAKED and may_write(rights, one.namespace)
+
+
+Declaration(
+    CancelVolumeOperation,
+    apply=lambda state, command: outcomes.cancel(state, command.id),
+    level=9,
+    may=_may_cancel,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)

@@ -1,0 +1,221 @@
+"""Snapshots of volumes: taken, waited for until they are ready, and deleted."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.lifecycle import clean_ups, guards, operations, placement, texts
+from volstore.core.lifecycle.creating import cancellation
+from volstore.core.lifecycle.rows import (
+    ASSIGNED,
+    CANCELLED,
+    CUT_SNAPSHOT,
+    DELETE_SNAPSHOT,
+    DONE,
+    FAILED,
+    REMOVE_SNAPSHOT,
+    SNAPSHOT,
+    CallResult,
+    Root,
+    VolumeOperation,
+    VolumeSnapshot,
+)
+from volstore.core.nodes import executors as able
+from volstore.core.rules import Refusal, quoted
+from volstore.core.state import State
+from volstore.core.store.frozen import NOTHING
+from volstore.core.volumes.rows import Volume
+
+_LONGEST_PAUSE = 60
+"""Seconds between two questions whether a snapshot is ready."""
+
+
+def take_refusal(state: State, volume: Volume, name: str) -> Refusal | None:
+    lifecycle, plugin_id = state.lifecycle, volume.plugin_id
+    if not name:
+        return Refusal(400, "validation: missing Name: a snapshot needs one")
+    if not volume.external_id:
+        return Refusal(400, f"validation: volume {volume.id} has no external ID, by which its plugin would know it")
+    row = lifecycle.snapshot_named(plugin_id, volume.namespace, name)
+    one = lifecycle.taking(plugin_id, volume.namespace, name)
+    known = row or one
+    if known is not None and known.external_id != volume.external_id:
+        return Refusal(409, texts.OTHER_SOURCE.format(name=quoted(name), disk=quoted(volume.external_id)))
+    if row is not None and (drop := lifecycle.dropping(plugin_id, row.id, state.log_time)):
+        return Refusal(409, f"snapshot {quoted(name)} is deleted by operation {drop.id}")
+    if one is not None:
+        return Refusal(409, f"snapshot {quoted(name)} is already pending, and cancelled") if one.cancelled else None
+    if row is not None and row.ready:
+        return None
+    return (
+        placement.plugin_refusal(state, plugin_id, (able.SNAPSHOT,), f'plugin "{plugin_id}" does not support snapshot')
+        or guards.use_refusal(state, volume)
+        or operations.crowd_refusal(state, volume.namespace)
+    )
+
+
+def take(
+    state: State,
+    volume: Volume,
+    name: str,
+    parameters: dict[str, str] = NOTHING,
+    secrets: dict[str, str] = NOTHING,
+    *,
+    scheduled: bool = False,
+) -> str | Refusal:
+    """Begin a snapshot, or join its operation. Returns the operation's ID; "" if the snapshot is there already.
+    `secrets` override the volume's."""
+    if refusal := take_refusal(state, volume, name):
+        return refusal
+    lifecycle, plugin_id = state.lifecycle, volume.plugin_id
+    if (one := lifecycle.taking(plugin_id, volume.namespace, name)) is not None:
+        lifecycle.store_quietly(replace(one, secrets=one.secrets | secrets))
+        return one.id
+    row, disk = lifecycle.snapshot_named(plugin_id, volume.namespace, name), lifecycle.disk_of(volume)
+    if row is not None and row.ready:
+        return ""
+    one = VolumeOperation(
+        kind=SNAPSHOT,
+        call=CUT_SNAPSHOT,
+        plugin_id=plugin_id,
+        namespace=volume.namespace,
+        volume_id=volume.id,
+        name=name,
+        csi_name=row.csi_name if row else name,
+        external_id=volume.external_id,
+        snapshot_id=row.id if row else "",
+        parameters=row.parameters if row else parameters,
+        secrets=volume.secrets | secrets,
+        root=disk.root if disk else None,
+        scheduled=scheduled,
+        place=volume.topologies,
+        home=disk.home if disk else "",
+    )
+    held = lifecycle.naming(plugin_id, name, state.log_time, snapshot=True)
+    if row is None and (held or lifecycle.has_csi_name(plugin_id, name)):
+        one = replace(one, csi_name=operations.unique_name(state, one))
+    id = operations.begin(state, one)
+    operations.assign(state, plugin_id)
+    return id
+
+
+def cut(state: State, one: VolumeOperation, result: CallResult) -> None:
+    """CreateSnapshot has succeeded. CSI repeats it to learn when the snapshot is ready."""
+    old = state.lifecycle.snapshot(one.plugin_id, result.id)
+    if old is None and one.cancelled and not one.snapshot_id:
+        clean_ups.abandon(state, one, CANCELLED, cancellation(one), result.id)
+        return
+    if one.snapshot_id not in ("", result.id):
+        text = f"snapshot {quoted(one.snapshot_id)} has vanished before it was ready: delete it, and take another"
+        clean_ups.abandon(state, one, FAILED, Refusal(409, text), "" if old else result.id)
+        return
+    if old is not None and old.csi_name != one.csi_name:
+        text = texts.OTHER_SOURCE.format(name=quoted(one.name), disk=quoted(one.external_id))
+        operations.end(state, one, FAILED, Refusal(409, f"{text}: the plugin answered with another snapshot"))
+        return
+    row = old or _new(state, one, result)
+    row = replace(row, size=result.size, ready=result.ready, late_until=max(row.late_until, one.late_until))
+    if row != old:
+        state.lifecycle.put_snapshot(replace(row, modify_index=state.index))
+    one = replace(one, snapshot_id=result.id, doubt=False, late_until=0)
+    if result.ready:
+        operations.end(state, one, DONE)
+    elif one.cancelled:
+        operations.end(state, one, CANCELLED, cancellation(one))
+    else:
+        operations.rest(state, replace(one, rounds=one.rounds + 1), min(2 ** min(one.rounds, 6), _LONGEST_PAUSE))
+
+
+def _new(state: State, one: VolumeOperation, result: CallResult) -> VolumeSnapshot:
+    source = _source(state, one.namespace, one.volume_id, one.plugin_id, one.external_id)
+    return VolumeSnapshot(
+        plugin_id=one.plugin_id,
+        id=result.id,
+        namespace=one.namespace,
+        name=one.name,
+        csi_name=one.csi_name,
+        volume_id=one.volume_id,
+        external_id=one.external_id,
+        created=result.created or state.stamp // 10**9,
+        taken_at=state.log_time,
+        scheduled=one.scheduled,
+        parameters=one.parameters,
+        secrets=source.secrets if source else NOTHING,
+        place=one.place,
+        home=one.home,
+        subdirectory=(one.root or Root()).subdirectory,
+        create_index=state.index,
+    )
+
+
+def _source(state: State, namespace: str, id: str, plugin_id: str, external_id: str) -> Volume | None:
+    volume = state.volume(namespace, id)
+    return volume if volume and (volume.plugin_id, volume.external_id) == (plugin_id, external_id) else None
+
+
+def abandon(state: State, one: VolumeOperation, how: str, refusal: Refusal) -> None:
+    """End a snapshot's operation early. A snapshot that has a row stays, although it isn't ready."""
+    row = state.lifecycle.snapshot(one.plugin_id, one.snapshot_id)
+    if row is None:
+        clean_ups.abandon(state, replace(one, snapshot_id=""), how, refusal)
+        return
+    if one.late_until > row.late_until:
+        state.lifecycle.put_snapshot(replace(row, late_until=one.late_until, modify_index=state.index))
+    operations.end(state, one, how, refusal)
+
+
+def unlisted(plugin_id: str, id: str, namespace: str) -> VolumeSnapshot:
+    """Stands for a snapshot that wasn't taken here."""
+    return VolumeSnapshot(
+        plugin_id=plugin_id, id=id, namespace=namespace, name="", csi_name="", volume_id="", external_id=""
+    )
+
+
+def drop(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NOTHING) -> str | Refusal:
+    """Begin a snapshot's delete, or join it. `secrets` override those of its source."""
+    lifecycle, plugin_id = state.lifecycle, row.plugin_id
+    for one in lifecycle.restoring(plugin_id, row.id):
+        text = texts.SNAPSHOT_IN_USE.format(snapshot=quoted(row.id))
+        return Refusal(409, f"{text}: operation {one.id} makes a volume from it")
+    earlier = lifecycle.dropping(plugin_id, row.id, state.log_time)
+    if earlier is not None and not earlier.ended:
+        if earlier.kind != DELETE_SNAPSHOT or earlier.cancelled or earlier.namespace != row.namespace:
+            return Refusal(409, f"snapshot {quoted(row.id)} has a pending operation: {earlier.id}")
+        lifecycle.store_quietly(replace(earlier, secrets=earlier.secrets | secrets))
+        return earlier.id
+    refusal = placement.plugin_refusal(state, plugin_id, (able.SNAPSHOT,), "plugin does not support snapshot")
+    if refusal := refusal or operations.crowd_refusal(state, row.namespace):
+        return refusal
+    taking = lifecycle.taking(plugin_id, row.namespace, row.name)
+    if taking is not None and taking.state == ASSIGNED:  # the delete is on the same disk, so it waits for this call
+        operations.store(state, replace(taking, cancelled=True))
+    elif taking is not None:
+        abandon(state, taking, CANCELLED, cancellation(taking))
+    source = _source(state, row.namespace, row.volume_id, plugin_id, row.external_id)
+    one = VolumeOperation(
+        kind=DELETE_SNAPSHOT,
+        call=REMOVE_SNAPSHOT,
+        plugin_id=plugin_id,
+        namespace=row.namespace,
+        volume_id=row.volume_id,
+        name=row.name,
+        csi_name=row.csi_name,
+        external_id=row.external_id,
+        snapshot_id=row.id,
+        secrets=(source or row).secrets | secrets,
+        scheduled=row.scheduled,
+        place=row.place,
+        home=row.home,
+    )
+    id = operations.begin(state, one)
+    operations.assign(state, plugin_id)
+    return id
+
+
+def dropped(state: State, one: VolumeOperation) -> None:
+    if (row := state.lifecycle.snapshot(one.plugin_id, one.snapshot_id)) is not None:
+        state.lifecycle.remove_snapshot(row, state.index)
+        if row.late_until > state.log_time:  # an unanswered attempt may take it again
+            again = replace(one, call=CUT_SNAPSHOT, parameters=row.parameters, late_until=row.late_until)
+            clean_ups.begin(state, again)
+    operations.end(state, one, DONE)

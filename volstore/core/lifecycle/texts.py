@@ -1,0 +1,94 @@
+"""A driver's errors as answers: Nomad's texts, with a word on which Terraform's provider gives up (rules.py)."""
+
+from __future__ import annotations
+
+from volstore.core.lifecycle.rows import (
+    CREATE_VOLUME,
+    CUT_SNAPSHOT,
+    DELETE_VOLUME,
+    EXPAND_VOLUME,
+    LIST_SNAPSHOTS,
+    LIST_VOLUMES,
+    REMOVE_SNAPSHOT,
+    VALIDATE,
+    VolumeOperation,
+)
+from volstore.core.rules import Refusal, quoted
+
+_SHOWN = 1024
+"""The most characters kept of a driver's message."""
+
+_DOING = {
+    CREATE_VOLUME: "controller create volume",
+    DELETE_VOLUME: "controller delete volume",
+    EXPAND_VOLUME: "unable to expand volume: controller expand volume",
+    CUT_SNAPSHOT: "could not create snapshot: controller create snapshot",
+    REMOVE_SNAPSHOT: "could not delete {snapshot}: controller delete snapshot",
+    VALIDATE: "controller validate volume",
+    LIST_VOLUMES: "controller list volumes",
+    LIST_SNAPSHOTS: "controller list snapshots",
+}
+INCOMPATIBLE = "volume {name} already exists but is incompatible with these parameters"
+OTHER_SOURCE = "snapshot {name} already exists but is incompatible with volume ID {disk}"
+SNAPSHOT_IN_USE = "snapshot {snapshot} could not be deleted because it is in use"
+ONLINE = "volume {disk} cannot be expanded online"
+_MEANINGS = {
+    (CREATE_VOLUME, "ALREADY_EXISTS"): INCOMPATIBLE,
+    (CREATE_VOLUME, "OUT_OF_RANGE"): "unsupported capacity_range for volume {name}",
+    (CREATE_VOLUME, "NOT_FOUND"): "volume {name} content source {source} does not exist",
+    (
+        CREATE_VOLUME,
+        "INVALID_ARGUMENT",
+    ): "volume {name} snapshot source {source} is not compatible with these parameters",
+    (CREATE_VOLUME, "RESOURCE_EXHAUSTED"): "unable to provision {name} in accessible_topology",
+    (DELETE_VOLUME, "FAILED_PRECONDITION"): "volume {disk} is in use",
+    (EXPAND_VOLUME, "INVALID_ARGUMENT"): "requested capabilities not compatible with volume {disk}",
+    (EXPAND_VOLUME, "NOT_FOUND"): "volume {disk} could not be found",
+    (EXPAND_VOLUME, "FAILED_PRECONDITION"): ONLINE,
+    (EXPAND_VOLUME, "OUT_OF_RANGE"): "unsupported capacity_range for volume {disk}",
+    (CUT_SNAPSHOT, "ALREADY_EXISTS"): OTHER_SOURCE,
+    (CUT_SNAPSHOT, "ABORTED"): "snapshot {name} is already pending",
+    (CUT_SNAPSHOT, "RESOURCE_EXHAUSTED"): "storage provider does not have enough space for this snapshot",
+    (REMOVE_SNAPSHOT, "FAILED_PRECONDITION"): SNAPSHOT_IN_USE,
+    (REMOVE_SNAPSHOT, "ABORTED"): "snapshot {snapshot} has a pending operation",
+    (VALIDATE, "NOT_FOUND"): "volume {disk} could not be found",
+    (LIST_VOLUMES, "ABORTED"): "invalid starting token {name}",
+    (LIST_SNAPSHOTS, "ABORTED"): "invalid starting token {name}",
+}
+FINAL = {
+    "INVALID_ARGUMENT": 400,
+    "OUT_OF_RANGE": 400,
+    "NOT_FOUND": 400,
+    "PERMISSION_DENIED": 400,
+    "UNAUTHENTICATED": 400,
+    "ALREADY_EXISTS": 409,
+    "FAILED_PRECONDITION": 409,
+    "RESOURCE_EXHAUSTED": 409,
+    "UNIMPLEMENTED": 501,
+}
+"""The codes by which a driver refuses a call without doing anything, with their HTTP status."""
+_HOPELESS = frozenset(FINAL) - {"FAILED_PRECONDITION", "RESOURCE_EXHAUSTED", "ALREADY_EXISTS"}
+
+
+def of_driver(
+    call: str, code: str, message: str, *, name: str = "", disk: str = "", snapshot: str = "", source: str = ""
+) -> Refusal:
+    """`source` is as Nomad shows it; the other values are quoted here."""
+    parts = [_DOING[call], _MEANINGS.get((call, code), "")]
+    values = {"name": quoted(name), "disk": quoted(disk), "snapshot": quoted(snapshot), "source": source}
+    text = ": ".join(part.format(**values) for part in parts if part)
+    said = "" if code == "NOT_SENT" else f"rpc error: code = {_go_code(code)} desc = "
+    word = "validation: " if code in _HOPELESS else ""
+    return Refusal(FINAL.get(code, 502), f"{word}{text}: {said}{message[:_SHOWN]}")
+
+
+def of_operation(one: VolumeOperation, code: str, message: str) -> Refusal:
+    volume = one.volume
+    source = f"&{{{quoted(volume.snapshot_id)} {quoted(volume.clone_id)}}}" if volume is not None else ""
+    return of_driver(
+        one.call, code, message, name=one.name, disk=one.external_id, snapshot=one.snapshot_id, source=source
+    )
+
+
+def _go_code(code: str) -> str:
+    return "Canceled" if code == "CANCELLED" else code.title().replace("_", "")
