@@ -17,7 +17,7 @@ TOPICS = (
     "Node",
     "NodePool",
     "Operator",
+    "Standby",
     "VolumeOperation",
     "VolumeSnapshot",
-    "Standby",
 )

@@ -15,13 +15,13 @@ from volstore.api.lifecycle.work import capabilities_of
 from volstore.api.volumes.watch import work_of
 from volstore.core.attachments.rows import AttachmentKey
 from volstore.core.lifecycle import expanding, placement, texts
-from volstore.core.lifecycle.requests import MOST, RegisterAndExpand, operations_in
+from volstore.core.lifecycle.requests import MOST, RegisterAndExpand, merge_refusal, operations_in
 from volstore.core.lifecycle.rows import DONE, EXPAND, VALIDATE, Question
 from volstore.core.nodes import executors as able
 from volstore.core.rules import quoted
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.core.volumes.commands import RegisterVolumesV4, check_merge, rewriting_refusal
+from volstore.core.volumes.commands import RegisterVolumesV4, rewriting_refusal
 from volstore.core.volumes.rows import REDACTED, Volume
 from volstore.http.server.call import Call
 from volstore.http.server.commit import commit, unless
@@ -54,7 +54,7 @@ async def register(call: Call, whole: RegisterVolumesV4) -> tuple[int, Warnings]
     warnings: Warnings = []
 
     async def prepare(call: Call, command: RegisterAndExpand) -> RegisterAndExpand:
-        await unless(lambda state, it: rewriting_refusal(state, it) or check_merge(state, command))(call, command)
+        await unless(lambda state, it: rewriting_refusal(state, it) or merge_refusal(state, command))(call, command)
         warnings.extend(await _validate(call, command))
         return command
 

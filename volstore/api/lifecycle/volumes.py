@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.api.attachments.views import RootView
+from volstore.api.common.large_views import AT_ONCE_BYTES
 from volstore.api.common.resource import immediate
 from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.common.views import View, encode
@@ -19,8 +20,8 @@ from volstore.api.lifecycle.registering import until_grown
 from volstore.api.lifecycle.work import root_view
 from volstore.api.volumes.body import REGISTER, listed
 from volstore.api.volumes.endpoints import MISSING_ID, caller_rights, may_register, placed
-from volstore.api.volumes.views import VolumeView, without_claims
-from volstore.core.acl.callers import Rights
+from volstore.api.volumes.views import Sees, VolumeView, nobody, volume_view, weight_of_claims, without_claims
+from volstore.core.acl.callers import Rights, sees_allocation
 from volstore.core.lifecycle.requests import MOST, CreateVolumes, DeleteVolume, ExpandVolume, may_write, operations_in
 from volstore.core.lifecycle.rows import CREATE, LEAKED
 from volstore.core.state import State
@@ -41,7 +42,7 @@ WRITES = 'csi-write-volume in {namespace}, and plugin { policy = "read" }'
 
 
 class CreatedView(View):
-    """`Volumes`: those that exist by now, without claims. `Operations`: those that the request began or joined."""
+    """`Volumes`: those that exist by now. `Operations`: those that the request began or joined."""
 
     index: int
     known_leader: bool
@@ -120,15 +121,24 @@ async def _create(call: Call) -> Reply:
 async def _finished(call: Call, waiting: Waiting, ids: Sequence[str], keys: Iterable[Key]) -> Reply:
     await waiting.succeeded(ids)
     warnings = await until_grown(call, waiting, ids)
-    state = call.service.registry.state
-    rows = filter(None, (state.volume(*key) for key in keys)) if caller_rights(call) is not None else ()
+    state, rights = call.service.registry.state, caller_rights(call)
+    rows = list(filter(None, (state.volume(*key) for key in keys)))
+    sees: Sees = nobody if rights is None else partial(sees_allocation, state, rights)
+    is_crowded = sum(weight_of_claims(state, row) for row in rows) > AT_ONCE_BYTES
+
+    def shown(row: Volume) -> VolumeView:
+        plugin = state.plugin_row(row.plugin_id)
+        return (
+            without_claims(state, row, plugin) if is_crowded and row.in_use else volume_view(state, row, plugin, sees)
+        )
+
     view = CreatedView(
         index=state.index,
         known_leader=True,
         last_contact=0,
         next_token="",
         operations=waiting.views(ids),
-        volumes=[without_claims(state, row, state.plugin_row(row.plugin_id)) for row in rows],
+        volumes=list(map(shown, rows)),
         warnings=listed(warnings) if warnings else "",
     )
     return answer(call, view)

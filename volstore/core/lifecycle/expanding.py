@@ -15,7 +15,7 @@ from volstore.core.lifecycle.rows import DONE, EXPAND, EXPAND_VOLUME, CallResult
 from volstore.core.nodes import executors as able
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
-from volstore.core.volumes.commands import size
+from volstore.core.volumes.commands import UNITS
 from volstore.core.volumes.rows import Capability, Volume, dated
 
 UNSUPPORTED = "expand is not implemented by this controller plugin"
@@ -37,11 +37,18 @@ def running(state: State, volume: Volume) -> VolumeOperation | None:
 
 
 def bounds_refusal(volume: Volume, low: int, high: int) -> Refusal | None:
-    for other, name in ((low, "min"), (volume.capacity, "current")):
+    for other, name, status in ((low, "min", 400), (volume.capacity, "current", 409)):
         if 0 < high < other:
-            text = f"max requested capacity ({size(high)}) less than or equal to {name} ({size(other)})"
-            return Refusal(400, f"validation: {text}")
+            text = f"max requested capacity ({_size(high)}) less than or equal to {name} ({_size(other)})"
+            return Refusal(status, f"validation: {text}")
     return None
+
+
+def _size(number: int) -> str:
+    """Rounded as Nomad does: to a tenth, and from 10 on once more."""
+    power = (len(str(number)) - 1) // 3
+    tenths = (number * 20 // 1000**power + 1) // 2
+    return f"{tenths / 10:.{1 if power and tenths < 100 else 0}f} {UNITS[power]}"
 
 
 def expansion_refusal(state: State, volume: Volume, low: int, high: int, *, waits: bool = False) -> Refusal | None:

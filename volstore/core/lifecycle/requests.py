@@ -172,10 +172,20 @@ def _stored(state: State, given: Volume) -> Volume:
     return volume
 
 
+def merge_refusal(state: State, command: RegisterVolumesV4) -> Refusal | None:
+    """As check_merge, with sizes as Nomad's expansion words them."""
+    for given in command.volumes:
+        old = state.volume(given.namespace, given.id)
+        is_moved = old is not None and not given.capacity and _bounds(old) != _bounds(given)
+        if old is not None and is_moved and (refusal := expanding.bounds_refusal(old, *_bounds(given))):
+            return refusal
+    return check_merge(state, command)
+
+
 def _update_refusal(
     state: State, command: RegisterVolumesV4, growing: Sequence[Volume], *, waits: bool = False
 ) -> Refusal | None:
-    if refusal := check_merge(state, command):
+    if refusal := merge_refusal(state, command):
         return refusal
     disks: set[tuple[str, str]] = set()
     for given in growing:
@@ -205,7 +215,9 @@ def _update(state: State, command: RegisterVolumesV4, growing: Sequence[Volume])
 def _register_and_expand(state: State, command: RegisterAndExpand) -> Refusal | None:
     growing = [given for given in command.volumes if _asks_for_more(state, given) and _expands(state, given)]
     if refusal := _update_refusal(state, command, growing, waits=True):
-        return refusal if check_merge(state, command) else Refusal(refusal[0], f"unable to update volume: {refusal[1]}")
+        return (
+            refusal if merge_refusal(state, command) else Refusal(refusal[0], f"unable to update volume: {refusal[1]}")
+        )
     ids = _update(state, command, growing)
     _assign(state, (given.plugin_id for given in growing))
     return _begun(ids)

@@ -58,7 +58,7 @@ RETAKEN = ("name", "clone_id", "snapshot_id", "parameters", "topologies", "reque
 CLEARED = ("context", "parameters", "topologies")
 """Fields that such a volume loses if they are given as empty."""
 _NO_IDS = (".", "..")
-_UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
+UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 _identifying = attrgetter("name", "external_id", "clone_id", "snapshot_id", "plugin_id", "parameters")
 _Kind = tuple[str, tuple[Capability, ...], TopologyRequest | None, dict[str, str]]
 
@@ -321,7 +321,7 @@ def size(number: int) -> str:
     """Bytes in readable units, powers of 1000 (`5 GB`, `1.5 TB`)."""
     power = (len(str(number)) - 1) // 3
     whole, tenth = divmod(number * 10 // 1000**power, 10)
-    return f"{whole}.{tenth} {_UNITS[power]}" if tenth and whole < 10 else f"{whole} {_UNITS[power]}"
+    return f"{whole}.{tenth} {UNITS[power]}" if tenth and whole < 10 else f"{whole} {UNITS[power]}"
 
 
 def modes_and_capabilities(volume: Volume) -> tuple[str, str, tuple[Capability, ...]]:
