@@ -81,12 +81,14 @@ async def until_grown(call: Call, waiting: Waiting, ids: Sequence[str]) -> Warni
         if one is None or (one.kind, one.state) != (EXPAND, DONE):
             continue
         for row in registry.state.attachments.of_volume(one.plugin_id, one.external_id):
-            if any(claim.reported for claim in row.claims):
-                await waiting.until(work_of(row.node_id), _Grown(row.key), _NODE_SECONDS)
-        disk = registry.state.lifecycle.disks.get((one.plugin_id, one.external_id))
-        if disk is not None and disk.expand_to and registry.state.attachments.of_volume(one.plugin_id, one.external_id):
-            why = disk.expand_error or "its node does that as soon as it has the volume mounted for writing"
-            warnings.append((one.volume_id, f"its disk has grown, but its file system hasn't yet: {why}"))
+            if not any(claim.reported for claim in row.claims):
+                continue
+            in_time = await waiting.until(work_of(row.node_id), _Grown(row.key), _NODE_SECONDS)
+            disk = registry.state.lifecycle.disks.get(row.key[:2])
+            if disk is not None and (disk.expand_error or not in_time):
+                why = disk.expand_error or f"node {row.node_id} is still at it"
+                warnings.append((one.volume_id, f"its disk has grown, but its file system hasn't yet: {why}"))
+                break
     return warnings
 
 

@@ -86,6 +86,7 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
         if (call := state.attachments.call(row.operation_id)) is not None:
             yield from _of_call(state, call)
     yield from _of_queue(state, key)
+    yield from (Problem(*found) for found in of_operations.of_one(state, volume))
 
 
 def _of_queue(state: State, key: Key) -> Iterator[Problem]:
@@ -94,7 +95,6 @@ def _of_queue(state: State, key: Key) -> Iterator[Problem]:
     if rows and all(row.state == WAITING and row.obstacle for row in rows):
         whys = "; ".join(f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows[:_NAMED])
         yield Problem(STANDBYS_BLOCKED, f"no standby can take volume {_label(key)} ({whys})", "", "", *key)
-    yield from (Problem(*found) for found in of_operations.of_one(state, volume))
 
 
 # Nodes and plugins.
