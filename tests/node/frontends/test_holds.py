@@ -124,6 +124,16 @@ def test_a_hold_ends_with_its_process_and_with_its_bind(fleet: Fleet) -> None:
     assert list((host.root / "state" / "holds").iterdir()) == []
 
 
+def test_a_fence_takes_the_volume_from_a_hold_whose_process_does_nothing(fleet: Fleet) -> None:
+    host = one_host(fleet)
+    run_hold(host, Path=str(host.user / "run"))
+    fleet.ask("PUT", f"/v1/node/{host.id}/fence", {"Force": True})
+    assert run_hold(host, "watch-hold") in ("this node was fenced", "the hold has ended")
+    until(lambda: host.target_mounts() == [], host.text)
+    until(lambda: not (host.user / "run").exists(), host.text)
+    assert "is fenced" in run_hold(host, id="two")
+
+
 def test_a_drain_takes_the_volume_from_holds_as_they_let_go(fleet: Fleet) -> None:
     host = one_host(fleet)
     path = host.user / "db"

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import World, attachment, claim, needs_root, until
+from volstore.linux import syscalls
 from volstore.node.host import volume_root
 from volstore.node.work import Root
 
@@ -44,6 +45,22 @@ def test_a_path_shows_the_subdirectory_also_to_an_agent_without_records(world: W
     until(lambda: world.state("a1") == "gone", "it is unmounted")
     assert world.mounts(path) == 0
     assert (source / "files" / "more").read_text() == "kept"
+
+
+def test_a_writer_in_a_lazily_unmounted_subdirectory_keeps_the_volume(world: World) -> None:
+    world.volume()
+    world.start_driver()
+    world.start_agent()
+    path, root = world.user / "db", Root(subdirectory="files")
+    world.want(attachment(claim(path=str(path)), root=root))
+    world.published()
+    with (path / "log").open("w"):
+        world.kill_agent()
+        syscalls.unmount(str(path), detach=True)
+        world.want(attachment(claim(path=str(path), released=True), state="leaving", root=root))
+        world.start_agent()
+        until(lambda: "lazily unmounted" in world.error(), "it waits")
+        assert world.mounts(world.target()) == 1
 
 
 def test_a_link_in_place_of_the_subdirectory_is_not_followed(world: World) -> None:

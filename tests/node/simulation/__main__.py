@@ -7,6 +7,7 @@ import sys
 from contextlib import nullcontext
 from functools import partial
 
+from tests.node.simulation.holds import HoldsWorld
 from tests.node.simulation.mistakes import MISTAKES, made
 from tests.node.simulation.world import World
 from volstore.core.store.levels import LEVEL
@@ -21,6 +22,7 @@ def main() -> int:
     parser.add_argument("--restores", action="store_true", help="the registry goes back to old backups, too")
     parser.add_argument("--loses", action="store_true", help="the registry is recovered from an outdated disk")
     parser.add_argument("--forgets", action="store_true", help="agents that are killed lose their records")
+    parser.add_argument("--holds", action="store_true", help="holds use the volumes, in place of a scheduler")
     parser.add_argument("--mistake", choices=list(MISTAKES), help="switch this rule of the product off")
     parser.add_argument("--level", type=int, default=LEVEL, help="the feature level of the oldest member")
     parser.add_argument("--calls", type=int, default=1, help="the most that a controller gets at once")
@@ -36,7 +38,12 @@ def _say(text: str) -> None:
 
 def _run(asked: argparse.Namespace) -> int:
     world = partial(
-        World, restores=asked.restores, loses=asked.loses, forgets=asked.forgets, level=asked.level, calls=asked.calls
+        HoldsWorld if asked.holds else World,
+        restores=asked.restores,
+        loses=asked.loses,
+        forgets=asked.forgets,
+        level=asked.level,
+        calls=asked.calls,
     )
     if asked.seed is not None:
         broken = world(asked.seed, show=_say).run(asked.seconds)

@@ -313,7 +313,9 @@ class HostSide:
     def may_detach(self, path: str) -> bool:
         return True
 
-    async def other_mount(self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool) -> str:
+    async def other_mount(
+        self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
+    ) -> str:
         """There are no containers."""
         return ""
 

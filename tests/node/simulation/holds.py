@@ -81,7 +81,9 @@ class Paths(HostSide):
         super().__init__(computer)
         self._site = site
 
-    async def other_mount(self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool) -> str:
+    async def other_mount(
+        self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
+    ) -> str:
         target = PATHS.target(key, item)
         used = await self.in_use([target]) or ("", target) in self._site.binds.values()
         return "it is also mounted elsewhere" if used else ""

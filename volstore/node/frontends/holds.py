@@ -362,9 +362,8 @@ class Holds:
     async def release_unused(self, namespace: str, volume: str, wait: float) -> None:
         """Release a volume that only lingers here, and wait until it has left. Raises Failed."""
         deadline = asyncio.get_running_loop().time() + wait
-        for found in list(self._claims.at("")):
-            claim, id = found.claim, found.claim.allocation_id
-            if (claim.namespace, claim.volume_id) == (namespace, volume) and is_hold(id) and not self._is_used(id):
+        for found in self._claims.of_volume(namespace, volume):
+            if is_hold(id := found.claim.allocation_id) and not self._is_used(id):
                 async for _ in self._release(found, deadline):
                     pass
 

@@ -112,8 +112,10 @@ class Host:
         """The processes with a path in their command line, as `mount` has; empty if there are none."""
         return ", ".join(users.naming(path))
 
-    async def other_mount(self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool) -> str:
-        return await users.other_mount(self.paths, key, item, path, idle=idle, last=last)
+    async def other_mount(
+        self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
+    ) -> str:
+        return await users.other_mount(self.paths, key, item, path, idle=idle, last=last, subdirectory=subdirectory)
 
     def disks(self, record: Record) -> list[Disk]:
         """The devices that a volume's mounts show now."""

@@ -17,6 +17,7 @@ from volstore.linux.mountinfo import Mount, MountTable
 from volstore.linux.namespaces import Namespace
 from volstore.linux.processes import OpenFile, named
 from volstore.node.reconcile.paths import NAMELESS, Paths, VolumeKey
+from volstore.node.reconcile.record import inside
 
 _LINKS_A_TURN = 256
 _NO_SUCH_FILE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
@@ -69,10 +70,13 @@ def naming(path: str) -> list[str]:
     return named(lambda process: os.fsencode(path) in (process / "cmdline").read_bytes())
 
 
-async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool) -> str:
+async def other_mount(
+    paths: Paths, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
+) -> str:
     """Describes a writable mount that somebody made of a target, as a container has; "" if there is none. It would
     outlast our unmount, and the kernel doesn't call the target busy for it. `path` is the user's. `idle`: also one in
     which no process writes now. `last`: no other target is left, so a disk's file system must lose its readers, too.
+    `subdirectory`: what users get of the volume.
     """
     target, table = paths.target(key, item), mountinfo.read()
     if idle and (user := await _device_user(target, key)):
@@ -94,7 +98,7 @@ async def other_mount(paths: Paths, key: VolumeKey, item: str, path: str, *, idl
     files = await processes.open_files()
     for some, mount_ids in visible:
         for process in some:
-            unseen = await _uses_unseen(files.get(process, []), mount_ids, volume, path, readers=readers)
+            unseen = await _uses_unseen(files.get(process, []), mount_ids, volume, path, subdirectory, readers=readers)
             if unseen and (who := named(Path.exists, [process])):
                 return f"a lazily unmounted or foreign mount of the volume is open in {who[0]}"
     return ""
@@ -255,7 +259,9 @@ def _overlay_on(namespace: Namespace, *paths: str) -> str:
     return ""
 
 
-async def _uses_unseen(files: list[OpenFile], mount_ids: set[int], volume: Mount, path: str, *, readers: bool) -> bool:
+async def _uses_unseen(
+    files: list[OpenFile], mount_ids: set[int], volume: Mount, path: str, subdirectory: str, *, readers: bool
+) -> bool:
     """Whether a process with these files can write to the volume through a mount that its namespace lacks, as after
     `umount -l`. `readers`: reading counts, too."""
     others: set[int] = set()
@@ -269,9 +275,11 @@ async def _uses_unseen(files: list[OpenFile], mount_ids: set[int], volume: Mount
             continue
         if volume.root == "/" or _is_in(name, volume.point) or (path and _is_in(name, path)):
             return True
-        # The volume is a part of its file system. The name begins at the mount's root, which may be the volume's.
+        # The volume is a part of its file system. The name begins at the mount's root, which may be the volume's,
+        # or its subdirectory.
+        roots = {volume.point, inside(volume.point, subdirectory)}
         try:
-            await in_child(partial(_find, volume.point + name.rstrip("/"), found.inode))
+            await in_child(partial(_find, [root + name.rstrip("/") for root in roots], found.inode))
         except OSError as error:
             if error.errno not in _NO_SUCH_FILE:
                 raise
@@ -281,9 +289,15 @@ async def _uses_unseen(files: list[OpenFile], mount_ids: set[int], volume: Mount
     return False
 
 
-def _find(path: str, inode: int) -> None:
-    if os.lstat(path).st_ino != inode:
-        raise OSError(errno.ENOENT, "another file has this name")
+def _find(paths: list[str], inode: int) -> None:
+    for path in paths:
+        try:
+            if os.lstat(path).st_ino == inode:
+                return
+        except OSError as error:
+            if error.errno not in _NO_SUCH_FILE:
+                raise
+    raise OSError(errno.ENOENT, "the file has none of these names")
 
 
 async def copies(paths: Paths, target: str, path: str, origin: tuple[str, str]) -> list[tuple[Namespace, str]]:

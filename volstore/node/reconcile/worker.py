@@ -249,7 +249,10 @@ class Worker:
         last = there == [item] and not (desired is not None and desired.access_mode.endswith("reader-only"))
         if not last and [id for id in there if not record.targets[id].read_only] != [item]:
             return
-        if other := await self.host.other_mount(record.key, item, record.targets[item].path, idle=idle, last=last):
+        path, subdirectory = record.targets[item].path, record.targets[item].subdirectory
+        if other := await self.host.other_mount(
+            record.key, item, path, idle=idle, last=last, subdirectory=subdirectory
+        ):
             remedy = "unmount or close that first" if record.block else "stop that container, or unmount it there"
             raise Refused(f"{other}: {remedy}")
 

@@ -1,0 +1,43 @@
+"""What the helper of mount(8) refuses before it asks anybody."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from volstore.cli import main
+from volstore.cli.attachments.fstab import read_options
+
+
+def test_options_are_volstores_the_paths_or_for_others() -> None:
+    read = read_options("defaults,_netdev,nofail,x-systemd.after=a,ro,noexec,class=fast,size=1G,rw", sloppy=False)
+    assert (read.own, read.flags) == ({"class": "fast", "size": "1G"}, {"noexec"})
+    assert read_options("colour=red,ro", sloppy=True).flags == {"ro"}
+
+
+@pytest.mark.parametrize(
+    ("source", "options", "said"),
+    [
+        ("db1", "discard", "unknown option discard"),
+        ("db1", "remount,ro", "can't be remounted"),
+        ("db1", "class=", "class needs a value"),
+        ("db1", "size=1GiB", "name the class, too"),
+        ("db1", "class=fast,size=large", "is not a size"),
+        ("db1", "wait=long", "long"),
+        ("/data", "rw", "write volstore:data"),
+        ("volstore:", "rw", "name is missing"),
+        ("db1", "wait=0s", "no node agent answers"),
+    ],
+)
+def test_a_refusal_has_exit_code_32(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], source: str, options: str, said: str
+) -> None:
+    assert main(["node", "mount-helper", source, str(tmp_path), "-o", f"{options},socket={tmp_path}/none"]) == 32
+    assert said in capsys.readouterr().err
+
+
+def test_a_fake_mount_asks_nobody(tmp_path: Path) -> None:
+    arguments = ["-s", "-f", "-n", "-v", "-o", f"rw,socket={tmp_path}/none"]
+    assert main(["node", "mount-helper", "db1", str(tmp_path), *arguments]) == 0
+    assert main(["node", "mount-helper", "db1", str(tmp_path / "missing"), *arguments]) == 32
