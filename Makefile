@@ -1,36 +1,51 @@
-# Two commands: `make run` and `make test`. Both set up .venv from requirements.lock first.
+# Two commands: `make run` and `make test`. Both set up .venv first: the one with what the program needs,
+# the other also with the tools of the tests.
 # The system's Python is the default if it is fit: distributions build it with optimizations, and pyenv doesn't.
 PYTHON ?= $(shell /usr/bin/python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
 	&& echo /usr/bin/python3 || echo python3)
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
+RUNS := $(or $(wildcard $(READY)),$(VENV)/.runs)
 
-.PHONY: setup run cluster drill test test-hosts check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
+.PHONY: setup install run cluster drill test test-hosts check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
 
-$(READY): requirements.lock pyproject.toml
+# $(call install,LOCK): the libraries in LOCK, and this program as it is in the clone.
+# "compat" is a line in a .pth file. The default, a finder in Python, doubles the start of every process here.
+# The locks pin a setuptools that has it, so its warning is nothing that a user could act on.
+define install
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "volstore needs Python 3.11 or newer; this is " + sys.version.split()[0] + ". Say which one to use: make PYTHON=python3.11 ...")'
 	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || { echo "This Python has no venv module; on Debian: apt-get install python3-venv" >&2; exit 1; }
-	$(PYTHON) -m venv --clear $(VENV)
-	@echo "Installing the libraries and the tools of the tests into $(VENV); this takes about a minute, once."
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements.lock
-	@# "compat" is a line in a .pth file. The default, a finder in Python, doubles the start of every process here.
-	@# The lock pins a setuptools that has it, so its warning is nothing that a user could act on.
+	$(PYTHON) -m venv $(2) $(VENV)
+	$(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r $(1)
 	PYTHONWARNINGS='ignore:Compat editable installs' \
 		$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation \
 		--config-settings editable_mode=compat --editable .
 	@touch $@
+endef
 
-run: $(READY)
+install: $(RUNS)
+
+$(VENV)/.runs: deploy/local/run.lock pyproject.toml
+	@echo "Installing the program's libraries into $(VENV), once."
+	$(call install,deploy/local/run.lock,--clear)
+
+# What `make run` has installed stays, as its server may be running.
+$(READY): requirements.lock pyproject.toml
+	@echo "Installing the libraries and the tools of the tests into $(VENV); this takes about a minute, once."
+	$(call install,requirements.lock,$(if $(wildcard $(READY)),--clear))
+
+run: $(RUNS)
 	@$(BIN)/volstore agent --dev $(ARGS)
 
-cluster: $(READY)
+# Three servers on this machine; ARGS=--secure makes them and a node by `volstore setup`.
+cluster: $(RUNS)
 	@$(BIN)/python deploy/local/cluster.py $(ARGS)
 
 # Kills the leader of a throw-away cluster under load: make drill ARGS="--list", ARGS="leader-partition"
-drill: $(READY)
+drill: $(RUNS)
 	@$(BIN)/volstore drill $(ARGS)
 
 # In several processes. Each starts many more, which would compile the whole program again without files of bytecode.
@@ -122,6 +137,8 @@ lock:
 		--generate-hashes --no-header --no-annotate --output-file requirements.lock
 	uv pip compile pyproject.toml --extra s3 --constraint requirements.lock --universal --python-version 3.11 \
 		--generate-hashes --no-header --no-annotate --output-file deploy/packages/runtime.lock
+	echo setuptools | uv pip compile pyproject.toml - --constraint requirements.lock --universal --python-version 3.11 \
+		--generate-hashes --no-header --no-annotate --output-file deploy/local/run.lock
 	uv pip compile pyproject.toml .ci/lowest.in --extra s3 --resolution lowest-direct --universal \
 		--python-version 3.11 --upgrade --generate-hashes --no-header --no-annotate --output-file .ci/lowest.lock
 	echo pip-audit | uv pip compile - --universal --python-version 3.11 --upgrade \

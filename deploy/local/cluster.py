@@ -1,9 +1,11 @@
 """`make cluster`: three servers on this machine, each with its log in a file, until Ctrl-C stops them.
 
-    python deploy/local/cluster.py [--dir DIR] [--fresh] [--port PORT]
+    python deploy/local/cluster.py [--dir DIR] [--fresh] [--port PORT] [--secure]
 
 HTTP on 127.0.0.1:4646, :4656 and :4666, Raft on the next port of each. Data, configuration and logs are kept in --dir
 (.volstore-cluster) for the next time; --fresh begins again. The servers get the sample plugin of `make run`.
+
+With --secure, `volstore setup` makes the servers, with TLS and access control, and as root also a node.
 """
 
 from __future__ import annotations
@@ -20,9 +22,12 @@ import time
 import tomllib
 from pathlib import Path
 
+import secured
+
 from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.common.text import host_and_port
+from volstore.linux import mountinfo
 from volstore.server.sample import sample_report
 
 SERVERS = ("s1", "s2", "s3")
@@ -35,15 +40,33 @@ def main() -> int:
     parser.add_argument("--dir", type=Path, default=Path(".volstore-cluster"))
     parser.add_argument("--fresh", action="store_true", help="remove what is in --dir first")
     parser.add_argument("--port", type=int, help="the first HTTP port of a new cluster, instead of 4646")
+    parser.add_argument("--secure", action="store_true", help="rehearse `volstore setup`")
     given = parser.parse_args()
     folder: Path = given.dir
     if folder.exists() and any(folder.iterdir()) and not (folder / _MARKER).is_file():
         print(f"{folder} was not made by this command, so it is left alone: give another --dir", file=sys.stderr)
         return 2
+    if secured.runs_in(folder):
+        print(
+            f"The cluster in {folder} runs already: stop it, or kill the processes in its .pid files", file=sys.stderr
+        )
+        return 1
+    if not given.fresh and ((folder / "s1.toml").exists() if given.secure else secured.is_in(folder)):
+        made = "without" if given.secure else "with"
+        print(f"The cluster in {folder} was made {made} --secure: to begin again, add --fresh", file=sys.stderr)
+        return 2
     if given.fresh and folder.exists():
+        if left := mountinfo.read().below(str(folder.resolve())):
+            print(f"--fresh would empty what is mounted in {folder}: first unmount {', '.join(left)}", file=sys.stderr)
+            return 2
         shutil.rmtree(folder)
     folder.mkdir(exist_ok=True, mode=0o700)
     (folder / _MARKER).touch()
+    # An exception, so that the servers are stopped even if a signal comes before all of them run.
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, _interrupt)
+    if given.secure:
+        return secured.rehearse(folder, given.port)
     volstore = [sys.executable, "-P", "-m", "volstore"]
     if not (folder / "s1.toml").exists():
         port = [] if given.port is None else ["--port", str(given.port)]
@@ -61,8 +84,6 @@ def main() -> int:
             f'{why}. Stop `make run` or Nomad, or begin again: make cluster ARGS="--fresh --port 5646"', file=sys.stderr
         )
         return 1
-    # An exception, so that the servers are stopped even if a signal comes before all of them run.
-    signal.signal(signal.SIGTERM, _interrupt)
     servers: dict[str, subprocess.Popen[bytes]] = {}
     try:
         for name in SERVERS:

@@ -52,6 +52,15 @@ def test_the_runtime_lock_has_what_runs_and_no_tools_of_tests() -> None:
     assert not {Requirement(line).name for line in project["optional-dependencies"]["test"]} & runtime.keys()
 
 
+def test_make_run_installs_the_tested_versions_and_no_extras() -> None:
+    running, runtime = pinned("deploy/local/run.lock"), pinned("deploy/packages/runtime.lock")
+    assert running.items() <= pinned("requirements.lock").items()
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert {Requirement(line).name for line in project["dependencies"]} <= running.keys()
+    assert running.keys() - runtime.keys() == {"setuptools"}
+    assert "botocore" not in running
+
+
 def test_versions_come_from_tags_and_grow_with_each_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     git = ["git", "-C", str(tmp_path), "-c", "user.name=a", "-c", "user.email=a@example.com"]
     subprocess.run([*git, "init", "-q"], check=True)

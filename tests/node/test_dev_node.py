@@ -19,7 +19,7 @@ exec sleep infinity
 """
 
 
-def test_the_suggested_commands_work_at_once_also_after_a_restart(tmp_path: Path) -> None:
+def test_the_suggested_commands_work_at_once_and_a_stop_leaves_nothing_mounted(tmp_path: Path) -> None:
     own = ["unshare", "--net", "--mount", "--propagation", "private", "sh", "-c", _OWN]
     with subprocess.Popen(own, stdout=subprocess.PIPE, text=True) as place:
         assert place.stdout is not None
@@ -36,11 +36,15 @@ def test_the_suggested_commands_work_at_once_also_after_a_restart(tmp_path: Path
                     )
                 try:
                     until(lambda log=log: "In a browser" in log.read_text(), log.read_text)  # type: ignore[misc]
-                    for command in (["mount", "hello", "/run/srv/hello"], ["unmount", "hello"]):
+                    mount = ["mount", "hello", "/run/srv/hello"]
+                    for command in (mount, ["unmount", "hello"], mount):
                         done = subprocess.run([*volstore, *command], env=environment, capture_output=True, text=True)
                         assert done.returncode == 0, (done.stderr, log.read_text())
                 finally:
                     agent.send_signal(signal.SIGINT)
                     assert agent.wait(60) == 0
+                mounted = Path(f"/proc/{place.pid}/mounts").read_text()
+                assert "/var/lib/volstore" not in mounted, log.read_text()
+                assert "/run/srv/hello" not in mounted
         finally:
             place.kill()

@@ -6,14 +6,30 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 from itertools import takewhile
 from pathlib import Path
 
 import pytest
 
+from tests.csi.world import needs_root
 from tests.process.agents import free_ports
 
 SCRIPT = Path(__file__).parents[2] / "deploy" / "local" / "cluster.py"
+_MOUNT = """
+volstore volume register - <<'END'
+id = "db1"
+name = "db1"
+type = "csi"
+external_id = "db1"
+plugin_id = "dir"
+capability {
+  access_mode = "single-node-writer"
+  attachment_mode = "file-system"
+}
+END
+volstore mount db1 db
+"""
 
 
 def taken(first: int) -> list[int]:
@@ -47,6 +63,28 @@ def test_three_nodes_take_the_printed_commands_until_an_interrupt(tmp_path: Path
     assert taken(port) == []
     for name in ("s1", "s2", "s3"):
         assert "agent_stopping" in (folder / f"{name}.log").read_text()
+
+
+@needs_root
+@pytest.mark.usefixtures("clean_surroundings")
+def test_the_secured_rehearsal_has_a_node_and_leaves_nothing_running_or_mounted() -> None:
+    port = next(one for one in free_ports(10) if not taken(one))
+    with tempfile.TemporaryDirectory() as short:  # for the paths of sockets
+        command = [sys.executable, str(SCRIPT), f"--dir={short}/c", f"--port={port}", "--secure"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as running:
+            try:
+                said = "".join(takewhile(lambda line: not line.startswith("In a browser"), running.stdout))
+                pasted = said.partition("in a second terminal:\n")[2] + _MOUNT
+                Path(short, "c/h1/volumes/db1").mkdir()
+                shown = subprocess.run(["sh", "-ec", pasted], capture_output=True, text=True, cwd=short)
+                assert (shown.returncode, shown.stdout.count(" alive "), " h1 " in shown.stdout) == (0, 3, True), shown
+                assert f"{short}/db" in Path("/proc/self/mounts").read_text()
+                running.send_signal(signal.SIGINT)
+                assert running.wait(120) == 0
+            finally:
+                running.terminate()
+        assert short not in Path("/proc/self/mounts").read_text()
+    assert taken(port) == []
 
 
 def test_a_folder_that_is_not_its_own_is_left_alone(tmp_path: Path) -> None:

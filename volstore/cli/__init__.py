@@ -50,6 +50,7 @@ _COMMANDS = {
     "login": "volstore.cli.acl.login:login",
     "acl": "volstore.cli.acl.commands:acl",
     "operator": "volstore.cli.operator.commands:operator",
+    "setup": "volstore.cli.setup.commands:setup",
     "init": "volstore.cli.operator.init:init",
     "tls": "volstore.cli.operator.tls:tls",
     "keys": "volstore.cli.operator.keys:keys",

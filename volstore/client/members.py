@@ -57,6 +57,10 @@ class Members:
         """Whether a write gets an Idempotency-Key: the server is volstore, and `patience` allows repeating it."""
         return self._learns and self.of_volstore and self._may_send_keys
 
+    def also_ask(self, servers: tuple[str, ...]) -> None:
+        """Use these members besides the given ones."""
+        self._known = tuple(dict.fromkeys((*self._given, *servers)))
+
     async def ask(self, request: Request, key: str = "") -> Answer:
         """Send the request and return the answer. A "not now" is returned only if no member gave another answer. Raises
         Unreachable and BadAddress.
@@ -147,7 +151,7 @@ class Members:
         self._stale = _is_busy(answer)
         if answer.status == 200 and self.of_volstore:
             self._learned_at = time.monotonic()
-            self._known = tuple(dict.fromkeys((*self._given, *addresses(answer.json, self._at).values())))
+            self.also_ask(tuple(addresses(answer.json, self._at).values()))
         return answer
 
 

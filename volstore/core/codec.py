@@ -24,6 +24,7 @@ import volstore.core.cluster_commands
 import volstore.core.failover.commands
 import volstore.core.history.commands
 import volstore.core.host_volumes.commands
+import volstore.core.joining.commands
 import volstore.core.legacy.commands
 import volstore.core.lifecycle.reports
 import volstore.core.lifecycle.requests

@@ -49,6 +49,7 @@ from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record_store import RecordStore, RecordStoreError
 from volstore.node.reconcile.steps import STAGING
+from volstore.node.refresh import Refresh
 from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
 from volstore.node.settings import NodeSettings
@@ -78,7 +79,8 @@ async def run(settings: NodeSettings) -> None:
         identity = load_identity(settings.state_dir)
         locks.append(_lock(settings.state_dir, "state_dir"))
         store = RecordStore(settings.state_dir / "volumes")
-        registry = Registry(settings.servers, identity, tls=_tls(settings), token_file=settings.token_file)
+        tls = _tls(settings)
+        registry = Registry(settings.servers, identity, tls=tls, token_file=settings.token_file)
         for_engines = open_socket(settings.engine_socket)
     except (UnfitLibrary, WrongStateDir, IdentityError, RecordStoreError, ValueError, OSError) as error:
         raise CannotRun(str(error)) from None
@@ -102,6 +104,8 @@ async def run(settings: NodeSettings) -> None:
     operations = VolumeOperations(fencing, registry, lambda id: reconciler.plugins.get(id), taken)
     host_volumes = HostVolumes(operations, registry, making, changed)
 
+    refresh = Refresh(settings, registry, tls, changed)
+
     def about() -> dict[str, Any]:
         return {
             "Name": settings.name,
@@ -109,7 +113,12 @@ async def run(settings: NodeSettings) -> None:
             "NodeClass": settings.node_class,
             "NodePool": settings.node_pool,
             "Meta": dict(settings.meta),
-            "Attributes": {**facts, **host_volumes.attributes(), ATTRIBUTE: str(settings.fence_dir)},
+            "Attributes": {
+                **facts,
+                **host_volumes.attributes(),
+                **refresh.attributes(),
+                ATTRIBUTE: str(settings.fence_dir),
+            },
             "HostVolumes": host_volumes.report(),
         }
 
@@ -179,6 +188,8 @@ async def run(settings: NodeSettings) -> None:
         ]
         if engines is not None:
             running.append(engines.run())
+        if settings.refresh:
+            running.append(refresh.run())
         if settings.plugin_dir is not None:
             discovery = Discovery(settings.plugin_dir, reconciler.plugins)
             discovery.look()  # before the first report, in which the plugins would seem to be gone

@@ -128,6 +128,10 @@ class Registry:
         self._follow(answer.server)
         return answer
 
+    def also_ask(self, servers: tuple[str, ...]) -> None:
+        """Use these servers besides those of the settings."""
+        self._members.also_ask(servers)
+
     def _follow(self, server: str) -> None:
         """End the poll when another member answers: it can't tell a silent member from one without news."""
         if server != self._answering and self._poll_limit is not None and not self._poll_limit.expired():

@@ -17,6 +17,13 @@ from volstore.node.reconcile.paths import BASE
 DEFAULT_SOCKET = Path("/run/volstore/node.sock")
 CONTROLLER_CALLS, MOST_CONTROLLER_CALLS = 128, 1000
 
+
+def _switch(text: str) -> bool:
+    if text not in ("true", "false"):
+        raise ValueError(f"{text!r} must be one of true, false")
+    return text == "true"
+
+
 SETTINGS = (
     Setting("servers", "URL", str, "A server's URL; repeat it for each.", DEFAULT_ADDRESS, many=True, flag="--server"),
     Setting(
@@ -73,6 +80,14 @@ SETTINGS = (
     Setting("ca_file", "FILE", str, "The authority of the servers' certificates, PEM.", "none", True),
     Setting("cert_file", "FILE", str, "This node's certificate, PEM.", "none", True),
     Setting("key_file", "FILE", str, "Its key, PEM.", "none", True),
+    Setting(
+        "refresh",
+        "BOOL",
+        _switch,
+        "Learn the addresses of all servers, and have cert_file renewed by them. It needs HTTPS and access control.",
+        "false",
+        switch=True,
+    ),
     Setting(
         "trust_read_only",
         "ID",
@@ -178,6 +193,7 @@ class NodeSettings:
     key_file: Path | None
     engine_socket: Path | None = None
     engine_namespace: str = "default"
+    refresh: bool = False
 
 
 def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str | None) -> NodeSettings:
@@ -227,6 +243,7 @@ def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str 
         key_file=file("key_file"),
         engine_socket=file("engine_socket"),
         engine_namespace=given["engine_namespace"],
+        refresh="refresh" in given,
     )
 
 

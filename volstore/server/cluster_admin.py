@@ -215,6 +215,7 @@ class LogAdmin:
         self._used_level = used_level
         self._retention = retention
         self.tls = tls
+        self._renews, self._renewal_fault = False, ""
         self._keys = keys
         self._started = clock.time()
         self._last_backup: float | None = None
@@ -264,6 +265,8 @@ class LogAdmin:
             join_waits="" if status.members else self._joining.reason,
             certificate_days=None if self.tls is None else (self.tls.expires.timestamp() - clock.time()) / 86_400,
             expiring_authority="" if self.tls is None else self.tls.expiring_authority,
+            renews=self._renews,
+            renewal_fault=self._renewal_fault,
             revoked_callers=() if self.tls is None else self.tls.revocations.refused(),
             data_key=data_key,
             backup_key=backup_key,
@@ -271,6 +274,9 @@ class LogAdmin:
             last_backup=self._last_backup,
             schedule=None if self.scheduled is None else self.scheduled.view(),
         )
+
+    def note_renewal(self, renews: bool, fault: str) -> None:
+        self._renews, self._renewal_fault = renews, fault
 
     def backup_made(self) -> None:
         self._last_backup = clock.time()

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import socket
+import subprocess
 import sys
 from pathlib import Path
 
@@ -15,11 +17,14 @@ from volstore.core.volumes.commands import RegisterVolumesV4
 from volstore.core.volumes.rows import Volume
 from volstore.http.server.registry import Registry
 from volstore.http.watch.waiters import RowTopic
+from volstore.linux import mountinfo, syscalls
+from volstore.node.reconcile.paths import BASE
+from volstore.node.settings import DEFAULT_SOCKET
 
 PLUGIN_ID = "dir"
 VOLUME_ID = "hello"
 DIRECTORY = Path("/var/lib/volstore/dev")
-"""Not in the registry's own directory: `--fresh` wipes that, but mounted volumes must survive it."""
+"""Not in the registry's own directory: `--fresh` wipes that, but the volumes' files must survive it."""
 SOCKET = Path("/run/volstore/plugins/dir/csi.sock")
 STOP_SECONDS = 10.0
 _PLUGIN_SECONDS = 30.0
@@ -27,16 +32,49 @@ _PLUGIN_SECONDS = 30.0
 _log = structlog.get_logger("volstore.dev_node")
 
 
+class Mounts:
+    """Undoes the mounts of a node agent that ran for an experiment. Make it before that agent starts."""
+
+    def __init__(self, agent_socket: Path, base: str) -> None:
+        self._socket, self._base = agent_socket, base
+        self._base_was_mounted = bool(mountinfo.read().at(base))
+
+    def unmount_volumes(self) -> None:
+        """While node agent, plugin and servers still run. A volume that is in use stays."""
+        listed = self._ask("mounts", "--json")
+        for namespace, volume in sorted({(one["Namespace"], one["Volume"]) for one in json.loads(listed or "[]")}):
+            self._ask("unmount", f"--wait={STOP_SECONDS:g}s", f"--namespace={namespace}", "--", volume)
+
+    def unmount_base(self) -> None:
+        """Once the node agent has ended: it mounts its base directory onto itself."""
+        table = mountinfo.read()
+        if self._base_was_mounted or not table.at(self._base):
+            return
+        try:
+            syscalls.unmount(self._base)
+        except OSError as error:
+            _log.warning("left_mounted", path=self._base, reason=error.strerror)
+
+    def _ask(self, verb: str, *arguments: str) -> str:
+        command = [sys.executable, "-P", "-m", "volstore", verb, f"--socket={self._socket}", *arguments]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, start_new_session=True)
+        if done.returncode:
+            _log.warning("left_mounted", reason=done.stderr.strip())
+        return done.stdout
+
+
 class DevNode:
-    """Starts the processes, and stops them at the end. Mounted volumes stay mounted."""
+    """Starts the processes. At the end it unmounts the volumes, and stops the processes."""
 
     def __init__(self) -> None:
         self._processes: list[asyncio.subprocess.Process] = []
+        self._mounts: Mounts | None = None
+        """Set once our node agent serves: until then the socket may be another one's."""
 
     async def start(self, address: str, registry: Registry) -> None:
         """Start the processes, and wait until the volume can be mounted. Without the plugin it logs a warning and goes
         on. Raises OSError."""
-        volumes = DIRECTORY / "volumes"
+        volumes, mounts = DIRECTORY / "volumes", Mounts(DEFAULT_SOCKET, BASE)
         (volumes / VOLUME_ID).mkdir(parents=True, exist_ok=True)
         await self._run("plugin", "dir", str(volumes), "--socket", str(SOCKET))
         loop = asyncio.get_running_loop()
@@ -58,6 +96,7 @@ class DevNode:
         if not ready:
             _log.error("dev_node_agent_missing", reason="see what it says above")
             return
+        self._mounts = mounts
         while (plugin := registry.state.plugin(PLUGIN_ID)) is None or not plugin.schedulable:
             if loop.time() >= until:
                 _log.error("dev_plugin_missing", plugin=PLUGIN_ID, reason="see what the node agent says above")
@@ -83,6 +122,8 @@ class DevNode:
 
     async def stop(self) -> None:
         """The node agent first, as it talks to the plugin."""
+        if self._mounts is not None:
+            await asyncio.to_thread(self._mounts.unmount_volumes)
         for process in reversed(self._processes):
             if process.returncode is not None:
                 continue
@@ -93,6 +134,8 @@ class DevNode:
             except TimeoutError:
                 process.kill()
                 await process.wait()
+        if self._mounts is not None:
+            self._mounts.unmount_base()
 
 
 def try_mounting(program: str = "volstore") -> list[str]:

@@ -29,6 +29,7 @@ from volstore.server.config.keys import KeysError
 from volstore.server.config.options import VERSION
 from volstore.server.config.tls import TlsError, members_client, tls_of
 from volstore.server.dev_node import DevNode, try_mounting
+from volstore.server.renewal import renew_before_start
 from volstore.server.sample import try_next
 from volstore.server.server import RunningServer
 
@@ -95,6 +96,7 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
     loop.add_signal_handler(signal.SIGHUP, lambda: _log.warning("reload_refused", reason="this server is starting"))
     try:
         check_server()
+        renew_before_start(config)
         tls = tls_of(config)
         if tls is not None:
             tls.enforce()

@@ -27,6 +27,7 @@ from volstore.api.attachments import health, usage
 from volstore.api.backups import make_backup
 from volstore.api.events.buffer import EventBuffer
 from volstore.api.failover import audit as fence_audit
+from volstore.api.joining import joining_routes, renewal_problems
 from volstore.api.operator.cluster import metrics_route, monitor_route
 from volstore.api.operator.endpoints import compact_route, gc_route, operator_routes
 from volstore.api.operator.metrics import Figures, families
@@ -57,7 +58,15 @@ from volstore.server.cluster_admin import LogAdmin, cluster_view
 from volstore.server.config.config import AgentConfig
 from volstore.server.config.keys import KeysError, backup_keyring, backup_keys, data_keyring, data_keys
 from volstore.server.config.options import VERSION, http_settings, log_options
-from volstore.server.config.tls import Tls, TlsError, members_client, tls_of, warn_of_expiry
+from volstore.server.config.tls import (
+    Tls,
+    TlsError,
+    authority_of,
+    check_known_authority,
+    members_client,
+    tls_of,
+    warn_of_expiry,
+)
 from volstore.server.leader import usage_sharing
 from volstore.server.leader.cluster_keys import KeySharing
 from volstore.server.leader.duties import Leading, hear
@@ -65,8 +74,10 @@ from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings, sin
 from volstore.server.leader.scheduled_backups import ScheduledBackups
 from volstore.server.leader.timekeeping import LogClock, Timekeeper
 from volstore.server.logs import CountedLog
+from volstore.server.renewal import keep_renewed
 from volstore.server.retention import Retention
 from volstore.server.sample import PLUGIN_ID, sample_nodes
+from volstore.tls.certificates import fingerprint
 
 # Notices if the running server's data directory or a file in it was removed.
 
@@ -183,7 +194,7 @@ class RunningServer:
 
     def __init__(self, config: AgentConfig, cluster_id: str, tls: Tls | None) -> None:
         """Raises KeysError."""
-        self.config = config
+        self.config = self._reloaded = config
         self._tls = tls
         self._daily: asyncio.TimerHandle | None = None
         self._keys = data_keyring(config.encryption_key_file, os.environ)
@@ -246,8 +257,9 @@ class RunningServer:
             *operator_routes(
                 self.admin,
                 sealing,
-                lambda: health.details(self.state, self._flapping),
+                lambda: [*health.details(self.state, self._flapping), *renewal_problems(self.state)],
             ),
+            *joining_routes(lambda: authority_of(self._reloaded) if config.tls_http else None, self._pin),
             metrics_route(self._families),
             gc_route(self._sweep),
             compact_route(self.admin.compact),
@@ -443,6 +455,8 @@ class RunningServer:
         ]
         if self.admin.scheduled is not None:
             always.append(self.admin.scheduled.run())
+        if self._tls is not None:
+            always.append(keep_renewed(lambda: (self._reloaded, self._tls), self._use_renewed, self.admin.note_renewal))
         if self._keys.current:
             always.append(self._sharing.run(self._shares_keys))
         self._in_background = [asyncio.create_task(work) for work in always]
@@ -459,7 +473,7 @@ class RunningServer:
 
         Raises TlsError or KeysError; then nothing has changed.
         """
-        tls = tls_of(config, self._tls)
+        tls = self._read_tls(config)
         keys, for_backups = data_keys(config.encryption_key_file, os.environ), backup_keys(config.backup_key_file)
         if (tls is None, config.tls_http) != (self._tls is None, self.config.tls_http):
             raise TlsError("TLS can't be turned on or off while a server runs: restart it")
@@ -471,18 +485,36 @@ class RunningServer:
             self._in_background.append(asyncio.get_running_loop().create_task(self._rewrite()))
         self._backup_keyring.use(for_backups)
         self._keeps_secrets = config.acl_readable_secrets
-        if tls is not None:
-            self._tls = tls
-            tls.enforce()
-            self.admin.tls = tls
-            warn_of_expiry(tls, config)
-            self._network.use(tls.raft)
-            if config.tls_http:
-                self.http.use_tls(tls.https)
-                self._members.use(tls.client, tls.members_host)
+        self._reloaded = config
+        self._use_tls(tls)
         self.http.use(http_settings(config, self._members, self._secrets, self._keys))
         if self.http.audit is not None:
             self.http.audit.reopen()
+
+    def _read_tls(self, config: AgentConfig) -> Tls | None:
+        """Raises TlsError."""
+        tls = tls_of(config, self._tls)
+        if tls is not None and self._tls is not None and len(self.log.status().members) > 1:
+            check_known_authority(tls, self._tls, config)
+        return tls
+
+    def _use_tls(self, tls: Tls | None) -> None:
+        """For new connections; open ones stay."""
+        if tls is not None:
+            self._tls = self.admin.tls = tls
+            tls.enforce()
+            warn_of_expiry(tls, self._reloaded)
+            self._network.use(tls.raft)
+            if self.config.tls_http:
+                self.http.use_tls(tls.https)
+                self._members.use(tls.client, tls.members_host)
+
+    def _pin(self) -> bytes:
+        assert self._tls is not None  # only a server with HTTPS makes join tokens
+        return fingerprint(self._tls.root)
+
+    def _use_renewed(self) -> None:
+        self._use_tls(self._read_tls(self._reloaded))
 
     async def _rewrite(self) -> None:
         """Rewrite log and snapshot under the current key."""

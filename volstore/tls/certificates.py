@@ -18,6 +18,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from volstore.common.private_files import create_private
@@ -73,12 +74,17 @@ class Made:
 
 def create_authority(folder: Path, *, days: int = CA_DAYS, now: datetime.datetime) -> Made:
     """Write `ca.pem` and `ca-key.pem`. Raises CertificateError if one exists or can't be written."""
-    key = ec.generate_private_key(ec.SECP256R1())
+    key = new_key()
+    certificate = new_authority(key, days=days, now=now)
+    return _write(folder, "ca", certificate, key, certificate.not_valid_after_utc)
+
+
+def new_authority(key: ec.EllipticCurvePrivateKey, *, days: int = CA_DAYS, now: datetime.datetime) -> x509.Certificate:
     serial = x509.random_serial_number()
     # The name contains the serial number: while one authority replaces another, the two need different names.
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"volstore authority {serial:x}"[:64])])
-    until = now + _lifetime(days)
-    certificate = (
+    until = now + lifetime(days)
+    return (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
@@ -91,7 +97,6 @@ def create_authority(folder: Path, *, days: int = CA_DAYS, now: datetime.datetim
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(key, hashes.SHA256())
     )
-    return _write(folder, "ca", certificate, key, until)
 
 
 def create_certificate(
@@ -111,24 +116,41 @@ def create_certificate(
     For a server `name` is the member's name, otherwise any. `hosts` are names and addresses of a server. The
     certificate expires with the authority at the latest. Raises CertificateError.
     """
+    key, signer = new_key(), read_authority(ca, ca_key, now)
+    certificate = sign(
+        key.public_key(), role, name, signer, region=region, hosts=hosts, lifetime=lifetime(days), now=now
+    )
+    return _write(folder, f"{role.value}-{name}", certificate, key, certificate.not_valid_after_utc)
+
+
+def sign(
+    public_key: ec.EllipticCurvePublicKey,
+    role: Role,
+    name: str,
+    signer: tuple[x509.Certificate, ec.EllipticCurvePrivateKey],
+    *,
+    region: str,
+    hosts: Sequence[str],
+    lifetime: datetime.timedelta,
+    now: datetime.datetime,
+) -> x509.Certificate:
+    """A certificate for a key that is elsewhere. `signer` is from `read_authority`. Raises CertificateError."""
     for what, value in (("name", name), ("region", region)):
         if not NAME.fullmatch(value):
             raise CertificateError(f"the {what} {value!r} must be 1 to 64 letters, digits, dots, dashes, underscores")
-    authority, authority_key = read_authority(ca, ca_key, now)
-    key = ec.generate_private_key(ec.SECP256R1())
-    until = min(now + _lifetime(days), authority.not_valid_after_utc)
+    authority, authority_key = signer
     uses = [ExtendedKeyUsageOID.CLIENT_AUTH]
     if role is Role.SERVER:
         uses.append(ExtendedKeyUsageOID.SERVER_AUTH)
     identifier = x509.SubjectKeyIdentifier.from_public_key(authority_key.public_key())
-    certificate = (
+    return (
         x509.CertificateBuilder()
         .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]))
         .issuer_name(authority.subject)
-        .public_key(key.public_key())
+        .public_key(public_key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - _BACKDATED)
-        .not_valid_after(until)
+        .not_valid_after(min(now + lifetime, authority.not_valid_after_utc))
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(authority=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
@@ -139,7 +161,61 @@ def create_certificate(
         )
         .sign(authority_key, hashes.SHA256())
     )
-    return _write(folder, f"{role.value}-{name}", certificate, key, until)
+
+
+def new_key() -> ec.EllipticCurvePrivateKey:
+    return ec.generate_private_key(ec.SECP256R1())
+
+
+def key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+
+
+def public_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    return key.public_key().public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+
+
+def pem_of(certificate: x509.Certificate) -> bytes:
+    return certificate.public_bytes(serialization.Encoding.PEM)
+
+
+def fingerprint(certificate: x509.Certificate) -> bytes:
+    return certificate.fingerprint(hashes.SHA256())
+
+
+def read_key(path: Path) -> ec.EllipticCurvePrivateKey:
+    """Raises CertificateError."""
+    try:
+        key = serialization.load_pem_private_key(path.read_bytes(), None)
+    except OSError as error:
+        raise CertificateError(f"can't read {path}: {error.strerror}") from None
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        raise CertificateError(f"{path} holds no private key in PEM that can be used without a password") from None
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise CertificateError(f"the key in {path} isn't the key of the authority or of a certificate of volstore")
+    return key
+
+
+def read_public_key(path: Path) -> ec.EllipticCurvePublicKey:
+    """As `public_key_in`, of a file."""
+    try:
+        return public_key_in(path.read_bytes(), path)
+    except OSError as error:
+        raise CertificateError(f"can't read {path}: {error.strerror}") from None
+
+
+def public_key_in(pem: bytes, source: object) -> ec.EllipticCurvePublicKey:
+    """A public key, or that of a certificate. Raises CertificateError, which names `source`."""
+    try:
+        is_certificate = b"-----BEGIN CERTIFICATE-----" in pem
+        key = x509.load_pem_x509_certificate(pem).public_key() if is_certificate else load_pem_public_key(pem)
+    except (ValueError, UnsupportedAlgorithm):
+        raise CertificateError(f"{source} holds neither a public key nor a certificate in PEM") from None
+    if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
+        raise CertificateError(f"{source} holds another kind of key than EC P-256")
+    return key
 
 
 def read_certificates(path: Path) -> list[x509.Certificate]:
@@ -183,6 +259,13 @@ def names_of(certificate: x509.Certificate) -> frozenset[str]:
     return frozenset(names.get_values_for_type(x509.DNSName))
 
 
+def hosts_of(certificate: x509.Certificate) -> list[str]:
+    """The names and addresses in a certificate, except those of roles."""
+    found = [one.value for one in certificate.extensions if isinstance(one.value, x509.SubjectAlternativeName)]
+    hosts = (str(one.value) for names in found for one in names if isinstance(one, x509.DNSName | x509.IPAddress))
+    return [host for host in hosts if not host.endswith(ROLES)]
+
+
 def _signed(below: x509.Certificate, above: x509.Certificate) -> bool:
     try:
         below.verify_directly_issued_by(above)
@@ -191,7 +274,7 @@ def _signed(below: x509.Certificate, above: x509.Certificate) -> bool:
     return True
 
 
-def _lifetime(days: int) -> datetime.timedelta:
+def lifetime(days: int) -> datetime.timedelta:
     if not 1 <= days <= MOST_DAYS:
         raise CertificateError(f"a certificate is valid for 1 to {MOST_DAYS} days, not {days}")
     return datetime.timedelta(days=days)
@@ -239,15 +322,11 @@ def read_authority(
     ca: Path, ca_key: Path, now: datetime.datetime
 ) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
     """An authority and its key, which can sign now. Raises CertificateError."""
-    certificate = read_certificates(ca)[0]
-    try:
-        key = serialization.load_pem_private_key(ca_key.read_bytes(), None)
-    except OSError as error:
-        raise CertificateError(f"can't read {ca_key}: {error.strerror}") from None
-    except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise CertificateError(f"{ca_key} holds no private key in PEM that can be used without a password") from None
-    if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != certificate.public_key():
+    authorities, key = read_certificates(ca), read_key(ca_key)
+    own = [one for one in authorities if one.public_key() == key.public_key()]
+    if not own:
         raise CertificateError(f"the key in {ca_key} isn't the key of the authority in {ca}")
+    certificate = max(own, key=lambda one: one.not_valid_after_utc)
     if certificate.not_valid_after_utc <= now:
         raise CertificateError(
             f"the authority in {ca} expired on {certificate.not_valid_after_utc:%Y-%m-%d}: make a new one, and let "
@@ -260,11 +339,10 @@ def _write(
     folder: Path, stem: str, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey, until: datetime.datetime
 ) -> Made:
     made = Made(folder / f"{stem}.pem", folder / f"{stem}-key.pem", until)
-    pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     try:
-        create_private(made.key, pem)
+        create_private(made.key, key_pem(key))
         try:
-            create_private(made.certificate, certificate.public_bytes(serialization.Encoding.PEM))
+            create_private(made.certificate, pem_of(certificate))
         except OSError:
             made.key.unlink()
             raise

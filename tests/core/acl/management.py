@@ -24,6 +24,7 @@ from volstore.core.classes.commands import DeleteClass, PutClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.failover.commands import AssignCheckers, BeginFence, DeleteFenceDevice, PutFenceDevice, ReviewFence
 from volstore.core.history.commands import BoundHistory
+from volstore.core.joining.commands import PutJoinToken
 from volstore.core.legacy.commands import (
     AdoptRestore,
     DrainNode,
@@ -57,6 +58,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         DeleteBindingRule,
         LogIn,
         PutClusterKeys,
+        PutJoinToken,
         SweepClaims,
         SweepClaimsV2,
         AdoptRestore,

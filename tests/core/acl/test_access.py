@@ -75,6 +75,7 @@ from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.joining.commands import JoinNode, JoinServer, ParsedPolicy, PutJoinToken
 from volstore.core.legacy.commands import (
     AdoptRestore,
     ClaimVolume,
@@ -180,6 +181,8 @@ def prepared() -> Machine:
         assert put_token(machine, name, name).status == 200
     assert put_token(machine, "manage").status == 200
     machine.done(PutAclTokenV2("joins", hashed("secret of joins"), kind="client", node_id="new"))
+    for role in ("server", "node"):
+        machine.done(PutJoinToken(f"as {role}", hashed(f"secret of as {role}"), role, 10**6 * SECOND))
     return machine
 
 
@@ -191,7 +194,7 @@ CALLERS: dict[str, Caller | None] = {
     "anonymous": ANONYMOUS,
     "n1": N1,
     "n2": N2,
-    **{name: Caller(name) for name in ("write", "read", "nodes", "operate", "manage", "joins")},
+    **{name: Caller(name) for name in ("write", "read", "nodes", "operate", "manage", "joins", "as server", "as node")},
 }
 REPORT = node("n1", secret_hash=hashed("secret of n1"))
 ALWAYS = {"the cluster", "manage"}
@@ -344,6 +347,9 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (DeleteBindingRule("id"), set()),
     (PutClusterKeys((), 1, 0), set()),
     (LogIn("m", 1, (), "ann", "id", b"hash", "x", management=True), set()),
+    (PutJoinToken("id", b"hash", "node", SECOND), set()),
+    (JoinServer("s4", "id", b"hash"), {"as server"}),
+    (JoinNode("h", "new", b"own", "id", b"hash", *[ParsedPolicy("", parse_policy(""))] * 2), {"as node"}),
     (OfferSession("read", b"hash"), {"read"}),
     (OpenSession(b"none", "id", b"hash", 1), set(CALLERS)),
 ]

@@ -337,6 +337,10 @@ async def _bootstrap(call: Call) -> Reply:
             raise ApiError(400, "invalid acl token: BootstrapSecret must be a UUID") from None
         call.drawn.append(secret)
     secret_hash = hash_secret(secret) if secret else draw(call)
+    if call.service.settings.bootstrap_hash not in (b"", secret_hash):
+        await call.barrier()
+        if call.service.registry.state.access.bootstrapped is None:
+            raise ApiError(400, "the first token must have the secret of acl_bootstrap_hash: run volstore setup server")
     command = BootstrapAcl(str(uuid.uuid4()), secret_hash, _reset_index(call))
     done = await commit(call, command, unless(_foreseen))
     return done.reply(_made(call, command.accessor_id, done.index), index_only=True)

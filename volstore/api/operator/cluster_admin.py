@@ -60,6 +60,7 @@ class ServerStatus:
     address with which it was started; the log may have another one. `started`: when its process began (since 1970).
     `listens`: its raft_addr. `snapshot_fault`: why its disk didn't take the last snapshot. `join_waits`: why the
     members haven't added it yet. `last_sync_age`: for how long its log has had nothing to sync.
+    `renews`: it renews its certificate by itself; `renewal_fault`: why it can't.
     """
 
     name: str
@@ -100,6 +101,8 @@ class ServerStatus:
     snapshot_fault: str = ""
     join_waits: str = ""
     last_sync_age: float = 0.0
+    renews: bool = False
+    renewal_fault: str = ""
 
 
 @dataclass(frozen=True, slots=True)

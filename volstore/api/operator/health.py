@@ -121,7 +121,10 @@ def _of_server(server: ServerStatus) -> list[str]:
         found.append(
             f"the disk of {server.name} is slow: its last sync took {format_duration(server.last_sync_seconds)}"
         )
-    if server.certificate_days is not None and server.certificate_days < CERTIFICATE_DAYS:
+    if server.renewal_fault:
+        found.append(f"{server.name} can't renew its certificate: {server.renewal_fault}")
+    is_looked_after = server.renews and not server.renewal_fault and not server.expiring_authority
+    if server.certificate_days is not None and server.certificate_days < CERTIFICATE_DAYS and not is_looked_after:
         found.append(_of_certificate(server, server.certificate_days))
     if server.revoked_callers:
         found.append(

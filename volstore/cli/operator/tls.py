@@ -9,6 +9,7 @@ import click
 
 from volstore.cli.common.arguments import Group
 from volstore.cli.common.output import Failed, echo
+from volstore.common.private_files import create_private
 
 _FOLDER = click.option(
     "--dir", "folder", metavar="DIR", type=click.Path(path_type=Path), default=".", help="Directory of the files. [.]"
@@ -40,10 +41,7 @@ def create_ca(folder: Path, days: int) -> None:
     """
     from volstore.tls import certificates
 
-    try:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    except OSError as error:
-        raise Failed(f"can't make {folder}: {error.strerror}") from None
+    _make(folder)
     try:
         made = certificates.create_authority(folder, days=days, now=_now())
     except certificates.CertificateError as error:
@@ -68,6 +66,12 @@ def cert() -> None:
 @click.option("--days", type=int, metavar="DAYS", default=365, help="Validity. [365]")
 @click.option("--ca", "authority", metavar="FILE", type=click.Path(path_type=Path), help="The authority. [DIR/ca.pem]")
 @click.option("--ca-key", metavar="FILE", type=click.Path(path_type=Path), help="Its key. [DIR/ca-key.pem]")
+@click.option(
+    "--public-key",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Make no key: sign this public key, or that of this certificate.",
+)
 @_FOLDER
 def create_cert(
     role: str | None,
@@ -77,6 +81,7 @@ def create_cert(
     days: int,
     authority: Path | None,
     ca_key: Path | None,
+    public_key: Path | None,
     folder: Path,
 ) -> None:
     """Write ROLE-NAME.pem and ROLE-NAME-key.pem. Existing files are not overwritten.
@@ -89,21 +94,27 @@ def create_cert(
         raise click.UsageError("say what it is for: --server, --client or --cli")
     if name is None and role != "cli":
         raise click.UsageError(f"a {role}'s certificate needs --name NAME")
+    holder, name, now = certificates.Role(role), name or "cli", _now()
+    authority, ca_key = authority or folder / "ca.pem", ca_key or folder / "ca-key.pem"
     try:
-        made = certificates.create_certificate(
-            folder,
-            certificates.Role(role),
-            name or "cli",
-            ca=authority or folder / "ca.pem",
-            ca_key=ca_key or folder / "ca-key.pem",
-            region=region,
-            hosts=hosts,
-            days=days,
-            now=_now(),
-        )
+        signer = certificates.read_authority(authority, ca_key, now)  # before a folder is made for nothing
+        _make(folder)
+        if public_key is None:
+            made = certificates.create_certificate(
+                folder, holder, name, ca=authority, ca_key=ca_key, region=region, hosts=hosts, days=days, now=now
+            )
+            _tell(made.certificate, made.key, made.until)
+            return
+        key, lifetime = certificates.read_public_key(public_key), certificates.lifetime(days)
+        signed = certificates.sign(key, holder, name, signer, region=region, hosts=hosts, lifetime=lifetime, now=now)
     except certificates.CertificateError as error:
         raise Failed(str(error)) from None
-    _tell(made.certificate, made.key, made.until)
+    file = folder / f"{role}-{name}.pem"
+    try:
+        create_private(file, certificates.pem_of(signed))
+    except OSError as error:
+        raise Failed(f"can't write {file}: {error.strerror}") from None
+    echo(f"{file}  valid until {signed.not_valid_after_utc:%Y-%m-%d}")
 
 
 @tls.command(examples=["volstore tls revoke server-s4.pem"])
@@ -128,6 +139,13 @@ def revoke(certificates: tuple[str, ...], authority: Path | None, ca_key: Path |
     except CertificateError as error:
         raise Failed(str(error)) from None
     echo(f"{path}  revoked: {len(serials)}. Copy it to every server, and reload them (SIGHUP)")
+
+
+def _make(folder: Path) -> None:
+    try:
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        raise Failed(f"can't make {folder}: {error.strerror}") from None
 
 
 def _now() -> datetime.datetime:

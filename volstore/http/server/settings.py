@@ -63,6 +63,8 @@ class HttpSettings:
     names: frozenset[str] = frozenset()
     acl_enabled: bool = False
     metrics_require_token: bool = False
+    bootstrap_hash: bytes = b""
+    """The SHA-256 of the only secret that the first bootstrap accepts; empty: any."""
     bootstrap_reset: Path | None = None
     reset_text: Callable[[int], str] = str
     """What that file must hold to allow the bootstrap after the one of this index."""

@@ -20,6 +20,7 @@ _NONE_BY_DEFAULT = (
     "max_connections_per_client",
     "audit_file",
     "tls_crl_file",
+    "tls_ca_key_file",
 )
 _TLS_FILES = ("tls_ca_file", "tls_cert_file", "tls_key_file")
 
@@ -64,6 +65,8 @@ class AgentConfig:
     tls_cert_file: Path | None
     tls_key_file: Path | None
     tls_crl_file: Path | None
+    tls_ca_key_file: Path | None = None
+    tls_cert_lifetime: float = 365 * 86_400.0
     tls_http: bool
     tls_verify_https_client: bool
     insecure_bind: bool
@@ -101,6 +104,7 @@ class AgentConfig:
     node_gc_threshold: float
     node_gc_running_claims: bool
     acl_enabled: bool
+    acl_bootstrap_hash: bytes = b""
     acl_readable_secrets: bool
     metrics_require_token: bool
     audit_file: Path | None
@@ -270,6 +274,7 @@ def _check_tls(settings: Mapping[str, Given]) -> None:
     for name, needed, there in (
         ("tls_http", "tls_ca_file, tls_cert_file and tls_key_file", bool(files)),
         ("tls_crl_file", "tls_ca_file, tls_cert_file and tls_key_file", bool(files)),
+        ("tls_ca_key_file", "tls_ca_file, tls_cert_file and tls_key_file", bool(files)),
         ("tls_verify_https_client", "tls_http", settings["tls_http"].value),
     ):
         if name in settings and settings[name].value and not there:

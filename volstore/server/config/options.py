@@ -60,6 +60,7 @@ def http_settings(config: AgentConfig, members: MembersClient, secrets: TokenSec
         acl_enabled=config.acl_enabled,
         token_secrets=secrets if config.acl_readable_secrets else None,
         metrics_require_token=config.metrics_require_token,
+        bootstrap_hash=config.acl_bootstrap_hash,
         bootstrap_reset=config.data_dir / BOOTSTRAP_RESET_FILE,
         reset_text=partial(reset_text, keys),
         data_dir=config.data_dir.absolute(),

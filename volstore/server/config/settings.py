@@ -104,6 +104,12 @@ def count(text: str) -> int:
     return int(text)
 
 
+def sha256(text: str) -> bytes:
+    if not re.fullmatch(r"[0-9a-fA-F]{64}", text):
+        raise ValueError("it must be 64 hexadecimal digits, as sha256sum prints them")
+    return bytes.fromhex(text)
+
+
 def one_of(*choices: str) -> Callable[[str], str]:
     def choice(text: str) -> str:
         if text not in choices:
@@ -177,6 +183,21 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("tls_cert_file", "FILE", path, "This server's certificate, from `volstore tls`.", "none", True),
     Setting("tls_key_file", "FILE", path, "The key of the certificate.", "none", True),
     Setting("tls_crl_file", "FILE", path, "Revoked certificates, from `volstore tls revoke`.", "none", True),
+    Setting(
+        "tls_ca_key_file",
+        "FILE",
+        path,
+        "The authority's key. With it this server renews its certificate, and signs those of nodes.",
+        "none",
+        True,
+    ),
+    Setting(
+        "tls_cert_lifetime",
+        "DURATION",
+        between(parse_duration, "4s", "3650d"),
+        "How long the certificates last that this server signs. They are renewed after half of it.",
+        "365d",
+    ),
     Setting("tls_http", "BOOL", switch, "Serve HTTPS.", "false", switch=True),
     Setting(
         "tls_verify_https_client",
@@ -217,6 +238,14 @@ SETTINGS: tuple[Setting, ...] = (
         "Require a token for every request. The same on all members.",
         "false",
         switch=True,
+    ),
+    Setting(
+        "acl_bootstrap_hash",
+        "SHA256",
+        sha256,
+        "The first bootstrap accepts only the secret with this hash, so that no stranger can come first.",
+        "none",
+        True,
     ),
     Setting(
         "acl_readable_secrets",

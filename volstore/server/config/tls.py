@@ -16,6 +16,7 @@ from msgspec import Struct
 from cluster.net.tcp import TlsContexts
 from volstore.http.server.members import MembersClient
 from volstore.server.config.config import AgentConfig
+from volstore.tls.authority import Authority
 from volstore.tls.certificates import (
     ROLES,
     CertificateError,
@@ -62,6 +63,8 @@ class Tls(Struct, frozen=True):
     `members_host` is the DNS name in every member's certificate. HTTPS requests to members check it, not the host.
 
     `objection` says why other members would refuse these files; it is "" if they wouldn't.
+
+    `authorities` are the trusted ones, and `root` is the one on which our certificate depends.
     """
 
     raft: TlsContexts
@@ -71,6 +74,8 @@ class Tls(Struct, frozen=True):
     expires: datetime.datetime
     revocations: Revocations
     revoked: frozenset[CertificateId]
+    authorities: tuple[x509.Certificate, ...]
+    root: x509.Certificate
     expiring_authority: str = ""
     objection: str = ""
 
@@ -100,10 +105,29 @@ def tls_of(config: AgentConfig, before: Tls | None = None) -> Tls | None:
     return tls
 
 
+def authority_of(config: AgentConfig) -> Authority | None:
+    if config.tls_ca_file is None:
+        return None
+    lifetime = datetime.timedelta(seconds=config.tls_cert_lifetime)
+    return Authority(config.tls_ca_file, config.tls_ca_key_file, config.region, lifetime)
+
+
+def check_known_authority(tls: Tls, before: Tls, config: AgentConfig) -> None:
+    """Refuse a certificate whose authority comes with the same reload: nothing says that the other members trust it,
+    and open connections would hide that they don't. Raises TlsError."""
+    root = tls.root
+    if not any((one.subject, one.public_key()) == (root.subject, root.public_key()) for one in before.authorities):
+        raise TlsError(
+            f"{config.tls_cert_file} is from an authority that this server didn't trust until now, so other members "
+            "may refuse it: first add the authority to tls_ca_file on all servers and reload them, then replace the "
+            "certificates"
+        )
+
+
 def warn_of_expiry(tls: Tls, config: AgentConfig) -> None:
     """Log a warning from thirty days before our certificate, or one of its authorities, expires."""
     left = tls.expires - datetime.datetime.now(datetime.UTC)
-    if left < _EXPIRES_SOON:
+    if left < _EXPIRES_SOON and (config.tls_ca_key_file is None or tls.expiring_authority):
         file, expires = str(config.tls_cert_file), f"{tls.expires:%Y-%m-%d}"
         authority = {"authority": tls.expiring_authority} if tls.expiring_authority else {}
         _log.warning("certificate_expires_soon", file=file, expires=expires, days_left=left.days, **authority)
@@ -134,7 +158,7 @@ def load_tls(
 ) -> Tls:
     """Read the files of the member `name`. Raises TlsError."""
     member = role_name(Role.SERVER, region)
-    path, revoked, objection = _check(files, name, region, member, now)
+    path, authorities, revoked, objection = _check(files, name, region, member, now)
     contexts = [_context(files, server=server) for server in (True, False, True, False)]
     serving, dialling, https, client = contexts
     objection = objection or _rehearse(files, serving, dialling, member)
@@ -148,13 +172,16 @@ def load_tls(
     expires = _end(path)
     first = next(one for one in reversed(path) if one.not_valid_after_utc == expires)
     authority = "" if first == path[0] else first.subject.rfc4514_string()
-    return Tls(raft, https, client, member, expires, revocations, revoked, authority, objection)
+    return Tls(
+        raft, https, client, member, expires, revocations, revoked, tuple(authorities), path[-1], authority, objection
+    )
 
 
 def _check(
     files: TlsFiles, name: str, region: str, member: str, now: datetime.datetime
-) -> tuple[list[x509.Certificate], frozenset[CertificateId], str]:
-    """Check the files. Returns the path from our certificate to its root, the revoked certificates, and `objection`."""
+) -> tuple[list[x509.Certificate], list[x509.Certificate], frozenset[CertificateId], str]:
+    """Check the files. Returns the path from our certificate to its root, the trusted authorities, the revoked
+    certificates, and `objection`."""
     try:
         authorities = read_certificates(files.authorities)
         chain = read_certificates(files.certificate)
@@ -179,9 +206,9 @@ def _check(
     paths = list(paths_of(chain[0], chain[1:], authorities))
     if not paths:
         objection = f"{files.authorities} lacks the root authority of {files.certificate}: add its certificate"
-        return chain, revoked, objection
+        return chain, authorities, revoked, objection
     path = max(paths, key=lambda path: (not any(_out_of_date(one, now) for one in path), _end(path)))
-    return path, revoked, _objection(files, path, authorities, how, now)
+    return path, authorities, revoked, _objection(files, path, authorities, how, now)
 
 
 def _objection(

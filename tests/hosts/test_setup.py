@@ -1,0 +1,71 @@
+"""The README's way to a real cluster: four commands on four hosts, and a container with a volume."""
+
+import re
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.hosts.lab import until
+from volstore import shipped
+
+_CLASS = """
+volstore class apply - <<'END'
+name      = "default"
+plugin_id = "dir"
+END
+"""
+
+
+def typed(host, script):
+    return host.sh(f"unset VOLSTORE_ADDR; {script}")
+
+
+def as_after_pip(host):
+    """Without the package's files and user, and with the program where a server's sandbox hides it."""
+    packaged = " ".join(str(file.path) for file in shipped.files("/lib/systemd/system"))
+    host.sh(
+        f"rm {packaged}; userdel volstore; rm -r /etc/volstore; systemctl daemon-reload; cp -a /opt/volstore /root/venv;"
+        "rm -r /opt/volstore; sed -i 1s,/opt/volstore,/root/venv, /root/venv/bin/volstore;"
+        "ln -sf /root/venv/bin/volstore /usr/bin/volstore"
+    )
+
+
+def test_four_commands_lead_to_a_container_with_a_volume(lab):
+    s1, s2, s3, h1 = hosts = [lab.host(name, wait=False) for name in ("s1", "s2", "s3", "h1")]
+    for host in hosts:
+        host.wait_for_boot()
+    for host in (s3, h1):
+        as_after_pip(host)
+
+    assert "Would write /etc/systemd/system/volstore.service" in typed(s3, "volstore setup server --dry-run")
+    assert s3.run("ls /etc/volstore || id volstore").returncode != 0
+    as_server, as_node = re.findall(r"^  (volstore setup \w+ --join \S+)", typed(s1, "volstore setup server"), re.M)
+    with ThreadPoolExecutor() as pool:
+        docker = pool.submit(h1.engine, "docker")
+        typed(s2, as_server)
+        typed(s3, as_server)
+        both = pool.submit(typed, s2, as_node)
+        assert "Plugin dir is healthy" in typed(h1, f"{as_node} --plugin dir")
+        docker.result()
+        both.result()
+
+    typed(s2, _CLASS)
+    written = h1.container(
+        "docker", "--volume-driver=volstore", "-v", "db1:/data", "bb", "sh", "-c", "echo hi >/data/f"
+    )
+    assert written.returncode == 0, written.stdout
+    assert typed(h1, "mkdir /srv/db; mount -t volstore db1 /srv/db; cat /srv/db/f; umount /srv/db") == "hi\n"
+    assert "db1" in typed(h1, "volstore volume status")
+    assert "Permission denied" in h1.run("unset VOLSTORE_ADDR; volstore acl token list").stdout
+    assert "Wrote" not in typed(s3, as_server)
+
+    # A server renews its certificate inside its sandbox.
+    before = s3.sh("cat /var/lib/volstore/tls/server.pem")
+    s3.sh("""echo 'tls_cert_lifetime = "100d"' >> /etc/volstore/volstore.toml; systemctl restart volstore""")
+    assert s3.sh("cat /var/lib/volstore/tls/server.pem") != before
+
+    s1.power_cut()
+    h1.shut_down()
+    h1.boot()
+    until(lambda: h1.run("volstore node wait --wait 1s").returncode == 0, "the node is back")
+    assert typed(h1, "volstore run --mount db1:/srv/db -- cat /srv/db/f").endswith("hi\n")
+    for host in (s2, s3, h1):
+        assert host.sh("systemctl --failed --no-legend") == ""

@@ -1,0 +1,351 @@
+"""`volstore setup --dir`, with real servers and a real node agent on loopback."""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import shutil
+import signal
+import socket
+import ssl
+import time
+import uuid
+from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from http.client import HTTPSConnection
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from unittest import mock
+
+import pytest
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from tests.csi.world import needs_root, until
+from tests.process.agents import free_ports
+from volstore.cli import main
+from volstore.cli.setup import machine as machine_module
+from volstore.cli.setup.services import Processes
+from volstore.client import Connection, HttpError, SyncClient
+from volstore.common.join_token import parse_join_token
+from volstore.server.dev_node import Mounts
+from volstore.tls.certificates import names_of, new_key, public_pem, read_certificates
+
+pytestmark = pytest.mark.xdist_group("setup")
+LIFETIME = 8
+_PATIENT = {"VOLSTORE_ELECTION_TIMEOUT_MIN": "1500ms", "VOLSTORE_ELECTION_TIMEOUT_MAX": "3s"}
+
+
+class Site:
+    """Directories that stand for machines. The commands run in this process; what they start doesn't."""
+
+    def __init__(self, folder, variables):
+        self.folder, self.variables, self.ports, self.mounts = folder, {**_PATIENT, **variables}, {}, []
+
+    def run(self, *arguments, on="s1"):
+        """The exit code, and all that was printed."""
+        said = io.StringIO()
+        clean = {name: value for name, value in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_"))}
+        variables = {**clean, **self.variables, "XDG_CONFIG_HOME": str(self.folder / on)}
+        with mock.patch.dict(os.environ, variables, clear=True), redirect_stdout(said), redirect_stderr(said):
+            code = main([str(one) for one in arguments])
+        return code, said.getvalue()
+
+    def done(self, *arguments, on="s1"):
+        code, said = self.run(*arguments, on=on)
+        assert code == 0, (said, self.logs())
+        return said
+
+    def server(self, name, *more):
+        """The arguments that set up this server."""
+        while name not in self.ports:
+            first, second = free_ports(2)
+            if second == first + 1:
+                self.ports[name] = first
+        return "setup", "server", "--name", name, "--dir", self.folder / name, "--port", self.ports[name], *more
+
+    def node(self, name, *more):
+        self.mounts.append(Mounts(self.folder / name / "node.sock", str(self.folder / name / "csi")))
+        return "setup", "node", "--name", name, "--dir", self.folder / name, *more
+
+    def token(self, role, *more, on="s1"):
+        return self.done("setup", "token", "create", "--role", role, *more, on=on).split()[0]
+
+    def client(self, name="s1", secret=None):
+        secret = (self.folder / name / "admin-token").read_text().strip() if secret is None else secret
+        url = f"https://127.0.0.1:{self.ports[name]}"
+        return SyncClient(
+            Connection(url, secret, cacert=str(self.folder / name / "ca.pem")), patience=30 * bool(secret)
+        )
+
+    def files(self, name):
+        """The files that setup has written, with their content."""
+        found = (path for path in (self.folder / name).rglob("*") if path.is_file() and "data" not in path.parts)
+        return {path: path.read_bytes() for path in found if path.suffix not in (".log", ".pid", ".stat")}
+
+    def kill(self, name, service="volstore"):
+        processes = Processes(self.folder / name)
+        if (pid := processes.running(service)) is not None:
+            os.kill(pid, signal.SIGKILL)
+            with suppress(ChildProcessError):
+                os.waitpid(pid, 0)
+
+    def logs(self):
+        return "\n".join(f"{log}:\n{log.read_text()[-1500:]}" for log in self.folder.glob("*/*.log"))
+
+    def problems(self, name):
+        return self.client(name).get("/v1/operator/health")["Problems"]
+
+
+@contextmanager
+def a_site(**variables):
+    with TemporaryDirectory(prefix="setup") as folder:  # short, for the paths of sockets
+        site = Site(Path(folder), variables)
+        try:
+            yield site
+        finally:
+            for noted in site.folder.glob("*/*.pid"):
+                site.kill(noted.parent.name, noted.stem)
+            for mounts in site.mounts:
+                mounts.unmount_base()
+
+
+@pytest.fixture(scope="module")
+def site():
+    with a_site() as site:
+        site.printed = dict(re.findall(r"setup (server|node) --join (\S+)", site.done(*site.server("s1"))))
+        yield site
+
+
+def node_body(name="h9"):
+    ids = {key: str(uuid.uuid4()) for key in ("SecretID", "NodeID", "NodeSecretID")}
+    return {"Name": name, "PublicKey": public_pem(new_key()).decode(), **ids}
+
+
+def status_of(client, *request):
+    with pytest.raises(HttpError) as refused:
+        client.request(*request)
+    return refused.value.status
+
+
+def test_a_repeat_and_a_dry_run_change_no_file(site):
+    before = site.files("s1")
+    assert {path.stat().st_mode & 0o777 for path in before} == {0o600}
+    assert "Wrote" not in site.done(*site.server("s1"))
+    assert f"Would keep {site.folder}/s1/tls/ca-key.pem" in site.done(*site.server("s1", "--dry-run"))
+    assert site.files("s1") == before
+    for arguments, role in ((site.server("dry"), "server"), (site.node("dry", "--plugin", "dir"), "node")):
+        said = site.done(*arguments, "--join", site.printed[role], "--dry-run")
+        assert f"Would write {site.folder}/dry/ca.pem" in said
+    assert not (site.folder / "dry").exists()
+
+
+def test_expired_and_revoked_tokens_get_nothing(site):
+    expired, revoked = site.token("server", "--ttl", "1ms"), site.token("server")
+    listed = site.done("setup", "token", "list")
+    gone = site.done("setup", "token", "revoke", revoked).split()[2]
+    assert gone in listed
+    assert gone not in site.done("setup", "token", "list")
+    for token in (expired, revoked):
+        code, said = site.run(*site.server("late", "--join", token))
+        assert (code, "has expired, was revoked" in said) == (1, True)
+        assert {path.name for path in site.files("late")} == {"admin-token", "server-key.pem"}
+    assert (
+        status_of(site.client(secret=(site.folder / "late/admin-token").read_text().strip()), "GET", "/v1/nodes") == 403
+    )
+
+
+def test_a_token_serves_one_role_whatever_its_text_says(site):
+    for_node, for_server = (parse_join_token(site.printed[role]) for role in ("node", "server"))
+    assert site.run(*site.server("s9", "--join", for_node.text()))[0] == 2
+    code, said = site.run(*site.server("s9", "--join", replace(for_node, role="server").text()))
+    assert (code, "this takes a join token for servers" in said) == (1, True)
+    assert status_of(site.client(secret=for_server.secret), "PUT", "/v1/join/node", {}, node_body()) == 403
+    for request in (
+        ("GET", "/v1/nodes"),
+        ("GET", "/v1/operator/raft/configuration"),
+        ("PUT", "/v1/join/token", {}, {"Role": "server", "TTL": "1h"}),
+        ("PUT", "/v1/join/refresh", {}, {}),
+    ):
+        assert status_of(site.client(secret=for_node.secret), *request) == 403
+
+
+def test_a_nodes_certificate_names_only_its_id_and_a_name_has_one_machine(site):
+    joining, body = site.client(secret=parse_join_token(site.printed["node"]).secret), node_body("s1")
+    answer = joining.put("/v1/join/node", body)
+    certificate = x509.load_pem_x509_certificate(answer["Certificate"].encode())
+    assert names_of(certificate) == {f"node-{body['NodeID']}", "client.global.volstore"}
+    uses = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    assert list(uses) == [ExtendedKeyUsageOID.CLIENT_AUTH]
+    assert "PRIVATE" not in str(answer)
+    assert status_of(joining, "PUT", "/v1/join/node", {}, node_body("S1")) == 409
+    for wrong in ({"PublicKey": "none"}, {"NodeID": "server.global.volstore"}, {"Name": "a b"}, {"SecretID": ""}):
+        assert status_of(joining, "PUT", "/v1/join/node", {}, node_body() | wrong) == 400
+    own = site.client(secret=body["SecretID"])
+    assert own.get("/v1/volumes", type="csi") == []
+    assert status_of(own, "GET", "/v1/acl/tokens") == 403
+    code, said = site.run(*site.server("twin", "--join", site.printed["server"], "--name", "s1"))
+    assert (code, "s1 is a member already" in said) == (1, True)
+
+
+def test_a_server_of_another_authority_gets_no_secret(site):
+    token = parse_join_token(site.printed["server"])
+    site.done("tls", "ca", "create", "--dir", site.folder / "other")
+    (other,) = read_certificates(site.folder / "other/ca.pem")
+    foreign = replace(token, pin=other.fingerprint(other.signature_hash_algorithm)).text()
+    tokens = site.client().get("/v1/acl/tokens")
+    code, said = site.run(*site.server("s8", "--join", foreign))
+    assert (code, "another authority than the token pins" in said) == (1, True)
+    code, said = site.run(*site.server("s1", "--join", foreign))
+    assert (code, "belongs to another cluster" in said) == (1, True)
+    # It shows the pinned authority, which is public, but has no certificate from it.
+    ca = site.folder / "s1/ca.pem"
+    own = ca.read_bytes()
+    try:
+        ca.write_bytes(own + (site.folder / "other/ca.pem").read_bytes())
+        code, said = site.run(*site.server("s8", "--join", foreign))
+    finally:
+        ca.write_bytes(own)
+    assert (code, "certificate" in said) == (1, True), said
+    assert site.client().get("/v1/acl/tokens") == tokens
+
+
+@pytest.mark.parametrize("given", ["", "5b78ea2c", "volstore-server-", "CUT"])
+def test_a_damaged_token_is_named_as_such(site, given):
+    code, said = site.run(*site.server("s7", "--join", given.replace("CUT", site.printed["server"][:-9])))
+    assert (code, "join token" in said, site.printed["server"][20:40] in said) == (2, True, False)
+
+
+def test_a_token_may_be_broken_over_lines(site):
+    text = site.printed["node"]
+    assert parse_join_token(f"\ufeff {text[:50]}\r\n{text[50:]}\n") == parse_join_token(text)
+
+
+def interrupted(site, arguments):
+    """Run a command again and again, and end it after each new file. Returns what the last run printed."""
+    write = machine_module.replace_private
+
+    def write_and_end(path, content):
+        is_new = not path.exists()
+        write(path, content)
+        if is_new:
+            raise KeyboardInterrupt
+
+    kept = {}
+    for runs in range(20):
+        with mock.patch.object(machine_module, "replace_private", write_and_end):
+            code, said = site.run(*arguments)
+        secrets = {path: content for path, content in site.files("k").items() if re.search("key|token", path.name)}
+        assert kept.items() <= secrets.items()
+        kept = secrets
+        if code != 130:
+            assert (code, runs > 3) == (0, True), said
+            return said
+    raise AssertionError("it never gets to its end")
+
+
+@needs_root
+def test_one_machine_becomes_server_and_node_though_each_step_is_interrupted():
+    with a_site() as site:
+        token = re.findall(r"setup node --join (\S+)", interrupted(site, site.server("k")))[0]
+        interrupted(site, site.node("k", "--join", token))
+        assert "Plugin dir is healthy" in site.done(*site.node("k", "--plugin", "dir"))
+        assert [node["Name"] for node in site.client("k").get("/v1/nodes")] == ["k"]
+        site.done("acl", "token", "list", on="k")  # the context in use is the server's
+
+
+def test_with_an_offline_authority_no_server_has_its_key():
+    with a_site() as site:
+        offline, joining = site.folder / "offline", ("--ca-cert", site.folder / "offline/ca.pem")
+        site.done("tls", "ca", "create", "--dir", offline)
+        for name in ("s1", "s2"):
+            code, said = site.run(*site.server(name, *joining))
+            assert code == 1
+            signing = re.search(r"^  volstore (tls .*) server-public.pem$", said, re.MULTILINE)[1].split()
+            site.done(*signing, site.folder / name / "tls/server-public.pem", "--dir", offline)
+            shutil.copy(offline / f"server-{name}.pem", site.folder / name / "tls/server.pem")
+            site.done(*site.server(name, *joining))
+            joining = ("--join", site.token("server"))
+        assert site.client("s2").get("/v1/status/peers") == sorted(
+            f"127.0.0.1:{port + 1}" for port in site.ports.values()
+        )
+        assert list(site.folder.rglob("ca-key.pem")) == [offline / "ca-key.pem"]
+        node = site.client(secret=parse_join_token(site.token("node")).secret)
+        assert node.put("/v1/join/node", node_body())["Certificate"] == ""
+
+
+def test_no_stranger_makes_the_first_token():
+    with a_site() as site:
+        with mock.patch("volstore.cli.setup.server.ServerSetup._bootstrap", side_effect=KeyboardInterrupt):
+            assert site.run(*site.server("s1"))[0] == 130
+        assert status_of(site.client(secret=""), "PUT", "/v1/acl/bootstrap") == 400
+        site.done(*site.server("s1"))
+        assert "join = [" in (site.folder / "s1/volstore.toml").read_text()  # with a lost disk it founds nothing
+
+
+def end_of(file):
+    return read_certificates(file)[0].not_valid_after_utc
+
+
+def served(site, name):
+    context = ssl.create_default_context(cafile=site.folder / name / "ca.pem")
+    with (
+        socket.create_connection(("127.0.0.1", site.ports[name])) as plain,
+        context.wrap_socket(plain, server_hostname="127.0.0.1") as secured,
+    ):
+        return secured.getpeercert()["serialNumber"]
+
+
+def write_through_renewals(site, name, files):
+    """Write on one connection, and open new ones, until all these certificates were replaced twice."""
+    secret = (site.folder / name / "admin-token").read_text().strip()
+    context = ssl.create_default_context(cafile=site.folder / name / "ca.pem")
+    connection, serials = HTTPSConnection("127.0.0.1", site.ports[name], context=context), set()
+    ends, limit = {file: set() for file in files}, time.monotonic() + 120
+    try:
+        connection.connect()
+        first = connection.sock
+        while len(serials) < 3 or any(len(seen) < 3 for seen in ends.values()):
+            assert time.monotonic() < limit, site.logs()
+            connection.request("PUT", "/v1/node/pool/load", "{}", {"X-Nomad-Token": secret})
+            answer = connection.getresponse()
+            assert (answer.status, answer.read(), connection.sock) == (200, b"", first)
+            serials.add(served(site, name))
+            for file, seen in ends.items():
+                seen.add(end_of(file))
+            time.sleep(0.05)
+    finally:
+        connection.close()
+
+
+@needs_root
+def test_certificates_renew_under_load_without_the_first_server_and_after_their_end():
+    with a_site(VOLSTORE_TLS_CERT_LIFETIME=f"{LIFETIME}s") as site:
+        tokens = dict(re.findall(r"setup (server|node) --join (\S+)", site.done(*site.server("s1"))))
+        site.done(*site.node("h1", "--join", tokens["node"]))  # it gets to know the later servers by itself
+        for name in ("s2", "s3"):
+            site.done(*site.server(name, "--join", tokens["server"]))
+        files = {name: site.folder / name / "tls/server.pem" for name in ("s1", "s2", "s3")}
+        files["h1"] = site.folder / "h1/node/node.pem"
+        until(lambda: (site.folder / "h1/node/servers").read_text().count("https") == 3, site.logs)
+
+        write_through_renewals(site, "s2", files.values())
+        assert not [log for log in site.folder.glob("s*/*.log") if "peer_lost" in log.read_text()]
+
+        for name, service in (("s1", "volstore"), ("h1", "volstore-node")):
+            site.kill(name, service)
+        site.client("s2").put("/v1/node/pool/led", {})
+        write_through_renewals(site, "s2", [files["s2"], files["s3"]])
+        until(lambda: max(end_of(files["s1"]), end_of(files["h1"])) < datetime.now(UTC), "they end")
+        site.done(*site.node("h1"))
+        until(lambda: end_of(files["h1"]) > datetime.now(UTC), site.logs)
+        site.done(*site.server("s1"))
+        assert not [problem for problem in site.problems("s1") if "certificate" in problem]
+
+        (site.folder / "s3/tls/ca-key.pem").unlink()
+        files["h1"].unlink()
+        for who in ("s3", "node h1"):
+            wanted = f"{who} can't renew its certificate"
+            until(lambda wanted=wanted: any(wanted in problem for problem in site.problems("s2")), site.logs)

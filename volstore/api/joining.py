@@ -1,0 +1,319 @@
+"""The endpoints by which machines join a cluster, and by which nodes keep their certificates and servers current."""
+
+from __future__ import annotations
+
+import datetime
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from itertools import islice
+from typing import Any
+
+from cryptography import x509
+
+from volstore.api.acl.bodies import LONGEST_TTL, TtlSchema, UuidSchema
+from volstore.api.acl.tokens import draw
+from volstore.api.acl.views import go_time
+from volstore.api.attachments.health import MOST_SHOWN
+from volstore.api.common.views import View, encode
+from volstore.common.join_token import JoinToken
+from volstore.common.text import command_line, printable, shortened
+from volstore.core.acl.policy import parse_policy
+from volstore.core.attachments.problems import Problem
+from volstore.core.joining.commands import (
+    NODE_TYPE,
+    SERVER_TYPE,
+    JoinNode,
+    JoinServer,
+    ParsedPolicy,
+    PutJoinToken,
+    joins_as,
+)
+from volstore.core.nodes.rows import ReportedNode
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.caller import hash_secret
+from volstore.http.auth.rights import Need, must_be_on, nothing
+from volstore.http.json.reader import InvalidBody, read_json
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import Object, Text
+from volstore.http.server.call import Call
+from volstore.http.server.commit import commit
+from volstore.http.server.declaration import Admin, Local, Write
+from volstore.http.server.router import Route, routes_of
+from volstore.tls.authority import Authority
+from volstore.tls.certificates import NAME, CertificateError, Role, identifies, public_key_in
+
+RENEWAL_FAULT = "volstore.renewal_fault"
+"""The attribute in which a node agent reports why its certificate isn't renewed."""
+ASK_AGAIN, ASK_SOON = 300.0, 15.0
+"""Seconds until a node's next refresh: usually, and while the cluster has fewer than three servers."""
+
+_NODE_RULES = """\
+namespace "default" { capabilities = ["csi-mount-volume"] }
+plugin { policy = "write" }
+"""
+_READER_RULES = """\
+namespace "default" { capabilities = ["csi-list-volume", "csi-read-volume", "host-volume-read"] }
+plugin { policy = "read" }
+node { policy = "read" }
+"""
+_ACCESSORS = uuid.UUID("6f0a6f0e-52f5-4b53-9d0c-7a5c1e0b8f45")
+"""The namespace of the accessors that follow from machines' names."""
+
+_WORD, _SECRET, _PEM = Text(longest=64, one_line=True), Text(longest=1024, one_line=True), Text(longest=8192)
+_TOKEN: Object[dict[str, Any]] = Object(dict, {"Role": ("Role", _WORD), "TTL": ("TTL", TtlSchema())})
+_SERVER: Object[dict[str, Any]] = Object(dict, {"Name": ("Name", _WORD), "SecretID": ("SecretID", UuidSchema())})
+_NODE: Object[dict[str, Any]] = Object(
+    dict,
+    {
+        "Name": ("Name", _WORD),
+        "SecretID": ("SecretID", UuidSchema()),
+        "NodeID": ("NodeID", UuidSchema()),
+        "NodeSecretID": ("NodeSecretID", _SECRET),
+        "PublicKey": ("PublicKey", _PEM),
+    },
+)
+_REFRESH: Object[dict[str, Any]] = Object(dict, {"Certificate": ("Certificate", _PEM)})
+
+
+class AuthorityView(View):
+    certificates: str
+
+
+class JoinTokenView(View):
+    """`Token` is what `volstore setup` takes. It is in this answer and in no other."""
+
+    accessor_id: str
+    expiration_time: str
+    role: str
+    token: str
+
+
+class JoinedServerView(View):
+    """`AuthorityKey` is empty if it is kept offline. `Servers` are HOST:PORT."""
+
+    authority_key: str
+    region: str
+    servers: list[str]
+
+
+class JoinedNodeView(View):
+    """`Certificate` is empty if the authority's key is kept offline."""
+
+    certificate: str
+    servers: list[str]
+
+
+class RefreshView(View):
+    """`Certificate` is empty unless a new one was due. `Fault`: why there is none although it is. `AskAgain` is in
+    seconds."""
+
+    ask_again: float
+    certificate: str
+    fault: str
+    servers: list[str]
+
+
+def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], bytes]) -> tuple[Route, ...]:
+    """`authority` gives None unless the server has HTTPS. `pin` is the fingerprint of its certificate's root."""
+
+    def present() -> Authority:
+        if (found := authority()) is None:
+            raise ApiError(400, "machines join by token only over HTTPS: this server has no tls_http")
+        return found
+
+    def trusted(call: Call) -> Reply:
+        with _files():
+            return Reply(json=Json(encode(AuthorityView(present().trusted()))))
+
+    async def make_token(call: Call) -> Reply:
+        must_be_on(call)
+        present()
+        body = _read(call, _TOKEN)
+        if body["TTL"] > LONGEST_TTL:
+            raise InvalidBody("TTL: at most 100 years")
+        done = await commit(call, PutJoinToken(str(uuid.uuid4()), draw(call), body["Role"], body["TTL"]))
+        access = call.service.registry.state.access
+        row = access.token(done.command.accessor_id)
+        if row is None:
+            raise ApiError(409, "the token was made by an earlier request, or is revoked already: make another one")
+        token = JoinToken(body["Role"], call.drawn[0], pin(), tuple(_servers(call)))
+        view = JoinTokenView(row.accessor_id, go_time(access.expiration_date(row)), token.role, token.text())
+        return done.reply(Json(encode(view)), index_only=True)
+
+    async def join_server(call: Call) -> Reply:
+        must_be_on(call)
+        signing, body = present(), _read(call, _SERVER)
+        name = _name(body)
+        await call.barrier()
+        if any(server.name == name for server in call.service.registry.cluster().servers):
+            remove = command_line("operator raft remove-peer", **{"peer-id": name})
+            raise ApiError(
+                409, f"{name} is a member already: choose another --name, or, if its disk is lost, run `{remove}` first"
+            )
+        with _files():
+            key = signing.key(_now())
+        done = await commit(call, JoinServer(name, _accessor("server", name), hash_secret(body["SecretID"])))
+        view = JoinedServerView(key, signing.region, _servers(call))
+        return done.reply(Json(encode(view)), index_only=True)
+
+    async def join_node(call: Call) -> Reply:
+        must_be_on(call)
+        signing, body = present(), _read(call, _NODE)
+        name, id = _name(body), body["NodeID"]
+        await call.barrier()
+        others = (node for node in call.service.registry.state.nodes() if node.id != id)
+        if namesake := next((node for node in others if node.name.lower() == name.lower()), None):
+            purge = command_line("operator api -X PUT", f"/v1/node/{namesake.id}/purge")
+            raise ApiError(
+                409, f"another node is called {name}: choose another --name, or, if that machine is gone, run `{purge}`"
+            )
+        with _files():
+            certificate = "" if signing.key_file is None else _certify(signing, body["PublicKey"], "PublicKey", id)
+        command = JoinNode(
+            name,
+            id,
+            hash_secret(body["NodeSecretID"]),
+            _accessor("node", name),
+            hash_secret(body["SecretID"]),
+            *(ParsedPolicy(text, parse_policy(text)) for text in (_NODE_RULES, _READER_RULES)),
+        )
+        done = await commit(call, command)
+        return done.reply(Json(encode(JoinedNodeView(certificate, _servers(call)))), index_only=True)
+
+    async def refresh(call: Call) -> Reply:
+        must_be_on(call)
+        signing, old = present(), read_json(call.body, _REFRESH).get("Certificate")
+        if not call.caller.node_id:
+            raise ApiError(400, "only a node has something to refresh: ask with its secret")
+        certificate = fault = ""
+        if old:
+            present_one = _certificate(old)
+            try:
+                if signing.is_due(present_one, _now()):
+                    certificate = _certify(signing, old, "Certificate", call.caller.node_id)
+            except CertificateError as error:  # Until a node is affected, it shows in this server's health only.
+                fault = str(error) if signing.is_old(present_one, _now()) else ""
+        servers = _servers(call)
+        pause = min(ASK_SOON if len(servers) < 3 else ASK_AGAIN, signing.lifetime.total_seconds() / 10)
+        return Reply(json=Json(encode(RefreshView(pause, certificate, fault, servers))))
+
+    return routes_of(
+        (
+            Local(
+                route="GET /v1/join/authority",
+                name="readAuthority",
+                need=nothing,
+                summary="The certificates of the cluster's authorities, for a machine that has a fingerprint of one",
+                answer=AuthorityView,
+                statuses=(503,),
+                reply=trusted,
+                is_costly=True,
+            ),
+            Write(
+                route="PUT /v1/join/token",
+                name="makeJoinToken",
+                summary="Make a join token; it is in this answer",
+                body=_TOKEN,
+                answer=JoinTokenView,
+                statuses=(409,),
+                reply=make_token,
+            ),
+            Write(
+                route="PUT /v1/join/server",
+                name="joinAsServer",
+                summary="Make SecretID a management token for a new server, and get the authority's key",
+                before_body=lambda call, state, rights: joins_as(rights, SERVER_TYPE),
+                denial="a join token for servers",
+                body=_SERVER,
+                answer=JoinedServerView,
+                statuses=(409,),
+                reply=join_server,
+            ),
+            Write(
+                route="PUT /v1/join/node",
+                name="joinAsNode",
+                summary="Give a new node its policy, make SecretID its token, and get its certificate",
+                before_body=lambda call, state, rights: joins_as(rights, NODE_TYPE),
+                denial="a join token for nodes",
+                body=_NODE,
+                answer=JoinedNodeView,
+                statuses=(409,),
+                reply=join_node,
+            ),
+            Admin(
+                route="PUT /v1/join/refresh",
+                name="refreshNode",
+                need=Need(node_secret=True),
+                denial="the secret of a node",
+                summary="The servers' addresses, and a new certificate for the calling node if one is due",
+                body=_REFRESH,
+                answer=RefreshView,
+                reply=refresh,
+                quiet=True,
+            ),
+        )
+    )
+
+
+def renewal_problems(state: State) -> Iterator[Problem]:
+    """The nodes that report that their certificates aren't renewed."""
+    failing = (node for node in state.nodes() if isinstance(node, ReportedNode) and RENEWAL_FAULT in node.attributes)
+    for node in islice(failing, MOST_SHOWN):
+        why = printable(shortened(node.attributes[RENEWAL_FAULT], 300))
+        yield Problem("node-certificate", f"node {printable(node.name)} can't renew its certificate: {why}", node.id)
+
+
+def _read(call: Call, schema: Object[dict[str, Any]]) -> dict[str, Any]:
+    body = read_json(call.body, schema)
+    if missing := [name for name in schema.members if not body.get(name)]:
+        raise InvalidBody(f"{' and '.join(missing)} must be given")
+    return body
+
+
+def _name(body: dict[str, Any]) -> str:
+    name: str = body["Name"]
+    if not NAME.fullmatch(name) or not identifies(name):
+        raise InvalidBody("Name: expected up to 64 letters, digits, dots, dashes and underscores that name one machine")
+    return name
+
+
+def _accessor(role: str, name: str) -> str:
+    return str(uuid.uuid5(_ACCESSORS, f"{role} {name.lower()}"))
+
+
+def _servers(call: Call) -> list[str]:
+    """The HTTP addresses of the members; those that answer come first."""
+    view = call.service.registry.cluster()
+    found = (*(server.http_address for server in view.servers), *sorted(view.seen_at))
+    return [address for address in dict.fromkeys(found) if address]
+
+
+def _certificate(pem: str) -> x509.Certificate:
+    try:
+        return x509.load_pem_x509_certificate(pem.encode())
+    except ValueError:
+        raise InvalidBody("Certificate: expected a certificate in PEM") from None
+
+
+def _certify(authority: Authority, pem: str, field: str, node_id: str) -> str:
+    """A client's certificate that names the node's ID, and nothing that the caller chose freely."""
+    try:
+        key = public_key_in(pem.encode(), field)
+    except CertificateError as error:
+        raise InvalidBody(str(error)) from None
+    return authority.sign(key, Role.CLIENT, f"node-{node_id}", (), _now()).decode()
+
+
+@contextmanager
+def _files() -> Iterator[None]:
+    """Another server's files may be in order."""
+    try:
+        yield
+    except CertificateError as error:
+        raise ApiError(503, f"a server can't use the authority: {error}") from None
+
+
+def _now() -> datetime.datetime:
+    return datetime.datetime.now(datetime.UTC)

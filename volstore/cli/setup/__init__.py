@@ -1,0 +1,1 @@
+"""`volstore setup`: makes this machine a server or a node of a secured cluster."""

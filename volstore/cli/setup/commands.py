@@ -1,0 +1,226 @@
+"""The verbs of `volstore setup`."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import socket
+from dataclasses import replace
+from pathlib import Path
+
+import click
+
+from volstore.cli.common.arguments import Duration, Group, connected, output_options, read_file, reading
+from volstore.cli.common.output import Failed, Form, NotFound, complain, echo, failing, table
+from volstore.cli.common.paging import Paging, choice_options
+from volstore.client import SyncClient, segment
+from volstore.common.join_token import ROLES, TTLS, JoinToken, parse_join_token
+
+_TYPE = "join-"
+"""With a role after it, the type of a join token."""
+_HOST = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?")
+
+_join = click.option(
+    "--join", metavar="TOKEN", help="A join token; `-` reads it from stdin, where `ps` doesn't show it."
+)
+_name = click.option("--name", metavar="NAME", help="Its name, unique in the cluster. [the host's name]")
+_directory = click.option(
+    "--dir",
+    "directory",
+    metavar="DIR",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Keep all files in DIR, and start plain processes instead of units: for a rehearsal.",
+)
+_dry_run = click.option("--dry-run", is_flag=True, help="Say what it would write and start, and do nothing.")
+
+
+@click.group(cls=Group)
+def setup() -> None:
+    """Make this machine a server or a node of a secured cluster.
+
+    \b
+    s1$ volstore setup server      # prints the lines for the other machines
+    s2$ volstore setup server --join TOKEN
+    h1$ volstore setup node --join TOKEN --plugin nfs=/run/nfs/csi.sock
+
+    A machine may be both. Each command is safe to repeat, and never overwrites a secret.
+    """
+
+
+@setup.command(examples=["volstore setup server", "volstore setup server --join TOKEN --host 10.0.0.2"])
+@_join
+@_name
+@click.option("--host", metavar="HOST", help="The address or DNS name at which others reach it. [its IP address]")
+@click.option("--port", type=click.IntRange(1, 65534), help="The port of HTTPS; Raft has the next one. [4646]")
+@click.option(
+    "--ca-cert",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="For a new cluster: the certificate of an authority whose key you keep offline.",
+)
+@_directory
+@_dry_run
+def server(
+    join: str | None,
+    name: str | None,
+    host: str | None,
+    port: int | None,
+    ca_cert: Path | None,
+    directory: Path | None,
+    dry_run: bool,
+) -> None:
+    """Start the first server of a new cluster, or with --join a further one.
+
+    It gets TLS and access control, and the command line on this machine gets a context with a management token.
+    Without --join it prints new join tokens.
+    """
+    from volstore.cli.setup.machine import Machine  # imported here, as cryptography is slow to import
+    from volstore.cli.setup.server import ServerSetup, Wishes
+
+    if join is not None and ca_cert is not None:
+        raise click.UsageError("--ca-cert is for a new cluster: with --join the token pins the authority")
+    wishes = Wishes(_token(join, "server"), name, None if host is None else _host(host), port, ca_cert)
+    steps = ServerSetup(Machine(directory), wishes, _own_name(name))
+    if dry_run:
+        steps.plan()
+    else:
+        steps.run()
+
+
+@setup.command(
+    examples=["volstore setup node --join TOKEN --plugin nfs=/run/nfs/csi.sock", "volstore setup node --plugin dir"]
+)
+@_join
+@click.option(
+    "--plugin",
+    "plugins",
+    metavar="ID=SOCKET",
+    multiple=True,
+    help="A CSI plugin on this machine; may be repeated. `dir` alone also starts `volstore plugin dir`.",
+)
+@_name
+@_directory
+@_dry_run
+def node(join: str | None, plugins: tuple[str, ...], name: str | None, directory: Path | None, dry_run: bool) -> None:
+    """Start a node agent that mounts the cluster's volumes on this machine.
+
+    The node may mount the volumes of the namespace default, and create them from classes. The command line on this
+    machine gets a context that may read. On a node, repeat it without --join to add a plugin.
+    """
+    from volstore.cli.setup.machine import Machine
+    from volstore.cli.setup.node import NodeSetup
+
+    steps = NodeSetup(Machine(directory), _token(join, "node"), name, _own_name(name), plugins)
+    if dry_run:
+        steps.plan()
+    else:
+        steps.run()
+
+
+def _token(given: str | None, role: str) -> JoinToken | None:
+    if given is None:
+        return None
+    try:
+        token = parse_join_token(read_file("-")[0] if given == "-" else given)
+    except ValueError as error:
+        raise click.UsageError(f"--join: {error}") from None
+    if token.role != role:
+        raise click.UsageError(
+            f"--join: this token is for a {token.role}; on a server, `volstore setup token create --role {role}` "
+            f"makes one for a {role}"
+        )
+    return token
+
+
+def _own_name(given: str | None) -> str:
+    from volstore.tls.certificates import NAME, identifies
+
+    name = socket.gethostname() if given is None else given
+    if not NAME.fullmatch(name) or not identifies(name):
+        raise click.UsageError(
+            f"{name!r} can't name a machine: give a --name of its own, of up to 64 letters, digits, dots and dashes"
+        )
+    return name
+
+
+def _host(given: str) -> str:
+    try:
+        address = ipaddress.ip_address(given.strip("[]"))
+    except ValueError:
+        if not _HOST.fullmatch(given):
+            raise click.UsageError(f"--host: {given!r} is neither a host's name nor an IP address") from None
+        return given
+    if address.is_unspecified:
+        raise click.UsageError(f"--host: others can't reach {given}; give one address of this machine")
+    return str(address)
+
+
+@setup.group("token", cls=Group)
+def tokens() -> None:
+    """Create, list and revoke join tokens."""
+
+
+@tokens.command(examples=["volstore setup token create --role node --ttl 7d"])
+@click.option("--role", type=click.Choice(ROLES), required=True, help="What the machines join as.")
+@click.option("--ttl", type=Duration(), help=f"How long it lasts. [server: {TTLS['server']}; node: {TTLS['node']}]")
+@output_options
+@connected
+def create(client: SyncClient, role: str, ttl: float | None, form: Form) -> None:
+    """Print a new join token. Any number of machines can join with it until it expires.
+
+    A token for servers is worth as much as root on a server.
+    """
+    with failing("making a join token"):
+        made = client.put("/v1/join/token", {"Role": role, "TTL": TTLS[role] if ttl is None else round(ttl * 1e9)})
+    if not form.prints(made):
+        echo(made["Token"])
+        complain(f"Its ID is {made['AccessorID']}. Until {made['ExpirationTime']}: volstore setup {role} --join TOKEN")
+
+
+@tokens.command("list", examples=["volstore setup token list"])
+@choice_options
+@output_options
+@reading
+def list_tokens(client: SyncClient, paging: Paging, form: Form) -> None:
+    """List the join tokens that haven't expired. Their secrets aren't stored."""
+    found = paging.choose(_listed(client))
+    if form.prints(found):
+        return
+    if found:
+        rows = [[one["AccessorID"], one["Type"].removeprefix(_TYPE), one["ExpirationTime"]] for one in found]
+        table(["ID", "Role", "Expires"], rows)
+    else:
+        complain("No join tokens; see volstore setup token create --help")
+
+
+@tokens.command(examples=["volstore setup token revoke 5b78ea2c"])
+@click.argument("id", metavar="ID")
+@connected
+def revoke(client: SyncClient, id: str) -> None:
+    """End a join token at once. Machines that have joined with it stay.
+
+    ID is the token's ID, the beginning of that, or the token itself.
+    """
+    with failing("revoking the join token"):
+        found = [one["AccessorID"] for one in _listed(client) if id and one["AccessorID"].startswith(id)]
+        if id.startswith("volstore-"):
+            found = [_id_of(client, id)]
+        if not found:
+            raise NotFound(f"No join token has the ID {id!r}; see volstore setup token list")
+        if len(found) > 1:
+            raise Failed(f"Several join tokens begin with {id!r}: {', '.join(found)}")
+        client.delete(f"/v1/acl/token/{segment(found[0])}")
+    echo(f"Join token {found[0]} is revoked")
+
+
+def _listed(client: SyncClient) -> list[dict[str, str]]:
+    with failing("listing join tokens"):
+        return list(client.get("/v1/acl/tokens", filter=" or ".join(f'Type == "{_TYPE}{role}"' for role in ROLES)))
+
+
+def _id_of(client: SyncClient, text: str) -> str:
+    try:
+        token = parse_join_token(text)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+    return str(SyncClient(replace(client.connection, token=token.secret)).get("/v1/acl/token/self")["AccessorID"])

@@ -1,0 +1,85 @@
+"""The files that `volstore setup` writes on a machine.
+
+Each is written whole or not at all, and only if it is missing. So a command that was killed goes on where it ended.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import uuid
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+from volstore.cli.common.output import Failed, echo
+from volstore.common.private_files import replace_private
+from volstore.common.text_files import Unreadable, parse_token, read_text
+from volstore.tls.certificates import CertificateError, key_pem, new_key
+
+
+class Machine:
+    """The system's own places, or, with a `directory`, places in that."""
+
+    def __init__(self, directory: Path | None) -> None:
+        self.directory = directory = None if directory is None else directory.absolute()
+        self.etc = directory or Path("/etc/volstore")
+        self.lib = directory or Path("/var/lib/volstore")
+        self.run = directory or Path("/run/volstore")
+        self.ca = self.etc / "ca.pem"
+
+    @contextmanager
+    def changing(self) -> Iterator[None]:
+        """Keep a second `volstore setup` out, and turn the errors of files into Failed."""
+        umask = os.umask(0o022)  # the server's user must get through the directories; secrets have their own mode
+        try:
+            self.etc.mkdir(mode=0o750, parents=True, exist_ok=True)
+            self.lib.mkdir(mode=0o755, parents=True, exist_ok=True)
+            lock = os.open(self.etc, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            try:
+                try:
+                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                except BlockingIOError:
+                    raise Failed("Error: another `volstore setup` runs on this machine") from None
+                yield
+            finally:
+                os.close(lock)
+        except (CertificateError, Unreadable) as error:
+            raise Failed(f"Error: {error}") from None
+        except OSError as error:
+            raise Failed(f"Error: {error.filename}: {error.strerror}") from None
+        finally:
+            os.umask(umask)
+
+
+def write(path: Path, content: bytes) -> None:
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    replace_private(path, content)
+    echo(f"Wrote {path}")
+
+
+def write_once(path: Path, make: Callable[[], bytes]) -> None:
+    if not os.path.lexists(path):
+        write(path, make())
+
+
+def write_key(path: Path) -> None:
+    write_once(path, lambda: key_pem(new_key()))
+
+
+def secret_in(path: Path) -> str:
+    """The secret of a token. A new one is on the disk before any server learns it, so that none gets lost."""
+    write_once(path, lambda: f"{uuid.uuid4()}\n".encode())
+    return parse_token(read_text(path), path)
+
+
+def show_plan(paths: Iterable[Path]) -> None:
+    for path in paths:
+        echo(f"Would keep {path}" if os.path.lexists(path) else f"Would write {path}")
+
+
+def toml(heading: str, settings: Mapping[str, object]) -> bytes:
+    """TOML's strings, lists and booleans look as in JSON."""
+    lines = (f"{key} = {json.dumps(value, default=str, ensure_ascii=False)}\n" for key, value in settings.items())
+    return f"# {heading}\n{''.join(lines)}".encode()

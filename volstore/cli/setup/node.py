@@ -1,0 +1,203 @@
+"""The steps of `volstore setup node`. The settings are written last: once they exist, only the start is left."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import click
+
+from volstore.cli.attachments.mount import answer
+from volstore.cli.common.output import Failed, complain, echo
+from volstore.cli.setup.joining import check_cluster, context_file, join, keep_context, urls
+from volstore.cli.setup.machine import Machine, secret_in, show_plan, toml, write, write_key, write_once
+from volstore.cli.setup.services import Service, services_of, wait_for
+from volstore.client import ClientError, Connection, SyncClient
+from volstore.common.join_token import JoinToken
+from volstore.common.settings import ConfigError
+from volstore.common.text_files import Unreadable, parse_toml, read_text
+from volstore.linux import mountinfo
+from volstore.node.host import state_dir
+from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir
+from volstore.node.settings import NodeSettings, load
+from volstore.tls.certificates import CertificateError, public_pem, read_key
+
+DIR_PLUGIN = "dir"
+"""As a whole --plugin: run `volstore plugin dir`."""
+_HEADING = "A node agent of volstore; `volstore node run --help` lists all settings."
+_PLUGIN_SECONDS = 10.0
+
+
+class NodeSetup:
+    """Its methods raise Failed. `name` is the given one, if any."""
+
+    def __init__(
+        self, machine: Machine, token: JoinToken | None, name: str | None, default_name: str, plugins: Sequence[str]
+    ) -> None:
+        self._machine, self._token, self._given_name, self._name = machine, token, name, name or default_name
+        self._services = services_of(machine)
+        self._settings, self._state = machine.etc / "node.toml", machine.lib / "node"
+        self._secret = self._state / "token"
+        self._certificate, self._key = self._state / "node.pem", self._state / "node-key.pem"
+        self._dir_socket = str(machine.run / "plugins/dir/csi.sock")
+        self._plugins = _sockets([f"dir={self._dir_socket}" if one == DIR_PLUGIN else one for one in plugins])
+        self._agent = Service("volstore-node", ("node", "run", "--config", str(self._settings)))
+        self._dir = Service(
+            "volstore-dir", ("plugin", "dir", str(machine.lib / "volumes"), "--socket", self._dir_socket)
+        )
+
+    def plan(self) -> None:
+        present = self._check()
+        if present is None and self._token is not None:
+            echo(f"Would make this machine the node {self._name} of the cluster at {', '.join(self._token.servers)}")
+        identity = [self._state / state_dir.NODE_ID, self._state / "node-secret"]
+        show_plan([*identity, self._secret, self._key, self._machine.ca, self._certificate])
+        if present is not None and self._with_plugins(present) is not None:
+            echo(f"Would change the plugins in {self._settings}")
+        else:
+            show_plan([self._settings])
+        echo(f"Would keep a context in {context_file(self._machine)}")
+        self._services.plan([self._dir, self._agent] if self._dir_socket in self._plugins.values() else [self._agent])
+
+    def run(self) -> None:
+        if os.geteuid() != 0:
+            raise Failed("Error: a node mounts file systems: run this as root")
+        self._services.check()
+        with self._machine.changing():
+            present = self._check()
+            if self._token is not None and (present is None or not self._is_known(present)):
+                self._join(self._token, present)
+            if present is not None and (changed := self._with_plugins(present)) is not None:
+                write(self._settings, changed)
+            settings = self._load()
+            self._services.install()
+            if any(plugin.socket == self._dir_socket for plugin in settings.plugins.values()):
+                self._services.start(self._dir)
+            # Again, as it may run with older settings. Its volumes stay mounted.
+            self._services.start(self._agent, again=True)
+            wait_for(self._services, self._agent, lambda: _why_unregistered(settings))
+            keep_context(self._machine, "node", settings.servers, secret_in(self._secret))
+        echo(f"{settings.name} is a node of the cluster")
+        _show_plugins(settings)
+
+    def _check(self) -> NodeSettings | None:
+        """The present settings, if there are any."""
+        try:
+            check_cluster(self._machine, self._token)
+            present = self._load() if self._settings.exists() else None
+        except CertificateError as error:
+            raise Failed(f"Error: {error}") from None
+        except OSError as error:
+            raise Failed(f"Error: {error.filename}: {error.strerror}") from None
+        if present is None:
+            if self._token is None:
+                raise click.UsageError("give --join TOKEN; `volstore setup token create --role node` makes one")
+        elif present.token_file != self._secret:
+            raise Failed(f"Error: {self._settings} is not from this command, and is left as it is")
+        elif self._given_name not in (None, present.name):
+            raise Failed(f"Error: this machine is a node already, whose --name is {present.name}")
+        return present
+
+    def _load(self) -> NodeSettings:
+        try:
+            return load({}, {}, str(self._settings))
+        except ConfigError as error:
+            raise Failed(f"Error: {error}") from None
+
+    def _is_known(self, present: NodeSettings) -> bool:
+        """Whether the node's token works: then the join token isn't needed, and may have expired."""
+        connection = Connection(",".join(present.servers), secret_in(self._secret), cacert=str(self._machine.ca))
+        try:
+            SyncClient(connection).get("/v1/acl/token/self")
+        except ClientError:
+            return False  # joining says why
+        return True
+
+    def _join(self, token: JoinToken, present: NodeSettings | None) -> None:
+        machine = self._machine
+        base = str(machine.lib / "csi") if present is None else present.base_dir
+        try:
+            state_dir.check(self._state, StateDirOwner(machine=state_dir.machine(), base_dir=base), mountinfo.read())
+            identity = state_dir.load_identity(self._state)
+        except (WrongStateDir, IdentityError) as error:
+            raise Failed(f"Error: {error}") from None
+        write_key(self._key)
+        body = {
+            "Name": self._name if present is None else present.name,
+            "SecretID": secret_in(self._secret),
+            "NodeID": identity.id,
+            "NodeSecretID": identity.secret,
+            "PublicKey": public_pem(read_key(self._key)).decode(),
+        }
+        authorities, joined = join(token, body)
+        write_once(machine.ca, lambda: authorities)
+        if joined["Certificate"]:
+            write(self._certificate, joined["Certificate"].encode())
+        # The node agent reads its servers here, too. Those in present settings may all be gone.
+        write(self._state / "servers", f"{','.join(urls(joined['Servers']))}\n".encode())
+        own_places = {"state_dir": self._state, "base_dir": base, "socket": machine.run / "node.sock"}
+        settings = {
+            "name": self._name,
+            "servers": urls(joined["Servers"]),
+            "refresh": True,
+            "token_file": self._secret,
+            "ca_file": machine.ca,
+            **({"cert_file": self._certificate, "key_file": self._key} if joined["Certificate"] else {}),
+            **({} if machine.directory is None else own_places | {"device_dir": machine.run / "dev"}),
+            "plugins": _listed(self._plugins),
+        }
+        write_once(self._settings, lambda: toml(_HEADING, settings))
+
+    def _with_plugins(self, present: NodeSettings) -> bytes | None:
+        """The settings with the given plugins; None if they have them already."""
+        sockets = {id: plugin.socket for id, plugin in present.plugins.items()}
+        if self._plugins.items() <= sockets.items():
+            return None
+        try:
+            text = read_text(self._settings)
+            settings = parse_toml(text, self._settings)
+        except Unreadable as error:
+            raise Failed(f"Error: {error}") from None
+        plain = not any(isinstance(value, dict) for value in settings.values())
+        if not plain or toml(_HEADING, settings).decode() != text:  # comments would get lost
+            raise Failed(f"Error: {self._settings} was edited: add the plugin there, and restart volstore-node")
+        return toml(_HEADING, settings | {"plugins": _listed(sockets | self._plugins)})
+
+
+def _sockets(plugins: Sequence[str]) -> dict[str, str]:
+    try:
+        return {id: plugin.socket for id, plugin in load({"plugins": plugins}, {}, None).plugins.items()}
+    except ConfigError as error:
+        raise click.UsageError(f"--plugin: {error}") from None
+
+
+def _listed(sockets: Mapping[str, str]) -> list[str]:
+    return [f"{id}={socket}" for id, socket in sockets.items()]
+
+
+def _status(settings: NodeSettings) -> Any:
+    return answer(settings.socket, {"Do": "status"})
+
+
+def _why_unregistered(settings: NodeSettings) -> str:
+    try:
+        status = _status(settings)
+    except Failed as error:
+        return error.message.removeprefix("Error: ")
+    return "" if status["Registered"] else str(status["Problem"])
+
+
+def _show_plugins(settings: NodeSettings) -> None:
+    end = time.monotonic() + _PLUGIN_SECONDS
+    while not all(plugin["Healthy"] for plugin in _status(settings)["Plugins"]) and time.monotonic() < end:
+        time.sleep(0.25)
+    plugins = _status(settings)["Plugins"]
+    for plugin in plugins:
+        if plugin["Healthy"]:
+            echo(f"Plugin {plugin['ID']} is healthy")
+        else:
+            complain(f"Warning: plugin {plugin['ID']} is used once it is healthy: {plugin['Description']}")
+    if not plugins:
+        echo("It has no plugin yet: run `volstore setup node --plugin ID=SOCKET`, or `--plugin dir` without a driver")

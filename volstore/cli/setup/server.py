@@ -1,0 +1,249 @@
+"""The steps of `volstore setup server`. The settings are written last: once they exist, only the start is left."""
+
+from __future__ import annotations
+
+import datetime
+import json
+import re
+import shlex
+import socket
+from dataclasses import dataclass
+from pathlib import Path
+
+from volstore.cli.common.output import Failed, echo, failing
+from volstore.cli.setup import addresses
+from volstore.cli.setup.joining import check_cluster, context_file, join, keep_context, urls
+from volstore.cli.setup.machine import Machine, secret_in, show_plan, toml, write, write_key, write_once
+from volstore.cli.setup.services import Service, services_of, wait_for
+from volstore.client import ClientError, Connection, HttpError, SyncClient
+from volstore.common.join_token import TTLS, JoinToken
+from volstore.common.private_files import replace_private
+from volstore.common.text import host_and_port, join_address
+from volstore.http.auth.caller import hash_secret
+from volstore.server.config.config import AgentConfig, ConfigError, load
+from volstore.server.config.settings import is_loopback
+from volstore.tls import certificates
+from volstore.tls.authority import Authority
+from volstore.tls.certificates import Role, pem_of, read_certificates, read_key
+
+PORT = 4646
+_HEADING = "A server of volstore; `volstore agent --help` lists all settings."
+_BOOTSTRAP_HASH = re.compile(rb"^acl_bootstrap_hash = .*$", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True)
+class Wishes:
+    """The options; None where one wasn't given."""
+
+    token: JoinToken | None
+    name: str | None
+    host: str | None
+    port: int | None
+    ca_cert: Path | None
+
+
+class ServerSetup:
+    """Its methods raise Failed."""
+
+    def __init__(self, machine: Machine, wishes: Wishes, name: str) -> None:
+        self._machine, self._wishes, self._name = machine, wishes, name
+        self._services = services_of(machine)
+        self._settings, self._secret = machine.etc / "volstore.toml", machine.etc / "admin-token"
+        self._variables = machine.etc / "join.env"
+        self._data, self._tls = machine.lib / "data", machine.lib / "tls"
+        self._certificate, self._key = self._tls / "server.pem", self._tls / "server-key.pem"
+        self._ca_key = self._tls / "ca-key.pem"
+        self._service = Service("volstore", ("agent", "--config", str(self._settings)), self._variables)
+
+    def plan(self) -> None:
+        self._check()
+        token = self._wishes.token
+        if not self._settings.exists():
+            cluster = "a new cluster" if token is None else f"the cluster at {', '.join(token.servers)}"
+            echo(f"Would make this machine the server {self._name} of {cluster}, at {self._address()}")
+        ca_key = [] if self._wishes.ca_cert else [self._ca_key]
+        show_plan([self._secret, self._key, *ca_key, self._machine.ca, self._certificate, self._settings])
+        echo(f"Would keep a context in {context_file(self._machine)}")
+        self._services.plan([self._service])
+
+    def run(self) -> None:
+        self._services.check()
+        with self._machine.changing():
+            self._check()
+            if not self._settings.exists():
+                self._configure()
+            self._services.install()
+            own = (self._tls, self._key, self._certificate, self._ca_key, self._settings, self._machine.ca)
+            self._services.hand_over([self._machine.etc, *own])
+            config, secret = self._config(), secret_in(self._secret)
+            url = f"https://{config.http_advertise}"
+            client = SyncClient(Connection(url, secret, cacert=str(self._machine.ca)))
+            self._start(config, client)
+            if config.acl_bootstrap_hash:
+                self._bootstrap(config, client)
+            keep_context(self._machine, "server", [url, *urls(config.join)], secret)
+        echo(f"{config.name} is a server of the cluster, at {url}")
+        if self._wishes.token is None:
+            _invite(client)
+
+    def _check(self) -> None:
+        wishes, etc = self._wishes, self._machine.etc
+        try:
+            check_cluster(self._machine, wishes.token)
+            if self._settings.exists():
+                self._check_present(self._config())
+            elif self._data.is_dir() and any(self._data.iterdir()):
+                raise Failed(f"Error: {self._data} holds the data of an earlier server: move it away first")
+            elif wishes.token is None and (self._variables.exists() or self._trusts_another()):
+                raise Failed(f"Error: {etc} belongs to a cluster already: to make this a server of it, give --join")
+        except certificates.CertificateError as error:
+            raise Failed(f"Error: {error}") from None
+        except OSError as error:
+            raise Failed(f"Error: {error.filename}: {error.strerror}") from None
+
+    def _trusts_another(self) -> bool:
+        """Whether the machine has an authority that a new cluster can't have from this command."""
+        ca, given = self._machine.ca, self._wishes.ca_cert
+        if given is not None:
+            return self._ca_key.exists() or (ca.exists() and read_certificates(ca) != read_certificates(given))
+        return ca.exists() and not self._ca_key.exists()
+
+    def _check_present(self, config: AgentConfig) -> None:
+        if not self._secret.exists():
+            raise Failed(f"Error: this machine has a server, and no {self._secret}: {self._settings} is left as it is")
+        host, port = host_and_port(config.http_advertise)
+        for option, wish, present in (
+            ("--name", self._wishes.name, config.name),
+            ("--host", self._wishes.host, host),
+            ("--port", self._wishes.port, port),
+        ):
+            if wish not in (None, present):
+                raise Failed(f"Error: this machine has a server already, whose {option} is {present}")
+
+    def _config(self) -> AgentConfig:
+        try:
+            return load({}, {}, hostname=socket.gethostname(), config_file=str(self._settings))[0]
+        except ConfigError as error:
+            raise Failed(f"Error: {error}") from None
+
+    def _address(self) -> str:
+        token, host = self._wishes.token, self._wishes.host
+        if host is None and token is not None:
+            host = addresses.towards(token.servers)
+        elif host is None:
+            host = addresses.own() if self._machine.directory is None else "127.0.0.1"
+        return join_address(host, self._wishes.port or PORT)
+
+    def _configure(self) -> None:
+        host, port = host_and_port(self._address())
+        listening = host if is_loopback(host) else "::" if ":" in host else "0.0.0.0"
+        for number in (port, port + 1):
+            _check_free(listening, number)
+        secret = secret_in(self._secret)
+        write_key(self._key)
+        token = self._wishes.token
+        cluster = self._found(secret) if token is None else self._join(token, secret)
+        self._certify(host, str(cluster["region"]))
+        settings = {
+            "name": self._name,
+            "data_dir": self._data,
+            "http_addr": join_address(listening, port),
+            "raft_addr": join_address(listening, port + 1),
+            "raft_advertise": join_address(host, port + 1),
+            **cluster,
+            "acl_enabled": True,
+            "tls_http": True,
+            "tls_ca_file": self._machine.ca,
+            "tls_cert_file": self._certificate,
+            "tls_key_file": self._key,
+            **({"tls_ca_key_file": self._ca_key} if self._ca_key.exists() else {}),
+        }
+        write(self._settings, toml(_HEADING, settings))
+
+    def _found(self, secret: str) -> dict[str, object]:
+        """Get the authority of a new cluster. Returns that cluster's settings."""
+        if (given := self._wishes.ca_cert) is not None:
+            write_once(self._machine.ca, lambda: b"".join(map(pem_of, read_certificates(given))))
+        else:
+            write_key(self._ca_key)
+            key = read_key(self._ca_key)
+            write_once(self._machine.ca, lambda: pem_of(certificates.new_authority(key, now=_now())))
+        return {"region": "global", "acl_bootstrap_hash": hash_secret(secret).hex()}
+
+    def _join(self, token: JoinToken, secret: str) -> dict[str, object]:
+        """As `_found`, for a cluster that runs."""
+        authorities, answer = join(token, {"Name": self._name, "SecretID": secret})
+        self._write_variables(secret)
+        write_once(self._machine.ca, lambda: authorities)
+        if answer["AuthorityKey"]:
+            write_once(self._ca_key, answer["AuthorityKey"].encode)
+        return {"region": answer["Region"], "join": answer["Servers"]}
+
+    def _write_variables(self, secret: str) -> None:
+        write_once(self._variables, f"VOLSTORE_TOKEN={secret}\n".encode)
+
+    def _certify(self, host: str, region: str) -> None:
+        key = read_key(self._key)
+        if self._ca_key.exists():
+            lifetime = certificates.lifetime(certificates.CERTIFICATE_DAYS)
+            authority = Authority(self._machine.ca, self._ca_key, region, lifetime)
+            write(self._certificate, authority.sign(key.public_key(), Role.SERVER, self._name, [host], _now()))
+        elif not self._certificate.exists():
+            public = self._tls / "server-public.pem"
+            write_once(public, lambda: certificates.public_pem(key))
+            flags = shlex.join(["--name", self._name, "--host", host, "--region", region, "--public-key", public.name])
+            echo(
+                f"The authority's key is kept offline. Copy {public} to it, and there run:\n"
+                f"  volstore tls cert create --server {flags}\n"
+                f"Copy the new server-{self._name}.pem to {self._certificate}, and repeat this command."
+            )
+            raise Failed(f"Error: there is no {self._certificate} yet")
+        elif certificates.read_public_key(self._certificate) != key.public_key():
+            raise Failed(f"Error: {self._certificate} is not for this machine's key, {self._key}")
+
+    def _start(self, config: AgentConfig, client: SyncClient) -> None:
+        def why_not() -> str:
+            try:
+                client.transfer("GET", "/v1/agent/health/ready")
+            except ClientError as error:
+                return str(error)
+            return ""
+
+        if config.join and why_not():
+            self._write_variables(client.connection.token)
+        self._services.start(self._service)
+        wait_for(self._services, self._service, why_not)
+        self._variables.unlink(missing_ok=True)
+
+    def _bootstrap(self, config: AgentConfig, client: SyncClient) -> None:
+        with failing("making the first token"):
+            try:
+                client.get("/v1/acl/token/self")
+            except HttpError as error:
+                if error.status != 403:
+                    raise
+                client.put("/v1/acl/bootstrap", {"BootstrapSecret": client.connection.token})
+        # Without `join` a server whose disk is lost would found a second, empty cluster with the same certificates.
+        line = f"join = {json.dumps([config.http_advertise])}".encode()
+        text = _BOOTSTRAP_HASH.sub(lambda _: line, self._settings.read_bytes())
+        replace_private(self._settings, text, like=self._settings.stat())
+
+
+def _invite(client: SyncClient) -> None:
+    for role, where, more in (("server", "each further server", ""), ("node", "each node", " --plugin ID=SOCKET")):
+        with failing("making a join token"):
+            token = client.put("/v1/join/token", {"Role": role, "TTL": TTLS[role]})["Token"]
+        echo(f"\nOn {where}, within {TTLS[role]}:\n  volstore setup {role} --join {token}{more}")
+    echo("\nWithout a CSI driver, give `--plugin dir`. For new tokens: volstore setup token create --help")
+
+
+def _check_free(host: str, port: int) -> None:
+    try:
+        socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
+    except OSError as error:
+        reason = (error.strerror or str(error)).partition(" (while")[0]
+        raise Failed(f"Error: can't listen on {join_address(host, port)}: {reason}; choose another --port") from None
+
+
+def _now() -> datetime.datetime:
+    return datetime.datetime.now(datetime.UTC)

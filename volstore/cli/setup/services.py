@@ -1,0 +1,253 @@
+"""Starts what `volstore setup` has configured: as units of systemd, or as plain processes for `--dir`."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import shutil
+import signal
+import subprocess
+import sys
+import sysconfig
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+from volstore import shipped
+from volstore.cli.common.output import Failed, complain, echo
+from volstore.cli.setup.machine import Machine
+from volstore.common.private_files import replace_private
+
+USER = "volstore"
+WAIT_SECONDS = 180.0
+_STOP_SECONDS = 30.0
+_UNITS, _PACKAGED = Path("/etc/systemd/system"), Path("/lib/systemd/system/volstore.service")
+_MARK = "# `volstore setup` replaces this file as long as it has this line.\n"
+_HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
+"""The directories that the sandbox of a server's unit hides."""
+_SANDBOXED = ("volstore.service", "volstore-backup.service")
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """`name` is that of its unit, `arguments` those of `volstore`. `variables` is a file of NAME=VALUE, which the unit
+    names, too."""
+
+    name: str
+    arguments: tuple[str, ...]
+    variables: Path | None = None
+
+
+class Services(Protocol):
+    """All methods raise Failed and OSError."""
+
+    def check(self) -> None:
+        """Refuse a machine on which this can't work, before anything is written."""
+
+    def plan(self, services: Sequence[Service]) -> None: ...
+
+    def install(self) -> None: ...
+
+    def hand_over(self, paths: Sequence[Path]) -> None:
+        """Give those that exist to the user of the server."""
+
+    def start(self, service: Service, *, again: bool = False) -> None:
+        """Unless it runs; with `again` it is stopped first."""
+
+    def has_ended(self, service: Service) -> bool: ...
+
+    def log(self, service: Service) -> str:
+        """Where its log is."""
+
+
+def services_of(machine: Machine) -> Services:
+    return Systemd() if machine.directory is None else Processes(machine.directory)
+
+
+def wait_for(services: Services, service: Service, why_not: Callable[[], str]) -> None:
+    """Wait until `why_not` has no reason. Raises Failed."""
+    end = time.monotonic() + WAIT_SECONDS
+    while why := why_not():
+        if services.has_ended(service):
+            raise Failed(f"Error: {service.name} has ended; see {services.log(service)}, and repeat this command")
+        if time.monotonic() > end:
+            raise Failed(
+                f"Error: {service.name} runs, but isn't ready after {WAIT_SECONDS:g} s: {why}; see "
+                f"{services.log(service)}, and repeat this command"
+            )
+        time.sleep(0.25)
+
+
+class Systemd:
+    def check(self) -> None:
+        if os.geteuid() != 0:
+            raise Failed("Error: this writes /etc/volstore and starts units: run it as root, or try it with --dir DIR")
+        if not Path("/run/systemd/system").is_dir():
+            raise Failed("Error: systemd doesn't run on this machine: with --dir DIR, this starts plain processes")
+        if not _PACKAGED.exists() and not (_home() / "bin/volstore").exists():
+            raise Failed(f"Error: units need {_home()}/bin/volstore: install volstore into a virtual environment")
+
+    def plan(self, services: Sequence[Service]) -> None:
+        if not _has_user():
+            echo(f"Would create the user {USER}")
+        for file in _outdated():
+            echo(f"Would write {file.path}")
+        for service in services:
+            echo(f"Would enable and start {service.name}.service")
+
+    def install(self) -> None:
+        if not _has_user():
+            place = ("--home-dir", "/var/lib/volstore", "--no-create-home", "--shell", "/usr/sbin/nologin")
+            _run("useradd", "--system", "--user-group", *place, USER)
+            echo(f"Created the user {USER}")
+        for file in _outdated():
+            file.path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+            replace_private(file.path, file.text.encode())
+            file.path.chmod(file.mode)
+            echo(f"Wrote {file.path}")
+        _run("systemctl", "daemon-reload")
+
+    def hand_over(self, paths: Sequence[Path]) -> None:
+        user = pwd.getpwnam(USER)
+        for path in filter(os.path.lexists, paths):
+            os.lchown(path, user.pw_uid, user.pw_gid)
+
+    def start(self, service: Service, *, again: bool = False) -> None:
+        _run("systemctl", "enable", service.name)
+        if self.has_ended(service):
+            _run("systemctl", "reset-failed", service.name)
+        if again:
+            _run("systemctl", "stop", service.name)
+        _run("systemctl", "start", "--no-block", service.name)
+        echo(f"Enabled and started {service.name}.service")
+
+    def has_ended(self, service: Service) -> bool:
+        """Also while it waits to be started again after a failure."""
+        return _run("systemctl", "show", "--value", "--property=SubState", service.name) in ("failed", "auto-restart")
+
+    def log(self, service: Service) -> str:
+        return f"`journalctl -u {service.name}`"
+
+
+def _has_user() -> bool:
+    try:
+        pwd.getpwnam(USER)
+    except KeyError:
+        return False
+    return True
+
+
+def _home() -> Path:
+    return Path(sysconfig.get_path("scripts")).parent
+
+
+def _outdated() -> list[shipped.File]:
+    """The files that the Debian package would bring, if they are missing or are older ones of ours."""
+    if _PACKAGED.exists():
+        return []
+    wanted = [*shipped.files(str(_UNITS), str(_home())), *_ways_into_sandboxes()]
+    marked = [shipped.File(file.path, file.text + _MARK, file.mode) for file in wanted]
+    return [file for file in marked if not file.path.exists() or _is_older(file)]
+
+
+def _is_older(file: shipped.File) -> bool:
+    text = file.path.read_text(errors="replace")
+    return _MARK in text and (text != file.text or file.path.stat().st_mode & 0o777 != file.mode)
+
+
+def _ways_into_sandboxes() -> list[shipped.File]:
+    """Let a server see the program, if that is in a home directory, as after `pipx install` or `make run`."""
+    places = {Path(place) for place in (sys.prefix, sys.base_prefix, Path(shipped.__file__).parents[2])}
+    hidden = sorted(place for place in places if any(place.is_relative_to(folder) for folder in _HIDDEN))
+    binds = "".join(f'BindReadOnlyPaths="{str(place).replace("%", "%%")}"\n' for place in hidden)
+    text = f"[Service]\nProtectHome=tmpfs\n{binds}"
+    return [shipped.File(_UNITS / f"{unit}.d/program.conf", text, 0o644) for unit in _SANDBOXED if hidden]
+
+
+def _run(*command: str) -> str:
+    program = shutil.which(command[0], path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin") or command[0]
+    done = subprocess.run([program, *command[1:]], stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    if done.returncode:
+        raise Failed(f"Error: `{' '.join(command)}` failed: {done.stderr}")
+    return done.stdout.strip()
+
+
+def _life(stat: Path) -> tuple[bool, list[str]]:
+    """Whether a process has ended, and when it began (proc(5))."""
+    fields = stat.read_text().rpartition(")")[2].split()
+    return fields[:1] == ["Z"], fields[19:20]
+
+
+class Processes:
+    """A service has NAME.log and NAME.pid in the directory, and in NAME.stat a copy of its process's /proc/PID/stat."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+
+    def check(self) -> None:
+        """Every machine can run processes."""
+
+    def plan(self, services: Sequence[Service]) -> None:
+        for service in services:
+            echo(f"Would start `volstore {' '.join(service.arguments)}`")
+
+    def install(self) -> None:
+        """They need nothing but the program."""
+
+    def hand_over(self, paths: Sequence[Path]) -> None:
+        """They run as the user of this command."""
+
+    def start(self, service: Service, *, again: bool = False) -> None:
+        if again:
+            self.stop(service.name)
+        if (pid := self.running(service.name)) is None:
+            pid = self._spawn(service)
+        echo(f"{service.name} runs as process {pid}")
+
+    def _spawn(self, service: Service) -> int:
+        variables = dict(os.environ)
+        if service.variables is not None and service.variables.exists():
+            variables |= dict(line.split("=", 1) for line in service.variables.read_text().splitlines())
+        # The process notes its own ID: this command may be killed at any moment.
+        note = 'cat /proc/$$/stat > "$0.stat" && echo $$ > "$0.pid" && exec "$@"'
+        noting = ["/bin/sh", "-c", note, str(self._directory / service.name)]
+        output = (os.POSIX_SPAWN_OPEN, 1, self.log(service), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+        pid = os.posix_spawn(
+            noting[0],
+            [*noting, sys.executable, "-P", "-m", "volstore", *service.arguments],
+            variables,
+            file_actions=[(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0), output, (os.POSIX_SPAWN_DUP2, 1, 2)],
+            setsid=True,
+        )
+        while self.running(service.name) != pid and not os.waitpid(pid, os.WNOHANG)[0]:
+            time.sleep(0.01)
+        return pid
+
+    def running(self, name: str) -> int | None:
+        """The ID of the service's process. One with that ID and another time of start is another."""
+        with suppress(OSError, ValueError):  # it has no ID, or there is no such process
+            pid = int((self._directory / f"{name}.pid").read_text())
+            if _life(Path(f"/proc/{pid}/stat")) == _life(self._directory / f"{name}.stat"):
+                return pid
+        return None
+
+    def stop(self, name: str) -> None:
+        for number in (signal.SIGTERM, signal.SIGKILL):
+            if (pid := self.running(name)) is None:
+                return
+            if number == signal.SIGKILL:
+                complain(f"Warning: {name} did not stop within {_STOP_SECONDS:g} s, and is killed")
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
+            end = time.monotonic() + _STOP_SECONDS
+            while self.running(name) is not None and time.monotonic() < end:
+                time.sleep(0.05)
+
+    def has_ended(self, service: Service) -> bool:
+        return self.running(service.name) is None
+
+    def log(self, service: Service) -> str:
+        return str(self._directory / f"{service.name}.log")

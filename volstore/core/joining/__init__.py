@@ -1,0 +1,1 @@
+"""Join tokens, and the credentials that a machine gets for one."""

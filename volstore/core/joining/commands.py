@@ -1,0 +1,212 @@
+"""The commands by which machines join.
+
+A join token is a row of the tokens' table, so it expires, is listed and is deleted as any token. Its type names its
+role. It has no policies: all that it may do is the command of that role.
+"""
+
+from __future__ import annotations
+
+from volstore.common.text import command_line
+from volstore.core.acl.callers import Rights
+from volstore.core.acl.commands import EXPIRED_REMOVED_AT_ONCE, SECRET_IN_USE, expiration_date
+from volstore.core.acl.rights import Rules
+from volstore.core.acl.rows import CLIENT_TYPE, MANAGEMENT_TYPE, AclPolicy, GrantedToken
+from volstore.core.acl.tables import NODE_POLICY
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.history.changes import REQUEST
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+from volstore.core.store.frozen import Frozen
+
+SERVER_TYPE, NODE_TYPE = "join-server", "join-node"
+TYPES = {"server": SERVER_TYPE, "node": NODE_TYPE}
+"""The types of join tokens, by role."""
+READER_POLICY = "joined-nodes"
+"""The policy of the token with which the command line on a node reads."""
+
+
+def joins_as(rights: Rights, kind: str) -> bool:
+    """Whether the caller has a join token of this type. A session of one has the type of a client."""
+    return rights.token is not None and rights.token.type == kind
+
+
+def _put_token(
+    state: State,
+    accessor_id: str,
+    secret_hash: bytes,
+    name: str,
+    kind: str,
+    *,
+    ttl: int = 0,
+    policies: tuple[str, ...] = (),
+    node_id: str = "",
+) -> None:
+    token = GrantedToken(
+        accessor_id=accessor_id,
+        secret_hash=secret_hash,
+        name=name,
+        type=kind,
+        policies=policies,
+        node_id=node_id,
+        ttl=ttl,
+        create_time=state.stamp,
+        expiration_time=expiration_date(state, ttl),
+        create_index=state.index,
+        modify_index=state.index,
+    )
+    state.access.put_token(token, expires=state.log_time + ttl if ttl else 0)
+
+
+class PutJoinToken(Command, frozen=True, tag="put-join-token"):
+    """Make a join token that lasts for `ttl` nanoseconds."""
+
+    accessor_id: str
+    secret_hash: bytes
+    role: str
+    ttl: int
+
+
+def _put_join_token(state: State, command: PutJoinToken) -> Refusal | None:
+    if command.role not in TYPES:
+        return Refusal(400, "validation: Role must be server or node")
+    if command.ttl <= 0:
+        return Refusal(400, "validation: a join token must expire: give a TTL")
+    if command.accessor_id in state.access.tokens.rows or state.access.knows_secret(command.secret_hash):
+        return SECRET_IN_USE
+    state.access.remove_expired(state.log_time, state.index, EXPIRED_REMOVED_AT_ONCE)
+    name = f"join as a {command.role}"
+    _put_token(state, command.accessor_id, command.secret_hash, name, TYPES[command.role], ttl=command.ttl)
+    return None
+
+
+Declaration(
+    PutJoinToken,
+    apply=_put_join_token,
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.accessor_id],
+    fresh_time=lambda command, lag: True,
+    fall_back=None,
+)
+
+
+class JoinServer(Command, frozen=True, tag="join-server"):
+    """Give the new server `name` a management token, with which it asks to be added. `accessor_id` follows from the
+    name, so the token of an earlier server of that name ends."""
+
+    name: str
+    accessor_id: str
+    secret_hash: bytes
+
+
+def _join_server(state: State, command: JoinServer) -> Refusal | None:
+    old = state.access.tokens.get(command.accessor_id)
+    if old is not None and old.secret_hash == command.secret_hash:
+        return None
+    if state.access.knows_secret(command.secret_hash):
+        return SECRET_IN_USE
+    if old is not None:
+        state.access.remove_token(old.accessor_id, state.index)
+    _put_token(state, command.accessor_id, command.secret_hash, f"server {command.name}", MANAGEMENT_TYPE)
+    return None
+
+
+Declaration(
+    JoinServer,
+    apply=_join_server,
+    level=9,
+    may=lambda state, rights, command: joins_as(rights, SERVER_TYPE),
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name, command.accessor_id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class ParsedPolicy(Frozen, frozen=True):
+    """A policy's text, and the proposer's parse of it."""
+
+    text: str
+    rules: Rules
+
+
+class JoinNode(Command, frozen=True, tag="join-node"):
+    """Give a node the policy `own`, and a token that can register it and has the policy `reader`. Policies that exist
+    stay as they are. `accessor_id` follows from `name`, so a name has one machine. `node_secret_hash` is that of the
+    node's own secret: a node that the registry knows must prove itself."""
+
+    name: str
+    node_id: str
+    node_secret_hash: bytes
+    accessor_id: str
+    secret_hash: bytes
+    own: ParsedPolicy
+    reader: ParsedPolicy
+
+
+def _join_node(state: State, command: JoinNode) -> Refusal | None:
+    access, policy = state.access, NODE_POLICY + command.node_id
+    old = access.tokens.get(command.accessor_id)
+    if old is not None:
+        if old.secret_hash == command.secret_hash and isinstance(old, GrantedToken) and old.node_id == command.node_id:
+            return None
+        return Refusal(
+            409,
+            f"another machine has joined as {command.name}: choose another --name, or, if that machine is gone, run "
+            f"`{command_line('acl token delete', command.accessor_id)}` on a server",
+        )
+    known = state.node(command.node_id)
+    if known is not None and known.secret_hash != command.node_secret_hash:
+        return Refusal(409, "another node has this ID")
+    if known is None and policy in access.policies.rows:
+        return Refusal(
+            409,
+            "another node has had this ID; if it was this machine, run "
+            f"`{command_line('acl policy delete', policy)}` on a server",
+        )
+    if access.knows_secret(command.secret_hash):
+        return SECRET_IN_USE
+    for name, description, parsed in (
+        (policy, f"The rights of the node {command.name}", command.own),
+        (READER_POLICY, "What the command line on a node may see", command.reader),
+    ):
+        if name not in access.policies.rows:
+            access.put_policy(
+                AclPolicy(
+                    name=name,
+                    description=description,
+                    text=parsed.text,
+                    rules=parsed.rules,
+                    create_index=state.index,
+                    modify_index=state.index,
+                )
+            )
+    _put_token(
+        state,
+        command.accessor_id,
+        command.secret_hash,
+        f"node {command.name}",
+        CLIENT_TYPE,
+        policies=(READER_POLICY,),
+        node_id=command.node_id,
+    )
+    return None
+
+
+Declaration(
+    JoinNode,
+    apply=_join_node,
+    level=9,
+    may=lambda state, rights, command: joins_as(rights, NODE_TYPE),
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.name, command.node_id, command.accessor_id],
+    fresh_time=None,
+    fall_back=None,
+)

@@ -1,0 +1,97 @@
+"""Keeps a node's way to the servers current: their addresses, and its certificate.
+
+The node asks with its secret, so this works even after its certificate has ended. Its key stays the same.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Callable
+from pathlib import Path
+
+import structlog
+
+from volstore.client import BadAddress
+from volstore.client.connection import servers_of
+from volstore.common.private_files import replace_private
+from volstore.common.text import shortened
+from volstore.node.registry import Refused, Registry
+from volstore.node.settings import NodeSettings
+from volstore.node.work import RegistryUnavailable
+
+_RETRY_SECONDS = 5.0
+_LONGEST_FAULT = 300
+
+log = structlog.get_logger()
+
+
+class Refresh:
+    """`tls` is the context of the registry's connections. `changed` is called when `attributes` has changed."""
+
+    def __init__(
+        self, settings: NodeSettings, registry: Registry, tls: ssl.SSLContext | None, changed: Callable[[], None]
+    ) -> None:
+        self._settings = settings
+        self._registry = registry
+        self._tls = tls
+        self._changed = changed
+        self._file = settings.state_dir / "servers"
+        self._servers = self._fault = ""
+        if settings.refresh:
+            self._recall_servers()
+
+    def attributes(self) -> dict[str, str]:
+        """For the node's report, from which the cluster's health takes it."""
+        return {"volstore.renewal_fault": self._fault} if self._fault else {}
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            await self._registry.known.wait()
+            pause, fault = _RETRY_SECONDS, self._fault
+            try:
+                pause, fault = await self._ask()
+            except RegistryUnavailable as error:
+                log.debug("not_refreshed", reason=str(error))  # the heartbeats say that no server answers
+            except (Refused, BadAddress) as error:
+                fault = str(error)
+            except OSError as error:
+                fault = f"{error.filename or self._settings.cert_file}: {error.strerror}"
+            if (fault := shortened(fault, _LONGEST_FAULT)) != self._fault:
+                if fault:
+                    log.warning("certificate_not_renewed", reason=fault)
+                self._fault = fault
+                self._changed()
+            await asyncio.sleep(pause)
+
+    async def _ask(self) -> tuple[float, str]:
+        """The seconds until the next time, and the servers' fault."""
+        file = self._settings.cert_file
+        body = {} if file is None else {"Certificate": file.read_text("ascii", "replace")}
+        answer = (await self._registry.done("PUT", "/v1/join/refresh", body)).json
+        servers = ",".join(f"https://{address}" for address in sorted(answer["Servers"]))
+        if servers and servers != self._servers:
+            self._registry.also_ask(servers_of(servers))
+            replace_private(self._file, f"{servers}\n".encode())
+            self._servers = servers
+        if answer["Certificate"] and file is not None:
+            self._use(file, answer["Certificate"])
+        return answer["AskAgain"], answer["Fault"]
+
+    def _use(self, file: Path, certificate: str) -> None:
+        """Open connections stay as they are."""
+        replace_private(file, certificate.encode())
+        if self._tls is not None:
+            self._tls.load_cert_chain(file, self._settings.key_file)
+        log.info("certificate_renewed", file=str(file))
+
+    def _recall_servers(self) -> None:
+        try:
+            servers = self._file.read_text("ascii", "replace").strip()
+            self._registry.also_ask(servers_of(servers))
+            self._servers = servers
+        except FileNotFoundError:
+            pass  # it hasn't asked yet
+        except (OSError, BadAddress) as error:
+            log.warning("servers_not_recalled", file=str(self._file), reason=str(error))

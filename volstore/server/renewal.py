@@ -1,0 +1,89 @@
+"""A server that has the authority's key renews its own certificate. It needs no other server for that, and its key
+stays the same, so one rename replaces the certificate."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime
+from collections.abc import Callable
+
+import structlog
+
+from volstore.common.private_files import replace_private
+from volstore.common.text import host_and_port
+from volstore.server.config.config import AgentConfig
+from volstore.server.config.tls import Tls, TlsError, authority_of
+from volstore.tls.certificates import (
+    CertificateError,
+    Role,
+    hosts_of,
+    names_of,
+    read_certificates,
+    read_public_key,
+    role_name,
+)
+from volstore.tls.revocation import id_of, read_revoked
+
+LONGEST_PAUSE = 60.0
+"""Seconds between two looks at the certificate."""
+
+_log = structlog.get_logger("volstore.tls")
+
+
+def renew(config: AgentConfig, in_use: Tls | None = None) -> bool:
+    """Write a new certificate if one is due, or if it lacks the advertised address. Returns whether it did. `in_use`:
+    the contexts of a running server. Raises CertificateError."""
+    authority, file = authority_of(config), config.tls_cert_file
+    if authority is None or authority.key_file is None or file is None:
+        return False
+    now, old = datetime.datetime.now(datetime.UTC), read_certificates(file)[0]
+    hosts, advertised = hosts_of(old), host_and_port(config.http_advertise)[0]
+    if not authority.is_due(old, now) and advertised in hosts:
+        return False
+    if not {config.name, role_name(Role.SERVER, config.region)} <= names_of(old):
+        raise CertificateError(f"{file} is not the certificate of the server {config.name}")
+    crl = config.tls_crl_file
+    if crl is not None and id_of(old) in read_revoked(crl, read_certificates(authority.ca_file)):
+        raise CertificateError(f"{file} was revoked")
+    if in_use is not None and authority.signer(now)[0] not in in_use.authorities:
+        raise CertificateError(
+            f"the authority of {authority.key_file} is new: reload all servers, so that they trust it"
+        )
+    new = authority.sign(read_public_key(file), Role.SERVER, config.name, (*hosts, advertised), now)
+    try:
+        replace_private(file, new)
+    except OSError as error:
+        raise CertificateError(f"can't write {file}: {error.strerror}") from None
+    _log.info("certificate_renewed", file=str(file))
+    return True
+
+
+def renew_before_start(config: AgentConfig) -> None:
+    """The certificate may have ended while the server was off. If this fails, the start says whether the old one
+    serves."""
+    try:
+        renew(config)
+    except CertificateError as error:
+        _log.warning("certificate_not_renewed", reason=str(error))
+
+
+async def keep_renewed(
+    present: Callable[[], tuple[AgentConfig, Tls | None]], use: Callable[[], None], report: Callable[[bool, str], None]
+) -> None:
+    """Renew until cancelled. `use` makes the server read its files, and raises TlsError. After each try, `report`
+    gets whether the server has the key, and the fault or ""."""
+    is_unused, last = False, ""
+    while True:
+        config, tls = present()
+        try:
+            is_unused = renew(config, tls) or is_unused
+            if is_unused:
+                use()
+            is_unused, fault = False, ""
+        except (CertificateError, TlsError) as error:
+            fault = str(error)
+        if fault and fault != last:
+            _log.warning("certificate_not_renewed", reason=fault)
+        last = fault
+        report(config.tls_ca_key_file is not None, fault)
+        await asyncio.sleep(min(LONGEST_PAUSE, config.tls_cert_lifetime / 20))
