@@ -20,12 +20,12 @@ from volstore.drill.targets.namespaces import missing
 DOCS = ROOT / "docs"
 WALKED = [
     ("install", "The Debian package"),
-    ("cluster", "Create a cluster"),
+    ("init", "Create a cluster"),
     ("backups", "A backup every hour"),
-    ("certificates", "Renew certificates"),
-    ("cluster", "Add a server"),
+    ("init", "Renew certificates"),
+    ("init", "Add a server"),
     ("cluster", "Replace or remove a server"),
-    ("certificates", "Revoke a certificate"),
+    ("init", "Revoke a removed server's certificate"),
 ]
 if os.environ.get("WHOLE_GUIDE"):  # `make try-guide`: each start of a server costs seconds of the processor
     WALKED[2:2] = [("upgrades", "Restart all servers"), ("recovery", "A lost disk")]

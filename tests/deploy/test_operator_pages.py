@@ -17,7 +17,7 @@ from volstore.cli import volstore
 
 ROOT = Path(__file__).parents[2]
 PAGES = (
-    *("install", "cluster", "upgrades", "recovery", "backups", "certificates"),
+    *("install", "cluster", "init", "upgrades", "recovery", "backups", "certificates"),
     *("access", "security", "monitoring", "drills", "performance"),
 )
 _COMMAND = re.compile(r"(?:`|^ *|^\$ |\| |-- )volstore ([a-z][^`|#;\n]*)", re.MULTILINE)

@@ -6,12 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.hosts.lab import until
 from volstore import shipped
 
-_CLASS = """
-volstore class apply - <<'END'
-name      = "default"
-plugin_id = "dir"
-END
-"""
+_CLASS = """echo 'class "default" { plugin_id = "dir" }' | volstore class apply -"""
 
 
 def typed(host, script):
@@ -22,8 +17,8 @@ def as_after_pip(host):
     """Without the package's files and user, and with the program where a server's sandbox hides it."""
     packaged = " ".join(str(file.path) for file in shipped.files("/lib/systemd/system"))
     host.sh(
-        f"rm {packaged}; userdel volstore; rm -r /etc/volstore; systemctl daemon-reload; cp -a /opt/volstore /root/venv;"
-        "rm -r /opt/volstore; sed -i 1s,/opt/volstore,/root/venv, /root/venv/bin/volstore;"
+        f"rm {packaged}; userdel volstore; systemctl daemon-reload;"
+        "mv /opt/volstore /root/venv; sed -i 1s,/opt/volstore,/root/venv, /root/venv/bin/volstore;"
         "ln -sf /root/venv/bin/volstore /usr/bin/volstore"
     )
 
@@ -66,6 +61,6 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
     h1.shut_down()
     h1.boot()
     until(lambda: h1.run("volstore node wait --wait 1s").returncode == 0, "the node is back")
-    assert typed(h1, "volstore run --mount db1:/srv/db -- cat /srv/db/f").endswith("hi\n")
+    assert typed(h1, "volstore run db1 /srv/db -- cat /srv/db/f").endswith("hi\n")
     for host in (s2, s3, h1):
         assert host.sh("systemctl --failed --no-legend") == ""

@@ -274,6 +274,25 @@ def test_with_an_offline_authority_no_server_has_its_key():
         assert list(site.folder.rglob("ca-key.pem")) == [offline / "ca-key.pem"]
         node = site.client(secret=parse_join_token(site.token("node")).secret)
         assert node.put("/v1/join/node", node_body())["Certificate"] == ""
+        check_replacing_the_authority(site)
+
+
+def check_replacing_the_authority(site):
+    """A member takes a certificate of a new authority only after it has taken that authority."""
+    new, own = site.folder / "new", site.folder / "s2"
+    certificate, log = own / "tls/server.pem", own / "volstore.log"
+    site.done("tls", "ca", "create", "--dir", new)
+    files = ("--ca", new / "ca.pem", "--ca-key", new / "ca-key.pem", "--public-key", certificate)
+    site.done("tls", "cert", "create", "--server", "--name", "s2", *files, "--dir", new / "not/yet")
+    old, serial = certificate.read_bytes(), served(site, "s2")
+    renewed = (new / "not/yet/server-s2.pem").read_bytes()
+    (own / "ca.pem").write_bytes((own / "ca.pem").read_bytes() + (new / "ca.pem").read_bytes())
+    for number, (content, is_new) in enumerate(((renewed, False), (old, False), (renewed, True)), 1):
+        certificate.write_bytes(content)
+        os.kill(Processes(own).running("volstore"), signal.SIGHUP)
+        until(lambda number=number: len(re.findall(r"\] reload", log.read_text())) == number, site.logs)
+        assert (served(site, "s2") != serial) == is_new
+    assert log.read_text().count("first add the authority") == 1
 
 
 def test_no_stranger_makes_the_first_token():

@@ -148,7 +148,7 @@ def test_nothing_is_overwritten(cli: Cli) -> None:
         ("--server --name s1 --ca-key ca.pem", "ca.pem holds no private key in PEM"),
         ("--server --name s1 --ca-key none.pem", "can't read none.pem"),
         ("--server --name s1 --ca-key other/ca-key.pem", "isn't the key of the authority in ca.pem"),
-        ("--server --name s1 --dir nowhere --ca ca.pem --ca-key ca-key.pem", "can't write nowhere/server-s1-key.pem"),
+        ("--server --name s1 --dir ca.pem/in --ca ca.pem --ca-key ca-key.pem", "can't make ca.pem/in"),
     ],
 )
 @pytest.mark.usefixtures("authority")

@@ -83,7 +83,12 @@ def keep_context(machine: Machine, role: str, addresses: Iterable[str], secret: 
     file, known = context_file(machine), contexts.load()
     cluster = fingerprint(read_certificates(machine.ca)[0]).hex()[:6]
     name = next((name for name, one in known.named.items() if one.get("token") == secret), None)
-    if name is None:
+    if name is not None:
+        context = known.named[name]
+        if (merged := ",".join(dict.fromkeys((*addresses, *context["address"].split(","))))) != context["address"]:
+            context["address"] = merged
+            contexts.save(known)
+    else:
         name = f"{role}-{cluster}"
         while name in known.named:
             name += "-new"

@@ -78,7 +78,8 @@ class NodeSetup:
             # Again, as it may run with older settings. Its volumes stay mounted.
             self._services.start(self._agent, again=True)
             wait_for(self._services, self._agent, lambda: _why_unregistered(settings))
-            keep_context(self._machine, "node", settings.servers, secret_in(self._secret))
+            servers = read_text(self._state / "servers").strip().split(",")
+            keep_context(self._machine, "node", servers, secret_in(self._secret))
         echo(f"{settings.name} is a node of the cluster")
         _show_plugins(settings)
 
