@@ -60,8 +60,9 @@ class MountTable:
     """All mounts at one moment."""
 
     def __init__(self, mounts: Iterable[Mount]) -> None:
+        self._mounts = list(mounts)
         self._at: dict[str, list[Mount]] = {}
-        for mount in mounts:
+        for mount in self._mounts:
             self._at.setdefault(mount.point, []).append(mount)
         self._points = sorted(self._at)
 
@@ -101,8 +102,8 @@ class MountTable:
         return None
 
     def __iter__(self) -> Iterator[Mount]:
-        for mounts in self._at.values():
-            yield from mounts
+        """In the order of mounting."""
+        return iter(self._mounts)
 
     def below(self, path: str) -> tuple[str, ...]:
         """The mount points below that path, sorted."""
@@ -120,7 +121,7 @@ def parse(data: bytes) -> MountTable:
     return MountTable(map(_mount, filter(None, data.split(b"\n"))))  # a path may contain a carriage return
 
 
-@lru_cache(maxsize=4096)
+@lru_cache(maxsize=16384)  # a volume has up to three lines
 def _mount(line: bytes) -> Mount:
     fields = line.split(b" ")
     try:

@@ -32,6 +32,7 @@ class Namespace:
     table: bytes
     enter: _Enter
     _parsed: dict[str, list[Mount]] = field(default_factory=dict, compare=False)
+    _ids: dict[str, frozenset[int]] = field(default_factory=dict, compare=False)
 
     @property
     def is_home(self) -> bool:
@@ -52,6 +53,11 @@ class Namespace:
         if word not in self._parsed:
             self._parsed[word] = list(mountinfo.parse(b"\n".join(self.lines(word)) if word else self.table))
         return self._parsed[word]
+
+    def mount_ids(self, device: str) -> frozenset[int]:
+        if device not in self._ids:
+            self._ids[device] = frozenset(mount.id for mount in self.mounts(device))
+        return self._ids[device]
 
     def unmount(self, point: str) -> None:
         """Call it in a child."""

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import bisect
 import os
 import re
-from collections.abc import Awaitable, Callable, Iterable
-from functools import cached_property, lru_cache
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import lru_cache
+from itertools import islice, takewhile
+from operator import attrgetter
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from volstore.linux import syscalls
 
@@ -18,6 +21,7 @@ MOST_NAMED = 5
 GATHER_SECONDS = 0.1
 """After a search that several callers shared, the next one waits so long for more of them."""
 _LINKS_A_TURN = 256
+_NAME = attrgetter("name")
 _PF_KTHREAD = 0x200000
 _SHARED_WRITABLE = re.compile(rb"^(\w+)-(\w+) .w.s ", re.MULTILINE)
 
@@ -114,34 +118,51 @@ def _shared_writable_in(maps: bytes) -> list[tuple[int, int]]:
     return [(int(start, 16), int(end, 16)) for start, end in found]
 
 
-class OpenFile:
-    """A link in /proc to a file or a directory, and the `name` that it leads to."""
+class OpenFile(NamedTuple):
+    """A link in /proc to a file or a directory, and the `name` that it leads to. `facts`: None if it is closed."""
 
-    def __init__(self, link: str, name: str) -> None:
-        self.link = link
-        self.name = name
+    name: str
+    link: str
+    process: Path
+    facts: syscalls.FileFacts | None
 
-    @cached_property
-    def facts(self) -> syscalls.FileFacts | None:
-        return syscalls.file_facts(self.link)
+
+class OpenFiles:
+    """The open files of all processes, indexed, as each of many volumes looks for its own."""
+
+    def __init__(self, files: list[OpenFile]) -> None:
+        self._by_name = sorted(files, key=_NAME)
+        self._by_device: dict[str, dict[tuple[Path, int], list[OpenFile]]] = {}
+        for file in files:
+            if (facts := file.facts) is not None:
+                self._by_device.setdefault(facts.device, {}).setdefault((file.process, facts.mount_id), []).append(file)
+
+    def within(self, path: str) -> list[OpenFile]:
+        """Those whose name is the path, or lies below it."""
+        start = bisect.bisect_left(self._by_name, path, key=_NAME)
+        alike = takewhile(lambda file: file.name.startswith(path), islice(self._by_name, start, None))
+        return [file for file in alike if file.name == path or file.name.startswith(path + "/")]
+
+    def on(self, device: str) -> Mapping[tuple[Path, int], list[OpenFile]]:
+        """Those of one file system, by their process and the ID of their mount."""
+        return self._by_device.get(device, {})
 
 
 @SharedSearch
-async def open_files() -> dict[Path, list[OpenFile]]:
-    """The handles and shared mappings of each process, without sockets and pipes."""
-    found: dict[Path, list[OpenFile]] = {}
+async def open_files() -> OpenFiles:
+    """The handles and shared mappings of all processes, without sockets and pipes."""
+    found: list[OpenFile] = []
     for process in every():
         try:
             links = [*handles(process), *shared_mappings(process)]
         except OSError:  # it has ended meanwhile
             continue
-        found[process] = []
         for count, one in enumerate(links):
             if count % _LINKS_A_TURN == 0:
                 await asyncio.sleep(0)
             if (name := link(one)).startswith("/"):
-                found[process].append(OpenFile(one, name))
-    return found
+                found.append(OpenFile(name, one, process, syscalls.file_facts(one)))
+    return OpenFiles(found)
 
 
 def is_of_the_kernel(process: Path) -> bool:

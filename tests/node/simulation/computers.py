@@ -281,6 +281,9 @@ class HostSide:
     async def prepare_base(self) -> None:
         """There is nothing to make."""
 
+    async def changed(self) -> None:
+        """Its table costs nothing."""
+
     def make_directory(self, path: str) -> None:
         """Directories aren't simulated."""
 

@@ -26,6 +26,8 @@ from volstore.node.host import hold_users
 from volstore.node.work import READ, is_hold
 
 LONGEST_LINE = 64 * 1024
+WAITING_CLIENTS = 4096
+"""At a boot all services ask at once, and the kernel refuses those beyond the backlog."""
 GROUP = "volstore"
 MODE = 0o660
 _PEER = struct.Struct("3i")
@@ -58,7 +60,7 @@ class Control:
 
         before = os.umask(0o177)
         try:
-            server = await asyncio.start_unix_server(connected, self._path, limit=LONGEST_LINE)
+            server = await asyncio.start_unix_server(connected, self._path, limit=LONGEST_LINE, backlog=WAITING_CLIENTS)
         finally:
             os.umask(before)
         with contextlib.suppress(KeyError, PermissionError):

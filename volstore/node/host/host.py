@@ -15,6 +15,7 @@ from pathlib import Path
 from volstore.linux import mountinfo, syscalls
 from volstore.linux.children import in_child, in_reused_child
 from volstore.linux.mountinfo import MountTable
+from volstore.linux.processes import SharedSearch
 from volstore.node.host import disks, probes, users
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import Disk, Record
@@ -43,9 +44,18 @@ class Host:
     def __init__(self, paths: Paths) -> None:
         self.paths = paths
         self._mounts = mountinfo.Cache()
+        self._after_change = SharedSearch(self._read_table)
 
     def table(self) -> MountTable:
         return self._mounts.read()
+
+    async def changed(self) -> None:
+        """Await it after a mount or an unmount. Each change costs a reading of the whole table, so steps that change it
+        at about the same time go on together, with one reading."""
+        await self._after_change()
+
+    async def _read_table(self) -> None:
+        self.table()
 
     async def prepare_base(self) -> None:
         """Make the base and let mounts below it propagate, so that drivers in containers can share them.
@@ -90,6 +100,7 @@ class Host:
                 if error.errno == errno.EBUSY:
                     raise Refused(self.busy(path)) from None
                 raise Refused(f"{path} can't be unmounted: {error.strerror}") from None
+            await self.changed()
         raise Refused(f"more than {MOST_STACKED} mounts lie on {path}")
 
     def busy(self, path: str) -> str:
@@ -115,7 +126,9 @@ class Host:
     async def other_mount(
         self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
     ) -> str:
-        return await users.other_mount(self.paths, key, item, path, idle=idle, last=last, subdirectory=subdirectory)
+        return await users.other_mount(
+            self.table(), self.paths, key, item, path, idle=idle, last=last, subdirectory=subdirectory
+        )
 
     def disks(self, record: Record) -> list[Disk]:
         """The devices that a volume's mounts show now."""

@@ -91,6 +91,7 @@ async def show(host: Host, target: str, path: str, *, block: bool, read_only: bo
     _warn_if_unsealed(
         path, await in_child_at(path, partial(_mount, source=source, inside=source != target, block=block))
     )
+    await host.changed()
     shown = host.table().at(path)
     if read_only and shown and shown[-1].origin == origin and not shown[-1].read_only:  # it shares a writer's target
         with contextlib.suppress(Refused, OSError):  # the check below says so

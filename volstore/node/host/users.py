@@ -6,13 +6,14 @@ import asyncio
 import errno
 import os
 import stat
+from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
 import structlog
 
 from volstore.linux import mountinfo, namespaces, processes, syscalls
-from volstore.linux.children import in_child
+from volstore.linux.children import in_child, in_reused_child
 from volstore.linux.mountinfo import Mount, MountTable
 from volstore.linux.namespaces import Namespace
 from volstore.linux.processes import OpenFile, named
@@ -41,16 +42,11 @@ async def holding(target: str) -> list[str]:
     top = syscalls.file_facts(target)
 
     def is_inside(file: OpenFile) -> bool:
-        if not _is_in(file.name, target):
-            return False
         # A FUSE program may hold the directory under its mount.
         return top is None or file.facts is None or file.facts.mount_id == top.mount_id
 
-    holders = []
-    for process, files in (await processes.open_files()).items():
-        await asyncio.sleep(0)
-        if any(map(is_inside, files)):
-            holders += named(Path.exists, [process])
+    inside = filter(is_inside, (await processes.open_files()).within(target))
+    holders = named(Path.exists, dict.fromkeys(file.process for file in inside))
     return (holders + _loops_in(target))[: processes.MOST_NAMED]
 
 
@@ -71,14 +67,14 @@ def naming(path: str) -> list[str]:
 
 
 async def other_mount(
-    paths: Paths, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
+    table: MountTable, paths: Paths, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
 ) -> str:
     """Describes a writable mount that somebody made of a target, as a container has; "" if there is none. It would
     outlast our unmount, and the kernel doesn't call the target busy for it. `path` is the user's. `idle`: also one in
     which no process writes now. `last`: no other target is left, so a disk's file system must lose its readers, too.
     `subdirectory`: what users get of the volume.
     """
-    target, table = paths.target(key, item), mountinfo.read()
+    target = paths.target(key, item)
     if idle and (user := await _device_user(target, key)):
         return user
     if not table.at(target):
@@ -88,19 +84,21 @@ async def other_mount(
     if volume.read_only and not readers and not item.startswith(NAMELESS):
         return ""
     search = _Search(table, paths, key, volume, path, idle=idle, readers=readers, nameless=item.startswith(NAMELESS))
-    visible: list[tuple[list[Path], set[int]]] = []
+    visible: list[Namespace] = []
     async for namespace in namespaces.every():
-        visible.append((namespace.processes, {mount.id for mount in namespace.mounts(volume.device)}))
+        visible.append(namespace)
         if found := search.through(namespace):
             return found
-    if not idle or any(_shows(mount, volume) for mount in table.at(path)):
+    if not idle or _showing(volume, table.at(path)):
         return ""  # the costly search of all open files comes once, after the user's path is gone
-    files = await processes.open_files()
-    for some, mount_ids in visible:
-        for process in some:
-            unseen = await _uses_unseen(files.get(process, []), mount_ids, volume, path, subdirectory, readers=readers)
-            if unseen and (who := named(Path.exists, [process])):
-                return f"a lazily unmounted or foreign mount of the volume is open in {who[0]}"
+    others: set[tuple[str, int]] = set()
+    homes = {process: namespace for namespace in visible for process in namespace.processes}
+    for (process, mount_id), files in (await processes.open_files()).on(volume.device).items():
+        if not mount_id or process not in homes or mount_id in homes[process].mount_ids(volume.device):
+            continue
+        unseen = await _uses_unseen(files, volume, path, subdirectory, others, readers=readers)
+        if unseen and (who := named(Path.exists, [process])):
+            return f"a lazily unmounted or foreign mount of the volume is open in {who[0]}"
     return ""
 
 
@@ -126,7 +124,7 @@ class _Search:
         self._idle = idle
         self._readers = readers
         self._nameless = nameless
-        here = [mount for mount in table if _shows(mount, volume)]
+        here = _showing(volume, table)
         # The table is in the order of mounting: earlier mounts are the driver's sources. Its own programs may use
         # those, but nobody may keep a disk's file system through a copy of its staging path.
         earlier = (mount.point for mount in here[: here.index(volume)])
@@ -138,7 +136,7 @@ class _Search:
         self._all_ends = tuple(point.removeprefix(paths.base) for point in table.below(paths.volume(key)))
 
     def through(self, namespace: Namespace) -> str:
-        mounts = [mount for mount in namespace.mounts(self._volume.device) if _shows(mount, self._volume)]
+        mounts = _showing(self._volume, namespace.mounts(self._volume.device))
         # A namespace with the target is the host's, a copy of it, or the driver's.
         start = next((at for at, mount in enumerate(mounts) if mount.point.endswith(self._end)), None)
         if start is None and any(map(self._is_another_agents, mounts)):
@@ -260,18 +258,18 @@ def _overlay_on(namespace: Namespace, *paths: str) -> str:
 
 
 async def _uses_unseen(
-    files: list[OpenFile], mount_ids: set[int], volume: Mount, path: str, subdirectory: str, *, readers: bool
+    files: list[OpenFile], volume: Mount, path: str, subdirectory: str, others: set[tuple[str, int]], *, readers: bool
 ) -> bool:
-    """Whether a process with these files can write to the volume through a mount that its namespace lacks, as after
-    `umount -l`. `readers`: reading counts, too."""
-    others: set[int] = set()
-    for count, file in enumerate(files):
+    """Whether one of these files lets its process write to the volume. They are open through a mount that its namespace
+    lacks, as after `umount -l`. `readers`: reading counts, too. `others` collects names and inodes found to be outside.
+    """
+    for count, file in enumerate(files, 1):
         if count % _LINKS_A_TURN == 0:
             await asyncio.sleep(0)
         name, found = file.name, file.facts
-        if found is None or found.device != volume.device or not found.mount_id or found.mount_id in mount_ids:
+        if found is None or (name, found.inode) in others or stat.S_ISCHR(found.mode):
             continue
-        if found.inode in others or stat.S_ISCHR(found.mode) or not (readers or _may_write_in(file.link)):
+        if not (readers or _may_write_in(file.link)):
             continue
         if volume.root == "/" or _is_in(name, volume.point) or (path and _is_in(name, path)):
             return True
@@ -279,11 +277,11 @@ async def _uses_unseen(
         # or its subdirectory.
         roots = {volume.point, inside(volume.point, subdirectory)}
         try:
-            await in_child(partial(_find, [root + name.rstrip("/") for root in roots], found.inode))
+            await in_reused_child(partial(_find, [root + name.rstrip("/") for root in roots], found.inode))
         except OSError as error:
             if error.errno not in _NO_SUCH_FILE:
                 raise
-            others.add(found.inode)
+            others.add((name, found.inode))
         else:
             return True
     return False
@@ -311,8 +309,12 @@ async def copies(paths: Paths, target: str, path: str, origin: tuple[str, str]) 
     return found
 
 
-def _shows(mount: Mount, volume: Mount) -> bool:
-    return mount.device == volume.device and _is_in(mount.root, volume.root)
+def _showing(volume: Mount, mounts: Iterable[Mount]) -> list[Mount]:
+    """The mounts that show the volume, or a part of it."""
+    device, root, below = volume.device, volume.root, volume.root.rstrip("/") + "/"
+    return [
+        mount for mount in mounts if (mount.root == root or mount.root.startswith(below)) and mount.device == device
+    ]
 
 
 def _is_in(path: str, directory: str) -> bool:

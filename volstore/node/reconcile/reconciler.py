@@ -192,9 +192,10 @@ LATE_SECONDS = 600.0
 """Seconds after its negation for which a failed call may still take effect. The end of the driver's process doesn't end
 it: a child, such as `mount`, may outlive the driver."""
 REPORT_APART_SECONDS = 0.05
-REPORT_SECONDS_A_STEP = 0.005
-"""A report and the work that follows it cover all volumes. So reports are further apart while many steps run."""
-LONGEST_REPORT_APART = 2.0
+SECONDS_A_STEP = 0.005
+"""Each report, and each answer to a poll, covers all volumes. So both are further apart while many steps run."""
+LONGEST_REPORT_APART, LONGEST_POLL_APART = 2.0, 1.0
+FEW_STEPS = 8
 REGISTRY_RETRY = Backoff(0.2, 10)
 
 log = structlog.get_logger()
@@ -301,6 +302,11 @@ class Reconciler:
                 self._operations.disown(work.operations)
             self._operations.take(work.operations, sent_at, work.held_ns, work.index)
             failures, index = 0, work.index
+            if (running := self._running()) > FEW_STEPS:
+                await asyncio.sleep(min(running * SECONDS_A_STEP, LONGEST_POLL_APART))
+
+    def _running(self) -> int:
+        return sum(volume.task is not None for volume in self._volumes.values())
 
     def take(self, work: Work) -> None:
         """Take new work from the registry."""
@@ -556,10 +562,10 @@ class Reconciler:
         failures = 0
         while True:
             await self._to_report.wait()
-            running = sum(volume.task is not None for volume in self._volumes.values())
+            running = self._running()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(
-                    max(REPORT_APART_SECONDS, min(running * REPORT_SECONDS_A_STEP, LONGEST_REPORT_APART))
+                    max(REPORT_APART_SECONDS, min(running * SECONDS_A_STEP, LONGEST_REPORT_APART))
                 ):
                     await self._awaited.wait()
             self._awaited.clear()

@@ -314,6 +314,7 @@ class Worker:
         except TimeoutError:
             text = f"{name}: no answer in time for a forced unmount"
             return Outcome(UNKNOWN if sent else NOT_SENT, text, answered=not sent)
+        await self.host.changed()
         return Outcome()
 
 
