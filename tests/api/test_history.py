@@ -15,6 +15,7 @@ from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from tests.process.agents import until
 from volstore.api import history
 from volstore.core.backups.commands import BeginRestore, RestoreBackupV2, RestorePiece
+from volstore.core.history import reading
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
 from volstore.http.limits.scheduler import next_slice
@@ -252,7 +253,7 @@ async def test_a_page_of_all_changes_is_had_however_many_there_are(
     for number in range(25):
         await api.register(f"v{number:02}", f"w{number:02}")
     status, _, text = await api.get("/v1/volumes/history")
-    assert (status, "ask for pages (per_page, at most 5)" in text) == (400, True)
+    assert (status, "ask for pages (per_page, at most 10)" in text) == (400, True)
     seen, token = [], ""
     while True:
         status, headers, page = await api.get(f"/v1/volumes/history?per_page=5{reverse}&next_token={token}")
@@ -263,3 +264,15 @@ async def test_a_page_of_all_changes_is_had_however_many_there_are(
             break
     assert (sorted(seen), len(seen)) == ([f"{kind}{number:02}" for kind in "vw" for number in range(25)], 50)
     assert seen[0] == ("w24" if reverse else "v00")
+
+
+@pytest.mark.parametrize("query", ["", "&reverse=true", "&next_token=30.default.a", "&since=30"])
+async def test_a_page_of_all_changes_reads_only_the_histories_on_it(api, monkeypatch, query):
+    await api.report_node()
+    for context in ("1", "2"):
+        for number in range(40):
+            await api.register(f"v{number:02}", Context={"a": context})
+    read, own_changes = [], reading.own_changes
+    monkeypatch.setattr(reading, "own_changes", lambda state, key: read.append(key) or own_changes(state, key))
+    status, _, page = await api.get(f"/v1/volumes/history?per_page=5{query}")
+    assert (status, len(page), len(read)) == (200, 5, 6)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
@@ -18,7 +19,7 @@ from volstore.api.volumes.lists import VOLUME
 from volstore.api.volumes.views import nobody, volume_view
 from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.history.changes import NODE, RESTORED, TOKEN, Change
-from volstore.core.history.reading import Forgotten, as_of, changes_of, end_of, index_at, own_changes
+from volstore.core.history.reading import AllChanges, Forgotten, as_of, changes_of, end_of, index_at
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
@@ -36,8 +37,8 @@ from volstore.http.watch.waiters import Topic
 
 LOOKED_AT = 20_000
 """Volumes of other namespaces skipped before other tasks of the loop get a turn: some 5 ms of work."""
-_COST = 16
-"""The cost of reading a change, in skipped volumes."""
+_COST, _BYTES_A_VOLUME = 32, 16
+"""The cost of finding an index or a history, in skipped volumes; and the bytes of a history that cost one."""
 CLOCKS = 60 * 10**9
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _NANOSECONDS = re.compile(r"[.,]\d{6}(\d{1,3})")
@@ -197,58 +198,49 @@ class ListHistory(Struct, frozen=True):
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         visible = visible_namespaces(state, self.caller.rights(state).acl, READ_VOLUME)
-        want, start = self.want, _ORDER.read(self.want.token) if self.want.token else None
-        found: list[VolumeChange] = []
-        floor = 0
-        """With the newest first, no change before this index is on the page."""
+        want, found = self.want, list[VolumeChange]()
+        paged = 0 < want.size <= MOST_CHANGES
+        async with aclosing(self._in_order(state, None if visible is None else frozenset(visible))) as changes:
+            async for one in changes:
+                found.append(one)
+                if paged and len(found) > want.size:
+                    break
+                if len(found) > MOST_CHANGES:
+                    raise ApiError(
+                        400,
+                        f"validation: more than {MOST_CHANGES} changes came since then: ask for pages (per_page, at "
+                        f"most {MOST_CHANGES}), or for a later moment",
+                    )
+        return await answer(found[::-1] if want.reverse else found, want, _ORDER, _view, VOLUME)
 
-        def counts(change: Change) -> bool:
-            return change.index >= floor and self.since.before(change)
-
-        async for key, changes in self._changed(state, None if visible is None else frozenset(visible), counts):
-            entries = [VolumeChange(key, change) for change in changes if counts(change)]
-            if start is not None:
-                entries = [
-                    one for one in entries if _ORDER.key(one) == start or (_ORDER.key(one) < start) == want.reverse
-                ]
-            found += entries
-            if len(found) <= MOST_CHANGES:
-                continue
-            if not 0 < want.size <= MOST_CHANGES // 2:
-                raise ApiError(
-                    400,
-                    f"validation: more than {MOST_CHANGES} changes came since then: ask for pages (per_page, at most "
-                    f"{MOST_CHANGES // 2}), or for what came since index {changes[-1].index}",
-                )
-            found = sorted(found, key=_ORDER.key, reverse=want.reverse)[: want.size + 1]
-            if want.reverse:
-                floor = found[-1].change.index
-        found.sort(key=_ORDER.key)
-        return await answer(found, want, _ORDER, _view, VOLUME)
-
-    async def _changed(
-        self, state: State, visible: frozenset[str] | None, counts: Callable[[Change], bool]
-    ) -> AsyncIterator[tuple[Key, list[Change]]]:
-        """The volumes that changed since: first those with recorded changes, then those that were only registered.
-        Other requests run in between. Changes that arrive meanwhile are left out, so that a reader who continues from
-        the last change misses none.
+    async def _in_order(self, state: State, visible: frozenset[str] | None) -> AsyncGenerator[VolumeChange]:
+        """The changes from the page's start on. Other requests run in between. Changes that arrive meanwhile are left
+        out, so that a reader who continues from the last change misses none.
         """
-        newest, seen, looked = state.index, set[Key](), 0
-        registered = ((volume.namespace, volume.id) for volume in list(state.newest_volumes()))
-        for keys in (state.recorder.table.latest(), registered):
-            for key in keys:
-                looked += 1
-                if self.namespace in (EVERY, key[0]) and (visible is None or key[0] in visible) and key not in seen:
-                    changes = [change for change in own_changes(state, key) if change.index <= newest]
-                    looked += _COST * (1 + len(changes))
-                    if changes:
-                        if not counts(changes[-1]):
-                            break
-                        seen.add(key)
-                        yield key, changes
-                if looked >= LOOKED_AT:
-                    looked = 0
-                    await next_slice()
+        changes, reverse, looked = AllChanges(state), self.want.reverse, 0
+        start = _ORDER.read(self.want.token) if self.want.token else None
+        since = self.since
+        oldest, newest = changes.first_after(since.date or 0) if since.index is None else since.index + 1, state.index
+        if start is not None:
+            oldest, newest = (oldest, min(newest, start[0])) if reverse else (max(oldest, start[0]), newest)
+        index = changes.nearest(newest if reverse else oldest, reverse=reverse)
+        while index is not None and oldest <= index <= newest:
+            keys = changes.volumes_at(index)
+            looked += _COST + len(keys)
+            for key in reversed(keys) if reverse else keys:
+                if start is not None and ((index, key) > start if reverse else (index, key) < start):
+                    continue
+                if self.namespace in (EVERY, key[0]) and (visible is None or key[0] in visible):
+                    looked += _COST + state.recorder.table.bytes_of(key) // _BYTES_A_VOLUME
+                    for change in filter(since.before, changes.of(key, index)):
+                        yield VolumeChange(key, change)
+                    if looked >= LOOKED_AT:
+                        looked = 0
+                        await next_slice()
+            if looked >= LOOKED_AT:
+                looked = 0
+                await next_slice()
+            index = changes.nearest(index - 1 if reverse else index + 1, reverse=reverse)
 
 
 class ReadPast(Struct, frozen=True):

@@ -157,6 +157,10 @@ class State:
         """The volumes of all namespaces, newest registration first."""
         return reversed(self._volumes.table.rows.values())
 
+    def oldest_volumes(self) -> list[Volume]:
+        """The volumes of all namespaces, oldest registration first."""
+        return list(self._volumes.table.rows.values())
+
     def oldest_volume(self) -> Key | None:
         """The volume that was registered first."""
         return next(iter(self._volumes.table.rows), None)

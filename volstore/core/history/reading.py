@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from heapq import merge
 from itertools import islice
 from operator import attrgetter
@@ -13,7 +14,7 @@ from volstore.core.history.table import BEGINNING, PLUGINS, RESTORES
 from volstore.core.state import State
 from volstore.core.volumes.rows import Capability, DatedVolume, Key, Volume, dates
 
-_by_index = attrgetter("index")
+_by_index, _created = attrgetter("index"), attrgetter("create_index")
 _SHORTEST_LIFE = 3
 """The first index at which a volume can be gone: it takes a plugin, a register and a deregister."""
 
@@ -46,6 +47,45 @@ def own_changes(state: State, key: Key) -> list[Change]:
             known.add(row.create_index)
             own = [*own, Change(row.create_index, date, 0, came=True)]
     return sorted(own, key=_by_index)
+
+
+class AllChanges:
+    """The own changes of all volumes, index by index. It may be used while the state changes."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._registered = state.oldest_volumes()
+        """These may have no recorded change."""
+
+    def nearest(self, index: int, *, reverse: bool = False) -> int | None:
+        """The first index from this one on at which a volume may have changed; with `reverse`, the last up to it."""
+        rows = self._registered
+        place = bisect_right(rows, index, key=_created) - 1 if reverse else bisect_left(rows, index, key=_created)
+        found = [rows[place].create_index] if 0 <= place < len(rows) else []
+        if (recorded := self._state.recorder.table.nearest(index, reverse=reverse)) is not None:
+            found.append(recorded)
+        return max(found, default=None) if reverse else min(found, default=None)
+
+    def volumes_at(self, index: int) -> list[Key]:
+        """The volumes that may have changed at an index, in order."""
+        rows = self._registered
+        came = rows[bisect_left(rows, index, key=_created) : bisect_right(rows, index, key=_created)]
+        return sorted({*self._state.recorder.table.changed_at(index), *((row.namespace, row.id) for row in came)})
+
+    def of(self, key: Key, index: int) -> list[Change]:
+        return [change for change in own_changes(self._state, key) if change.index == index]
+
+    def first_after(self, date: int) -> int:
+        """The index from which on changes are later than a date, as far as the servers' clocks agreed."""
+
+        def is_after(index: int) -> bool:
+            while (found := self.nearest(index)) is not None:
+                if change := next((one for key in self.volumes_at(found) for one in self.of(key, found)), None):
+                    return change.date > date
+                index = found + 1
+            return True
+
+        return bisect_left(range(self._state.index + 1), True, key=is_after)
 
 
 def end_of(state: State, namespace: str, id: str) -> Change | None:

@@ -93,7 +93,7 @@ class Recorder:
         context = self._context_of(state)
         change = difference(context, old, new, claimants)
         if change is not None:
-            self.table.add((volume.namespace, volume.id), change, context.index, context.at)
+            self.table.add((volume.namespace, volume.id), change, context.index, context.at, gone=new is None)
 
     def added(self, state: Present, volumes: Iterable[Volume]) -> None:
         """Record that these volumes were added."""

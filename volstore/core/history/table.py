@@ -19,6 +19,7 @@ from struct import error as StructError
 import msgspec
 
 from volstore.core.history.changes import Change, decode
+from volstore.core.history.timeline import Timeline
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.tables import Table
 from volstore.core.volumes.rows import Key
@@ -92,6 +93,7 @@ class Histories:
         self.bounds = HistoryBounds()
         self._hash = blake2b(digest_size=16, person=self.name.encode())
         self._weights: dict[str, int] = {}
+        self._timeline = Timeline()
         self._expires = 0
         """Nothing expires before this log time, in seconds."""
 
@@ -139,11 +141,13 @@ class Histories:
         frames = [frame for one in (BEGINNING, key) if (frame := self.frames.get(_name(one))) is not None]
         return max(int(_HEAD.unpack_from(frame)[2]) for frame in frames)
 
-    def latest(self) -> Iterator[Key]:
-        """The volumes with changes, most recently changed first. Changes during the iteration don't affect it."""
-        for name in list(reversed(self.frames)):
-            if not name.startswith("*"):
-                yield _key(name)
+    def nearest(self, index: int, *, reverse: bool) -> int | None:
+        """The first index from this one on at which something changed; with `reverse`, the last one up to it."""
+        return self._timeline.nearest(index, reverse=reverse)
+
+    def changed_at(self, index: int) -> list[Key]:
+        """The volumes that changed at an index, and removed ones that were registered then."""
+        return [_key(name) for name in self._timeline.at(index) if not name.startswith("*")]
 
     def oldest(self) -> Key | None:
         """The key that changed least recently: that of a volume or a plugin, or RESTORES."""
@@ -156,8 +160,8 @@ class Histories:
         if not self.frames:
             self._put(_name(BEGINNING), _frame(0, index - 1, 0, _name(BEGINNING).encode(), b""))
 
-    def add(self, key: Key, change: bytes, index: int, at: int) -> None:
-        """Append an encoded change of FSM index `index`, at `at` seconds of log time."""
+    def add(self, key: Key, change: bytes, index: int, at: int, *, gone: bool = False) -> None:
+        """Append an encoded change of FSM index `index`, at `at` seconds of log time. `gone`: it is a removal."""
         self.begin(index)
         name = _name(key)
         frame, sized = self.frames.get(name), len(change).to_bytes(2, "big") + change
@@ -169,15 +173,25 @@ class Histories:
             rest = memoryview(frame)[start:]
             while count >= self.bounds.changes:
                 (size,) = _SIZE.unpack_from(rest)
-                forgotten = decode(bytes(rest[_SIZE.size : _SIZE.size + size])).index
+                forgotten = self._drop(name, bytes(rest[_SIZE.size : _SIZE.size + size]))
                 rest = rest[_SIZE.size + size :]
                 count -= 1
                 self.count -= 1
             self._put(name, _frame(count + 1, forgotten, at, frame[_HEAD.size : start], sized, rest))
             self.frames.move_to_end(name)
+            name = next(reversed(self.frames))  # the same text, but not one more object for each change
+        for one in _indexes(decode(change)) if gone else (index,):
+            self._timeline.add(one, name)
         self.count += 1
         if at >= self._expires or self.count > self.bounds.total or self.bytes > MOST_BYTES:
             self._trim(at)
+
+    def _drop(self, name: str, encoded: bytes) -> int:
+        """Take a change out of the timeline. Returns its index."""
+        change = decode(encoded)
+        for index in _indexes(change):
+            self._timeline.remove(index, name)
+        return change.index
 
     def _trim(self, now: int) -> None:
         """Drop the least recently changed volumes."""
@@ -199,13 +213,16 @@ class Histories:
         try:
             named = _HEAD.unpack_from(frame)[4]
             name = frame[_HEAD.size : _HEAD.size + named].decode()
-            known = [decode(change).index for change in _changes(frame)]
+            known = list(map(decode, _changes(frame)))
         except (ValueError, msgspec.MsgspecError, IndexError, StructError) as error:
             raise ValueError(f"a row of {self.name} is malformed: {error}") from None
         if len(known) != frame[4] or name in self.frames:
             raise ValueError(f"a row of {self.name} is malformed, or there twice")
         self._put(name, frame)
         self.count += len(known)
+        for change in known:
+            for index in _indexes(change):
+                self._timeline.add(index, name)
 
     def _put(self, name: str, frame: bytes) -> None:
         change = weight = self._weight(frame)
@@ -223,11 +240,18 @@ class Histories:
         self.sum = (self.sum - (self._weights.pop(name, 0) or self._weight(frame))) & _MASK
         self.bytes -= len(frame)
         self.count -= frame[4]
+        for change in _changes(frame):
+            self._drop(name, change)
 
     def _weight(self, frame: bytes) -> int:
         hashed = self._hash.copy()
         hashed.update(frame)
         return int.from_bytes(hashed.digest(), "big")
+
+
+def _indexes(change: Change) -> tuple[int, ...]:
+    """A removed row also tells of its registration, which may have no change of its own."""
+    return (change.index,) if change.row is None else (change.index, change.row.create_index)
 
 
 def _name(key: Key) -> str:
