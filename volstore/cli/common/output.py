@@ -139,27 +139,15 @@ def describe(item: Mapping[str, Any]) -> None:
 
 def table(headers: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
     """Print columns, two spaces apart."""
-    texts = [[_cell(cell) for cell in row] for row in rows]
-    if _in_colour():
-        _rich_table(headers, texts)
-        return
-    lines = [list(headers), *texts]
+    lines = [list(map(printable, headers)), *([_cell(cell) for cell in row] for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(headers))]
-    for line in lines:
-        echo("  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip())
-
-
-def _rich_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
-
-    shown = Table(box=None, pad_edge=False, padding=(0, 1), header_style="bold")
-    for header in headers:
-        shown.add_column(header, overflow="fold")
-    for row in rows:
-        shown.add_row(*(Text(cell, style="red" if cell in _BAD else "") for cell in row))
-    (Console(force_terminal=True, color_system="standard") if _colour_is_forced() else Console()).print(shown)
+    red = {word: click.style(word, fg="red") for word in _BAD} if _in_colour() else {}
+    heading, *texts = (
+        "  ".join(red.get(cell, cell) + " " * (width - len(cell)) for cell, width in zip(line, widths, strict=True))
+        for line in lines
+    )
+    heading = click.style(heading.rstrip(), bold=True) if _in_colour() else heading.rstrip()
+    _write("\n".join((heading, *map(str.rstrip, texts))))
 
 
 def print_json(value: Any) -> None:
