@@ -166,3 +166,18 @@ async def test_registering_what_was_read_keeps_what_reads_hide(
 async def test_an_export_makes_no_folder_with_the_name_of_a_file(cli: Cli, name: str) -> None:
     refused = await cli("volume", "export", "-o", name)
     assert (refused.code, f"for one file write: > {name}" in refused.stderr) == (2, True)
+
+
+async def test_many_volumes_are_read_in_pages_and_come_out_as_they_do_alone(registries, cli, monkeypatch):
+    _, url = await registries()
+    monkeypatch.setenv("VOLSTORE_ADDR", url)
+    await cli("namespace", "apply", "prod")
+    write("given", FULL)
+    await cli("volume", "register", "given")
+    alone = await cli("volume", "export", "-namespace=*")
+    monkeypatch.setattr("volstore.cli.volumes.definitions._MANY", 1)
+    monkeypatch.setattr("volstore.cli.volumes.definitions.read_volume", None)
+    monkeypatch.setattr("volstore.api.volumes.details.PAGE", 1)
+    together = await cli("volume", "export", "-namespace=*")
+    assert (together.code, together.stdout) == (0, alone.stdout)
+    assert alone.stdout.count("plugin_id") > 1

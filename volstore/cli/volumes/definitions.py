@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -18,6 +19,8 @@ from volstore.formats.hcl.volume_file import FILE_NAMES, definition
 _PAGE = "1000"
 _AT_ONCE = 8
 """Parallel requests: reading volumes one by one would mostly wait for the network."""
+_MANY = 100
+"""From so many volumes of a namespace on, it is read whole."""
 T = TypeVar("T")
 
 Key = tuple[str, str]
@@ -47,9 +50,22 @@ def each(keys: Collection[Key], read: Callable[[Key], T]) -> dict[Key, T]:
 
 def read_definitions(client: SyncClient, keys: Collection[Key]) -> dict[Key, dict[str, Any]]:
     """The definitions of the existing volumes. Raises ClientError."""
+    found: dict[Key, dict[str, Any] | None] = {}
+    for namespace, count in Counter(namespace for namespace, _ in keys).items():
+        if count >= _MANY and client.of_volstore:
+            found |= _whole_namespace(client, namespace)
+    found |= each([key for key in keys if key not in found], lambda key: read_volume(client, key))
+    return {key: definition(volume) for key in keys if (volume := found[key]) is not None}
 
-    found = each(keys, lambda key: read_volume(client, key))
-    return {key: definition(volume) for key, volume in found.items() if volume is not None}
+
+def _whole_namespace(client: SyncClient, namespace: str) -> dict[Key, dict[str, Any]]:
+    """Empty if the server is too old for that."""
+    try:
+        return {(namespace, one["ID"]): one for one in listed(client, "/v1/volumes/details", namespace=namespace)}
+    except HttpError as error:
+        if error.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED):
+            raise
+        return {}
 
 
 def read_volume(client: SyncClient, key: Key) -> dict[str, Any] | None:
