@@ -48,7 +48,7 @@ REFUSED = {
 """Refused before any call, with these words."""
 FAILING = {30: "(done: volume m5)", 67: 'invalid starting token "zzz"', 84: 'invalid starting token "zzz"'}
 """Refused after a call, with these words."""
-SUCCEEDING = {35, 48, 55, 62, 65, 66, 82, 83, 86, 102}
+SUCCEEDING = {35, 48, 55, 62, 65, 66, 82, 83, 86}
 """Their answers differ, as an earlier fault of Nomad is missing. 86 shows the registered volumes, as releases did."""
 
 

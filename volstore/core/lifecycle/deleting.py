@@ -55,7 +55,7 @@ def begin(state: State, volume: Volume, secrets: dict[str, str]) -> str | Refusa
         volume.plugin_id,
         (CREATE_DELETE,),
         "plugin does not support deleting volumes",
-        down=f'failed to find instances of controller plugin "{volume.plugin_id}": ',
+        down=f'controller delete volume: failed to find instances of controller plugin "{volume.plugin_id}": ',
     )
     if refusal := refusal or operations.crowd_refusal(state, volume.namespace):
         return refusal
