@@ -261,7 +261,7 @@ class World(Fleet):
         for id in NODES:
             self.up(id)
             self._report_mounts(id)
-        self.tried.clear()
+        self.pass_(LATEST)  # and the leases end
         for _ in range(2):
             self.work(3000)
             self.pass_(LATEST)

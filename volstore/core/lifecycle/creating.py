@@ -155,9 +155,16 @@ def name_refusal(one: VolumeOperation, other_id: str) -> Refusal:
 
 
 def begin(state: State, one: VolumeOperation) -> str:
-    return operations.begin(
-        state, replace(one, csi_name=one.name if _keeps_name(state, one) else unique_name(state, one))
-    )
+    if not _keeps_name(state, one):
+        return operations.begin(state, replace(one, csi_name=unique_name(state, one)))
+    kept = state.lifecycle.disk_named(one.plugin_id, one.name)
+    if kept is None or not kept.home:
+        return operations.begin(state, replace(one, csi_name=one.name))
+    # A deregistered disk has the name, and only its own host may know it.
+    there = placement.topology_of(state, kept.home, one.plugin_id)
+    if there is None or (one.place and not reaches(there, one.place)):
+        return operations.begin(state, replace(one, csi_name=unique_name(state, one)))
+    return operations.begin(state, replace(one, csi_name=one.name, home=kept.home, place=(there,)))
 
 
 def _keeps_name(state: State, one: VolumeOperation) -> bool:
