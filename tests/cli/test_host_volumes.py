@@ -71,12 +71,15 @@ async def test_a_host_volume_goes_through_its_life(registry: InProcessRegistry, 
     assert (gone.code, gone.stdout) == (0, f'Successfully deleted volume "{id}"!\n')
 
 
-async def test_delete_says_that_a_csi_volume_is_deregistered_instead(registry: InProcessRegistry, cli: Cli) -> None:
+async def test_delete_asks_for_the_type_if_an_id_may_mean_both(registry: InProcessRegistry, cli: Cli) -> None:
+    report(registry)
+    write("data.hcl", FILE)
+    prefix = (await cli("volume", "create", "-detach", "data.hcl")).stdout.split()[6][:3]
     registry.apply(put_node(node()))
-    registry.apply(put_volumes("default", (volume("db"),)))
-    refused = await cli("volume", "delete", "db")
-    assert (refused.code, "to forget it: volstore volume deregister -- db" in refused.stderr) == (1, True)
-    assert "no such volume: d" in (await cli("volume", "delete", "d")).stderr
+    registry.apply(put_volumes("default", (volume(prefix),)))
+    refused = await cli("volume", "delete", prefix)
+    assert (refused.code, "give --type" in refused.stderr) == (2, True)
+    assert "volume not found: x" in (await cli("volume", "delete", "x")).stderr
 
 
 @pytest.mark.parametrize("flags", [[], ["-json"]])
@@ -100,7 +103,7 @@ async def test_a_volume_that_is_there_is_registered(registry: InProcessRegistry,
     assert (await cli("volume", "register", f"-id={id[:8]}", "there.hcl")).stdout == registered.stdout
     write("csi.hcl", 'type = "csi"\nid = "x"\n')
     refused = await cli("volume", "create", "csi.hcl")
-    assert (refused.code, 'only volumes of type = "host"' in refused.stderr) == (1, True)
+    assert (refused.code, "missing plugin id" in refused.stderr) == (1, True)
     for wrong in (("register", "-id=x", "csi.hcl"), ("status", "-type=csi", "-node-pool=default")):
         refused = await cli("volume", *wrong)
         assert (refused.code, "is for host volumes" in refused.stderr) == (2, True)

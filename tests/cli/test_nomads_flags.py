@@ -50,8 +50,7 @@ async def test_any_request_takes_a_piped_body_and_prints_a_stream_as_it_comes(re
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ("volume delete -type csi -secret k=v x", "volstore volume deregister"),
-        ("volume delete -type csi x", "volstore volume deregister"),
+        ("volume delete -type csi -force x", "volstore volume deregister"),
         ("node status -stats x", "not their use"),
     ],
 )

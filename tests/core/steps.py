@@ -16,6 +16,8 @@ from volstore.core.claims.commands import (
     SweepClaims,
     SweepClaimsV2,
 )
+from volstore.core.classes.commands import DeleteClass, PutClass
+from volstore.core.classes.rows import Schedule, VolumeClass
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
@@ -43,6 +45,8 @@ from volstore.core.nodes.commands import (
     UpdateDrain,
 )
 from volstore.core.nodes.rows import Drain, NodePool, SeenVolume, reported
+from volstore.core.schedules.commands import RunSchedules, SetSchedule
+from volstore.core.schedules.rows import OFF
 from volstore.core.store.outcomes import Idempotency
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2, RegisterVolumesV3
 from volstore.core.volumes.rows import Capability, MountOptions, Topology, TopologyRequest
@@ -240,6 +244,10 @@ _claims: st.SearchStrategy[Command] = st.one_of(
     st.builds(ReportHostVolume, _node_ids, _host_volume_ids, st.just("/x"), st.just(5), st.booleans()),
     st.builds(SetEligibility, _node_ids, st.booleans()),
     st.builds(PutNodePool, st.builds(lambda name: NodePool(name=name), st.sampled_from(("gpu", "default", "a b")))),
+    st.builds(PutClass, st.builds(lambda name: VolumeClass(name=name, plugin_id="p"), st.sampled_from(("fast", "")))),
+    st.builds(DeleteClass, st.just("fast")),
+    st.builds(SetSchedule, st.just("default"), _volume_ids, st.sampled_from((None, OFF, Schedule(SECOND, SECOND)))),
+    st.just(RunSchedules()),
     st.builds(DeleteNodePool, st.sampled_from(("gpu", "all"))),
     st.builds(DeleteAllocation, _allocation_ids),
     st.builds(SweepClaims, st.lists(_claim_keys, max_size=3).map(tuple)),

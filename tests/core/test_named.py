@@ -12,9 +12,10 @@ from volstore.core.claims.commands import ClaimKey, ClaimVolumeV3, DetachVolume,
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.commands import named_in
 from volstore.core.history.commands import BoundHistory
+from volstore.core.schedules.commands import RunSchedules
 from volstore.core.volumes.commands import RegisterVolumesV2
 
-OF_THE_CLUSTER = {AdoptLevel, AdvanceTime, BoundHistory, ConfirmNodes, NoteRecoveryV2, PutClusterKeys}
+OF_THE_CLUSTER = {RunSchedules, AdoptLevel, AdvanceTime, BoundHistory, ConfirmNodes, NoteRecoveryV2, PutClusterKeys}
 
 
 def test_each_current_command_names_what_it_changes() -> None:

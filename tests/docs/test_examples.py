@@ -23,14 +23,15 @@ BESIDE_MAKE_RUN = (
     "README.md",
     "docs/tutorial.md",
     "docs/api.md",
+    "docs/classes.md",
     "docs/cli.md",
     "docs/events.md",
     "docs/plugins.md",
     "docs/volume-files.md",
 )
 AS_ROOT = {
-    "README.md": ("volstore volume restore ", "volstore mount "),
-    "docs/tutorial.md": ("volstore volume restore ", "volstore mount "),
+    "README.md": ("volstore volume restore ", "volstore volume create ", "volstore mount "),
+    "docs/tutorial.md": ("volstore volume restore ", "volstore volume create ", "volstore mount "),
     "docs/host-volumes.md": ("volstore volume create ",),
 }
 """Pages that start a node agent, each with the commands that its walk must contain."""

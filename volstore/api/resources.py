@@ -21,6 +21,7 @@ from volstore.api.namespaces import NAMESPACES
 from volstore.api.nodes.endpoints import NODES
 from volstore.api.nodes.plugins import PLUGINS
 from volstore.api.nodes.pools import POOLS
+from volstore.api.schedules import SCHEDULES
 from volstore.api.standbys import STANDBYS
 
 RESOURCES: tuple[Resource[Any], ...] = (
@@ -39,6 +40,7 @@ RESOURCES: tuple[Resource[Any], ...] = (
     POOLS,
     ROLES,
     RULES,
+    SCHEDULES,
     SNAPSHOTS,
     SETTINGS,
     STANDBYS,

@@ -6,13 +6,14 @@ from collections.abc import Callable, Iterable, Iterator
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from volstore.common.text import shortened
 from volstore.core.backups.commands import RESTORE_PIECE_BYTES, BeginRestore, RestoreBackupV2, RestorePiece
 from volstore.core.codec import Stamped
 from volstore.core.commands import Command
 from volstore.core.fsm import apply
+from volstore.core.schedules.rows import VolumeSchedule
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
@@ -103,6 +104,12 @@ def _short(value: object) -> str:
     return shortened(repr(value), _LONGEST)
 
 
+def _as_set(row: VolumeSchedule) -> VolumeSchedule:
+    """Without what changes as it runs."""
+    named = VolumeSchedule(namespace=row.namespace, volume_id=row.volume_id, schedule=row.schedule, due=0, begun=0)
+    return replace(named, class_name=row.class_name)
+
+
 def _in_namespace(row: Any) -> str:
     return f"{row.namespace}/{row.id}"
 
@@ -126,6 +133,7 @@ _KINDS: tuple[_Kind, ...] = (
     ("host volume", lambda state: state.host_volumes.all(), _in_namespace),
     ("host volume claim", lambda state: state.host_volumes.claims, _in_namespace),
     ("class", lambda state: state.classes, lambda row: row.name),
+    ("schedule", lambda state: map(_as_set, state.schedules), lambda row: row.id),
     ("plugin", lambda state: state.plugins(), lambda row: row.id),
     ("node pool", lambda state: state.pools.all(), lambda row: row.name),
     ("node", lambda state: state.nodes(), lambda row: row.id),

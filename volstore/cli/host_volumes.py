@@ -1,4 +1,4 @@
-"""`volstore volume create|delete` for host volumes, and `volume claim list|delete` for task groups' claims on them."""
+"""The host volumes' part of `volstore volume`, and `volume claim list|delete` for task groups' claims on them."""
 
 from __future__ import annotations
 
@@ -7,13 +7,12 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from volstore.cli.common.arguments import Group, SingleDash, connected, output_options, read_file, reading
+from volstore.cli.common.arguments import Group, SingleDash, connected, output_options, reading
 from volstore.cli.common.output import Failed, Form, complain, echo, failing, show_warnings, table
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.common.short_ids import only_one, with_whole_id
 from volstore.cli.volumes.views import show_host_volume
 from volstore.client import SyncClient, segment
-from volstore.common.text import command_line
 
 _HOST = "/v1/volume/host"
 _UUID = 36
@@ -46,41 +45,30 @@ policy_override = click.option(
 )
 
 
-@click.command(
-    cls=SingleDash,
-    short_help="Have a node make the host volume of a file.",
-    examples=["volstore volume create data.host.hcl"],
-)
-@click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
-@click.option("--detach", is_flag=True, help="Don't wait until it is ready.")
-@click.option("--verbose", is_flag=True, help="Show the whole volume once it is ready.")
-@host_volume_id
-@policy_override
-@connected
-def create(client: SyncClient, file: str, detach: bool, verbose: bool, volume_id: str) -> None:
-    """Make the host volume in FILE, in Nomad's HCL or JSON (`type = "host"`); `-` is stdin.
-
-    With an `id` in the file, that volume is changed. The first node that meets the constraints gets a new one.
-    """
-    volume = _read_host_volume(client, *read_file(file), volume_id, or_csi=False)
+def create_host_volume(
+    client: SyncClient, text: str, name: str, volume_id: str, *, detach: bool, verbose: bool
+) -> bool:
+    """Make or change the host volume of a file. Returns False if the file is of another type."""
+    volume = _read_host_volume(client, text, name, volume_id)
     if volume is None:
-        raise Failed('Error creating volume: only volumes of type = "host" can be created; register others')
+        return False
     made = _put_host_volume(client, "create", volume)
     if not detach:
         made = _until_ready(client, made)
     if verbose:
         show_host_volume(made, short=False, verbose=True)
+    return True
 
 
-def _read_host_volume(
-    client: SyncClient, text: str, name: str, volume_id: str, *, or_csi: bool
-) -> dict[str, Any] | None:
+def _read_host_volume(client: SyncClient, text: str, name: str, volume_id: str) -> dict[str, Any] | None:
     from volstore.formats.hcl import host_volume_file, volume_file
 
     try:
-        volume = host_volume_file.parse(text, name, or_csi=or_csi)
+        volume = host_volume_file.parse(text, name)
     except volume_file.VolumeFileError as error:
         raise Failed(f"Error decoding the volume definition: {error}") from None
+    if volume is None and volume_id:
+        raise click.UsageError("--id is for host volumes; a CSI volume has the ID that its file gives it")
     if volume and volume_id:
         where = {"namespace": volume["Namespace"]} if volume.get("Namespace") else {}
         with failing("querying volumes"):
@@ -91,10 +79,8 @@ def _read_host_volume(
 
 def register_host_volume(client: SyncClient, text: str, name: str, volume_id: str, *, create_only: bool) -> bool:
     """Register the host volume of a file, as `volume_id` if given. Returns False if the file is of another type."""
-    volume = _read_host_volume(client, text, name, volume_id, or_csi=True)
+    volume = _read_host_volume(client, text, name, volume_id)
     if volume is None:
-        if volume_id:
-            raise click.UsageError("--id is for host volumes; a CSI volume has the ID that its file gives it")
         return False
     if create_only:
         raise click.UsageError("--create-only is for CSI volumes; a host volume without an ID is always a new one")
@@ -124,46 +110,18 @@ def _until_ready(client: SyncClient, volume: dict[str, Any]) -> dict[str, Any]:
     return volume
 
 
-@click.command(
-    cls=SingleDash,
-    short_help="Delete a host volume with its content.",
-    examples=["volstore volume delete -type=host 0b2f7a1c"],
-)
-@click.argument("volume_id", metavar="ID")
-@click.option("--type", "kind", type=click.Choice(["host", "csi"]), default="host", help="csi is refused. [host]")
-@click.option("--force", is_flag=True, help="Forget it, too, if its node is down or can't remove it.")
-@connected
-def delete(client: SyncClient, volume_id: str, kind: str, force: bool) -> None:
-    """Remove a host volume with its content. The content of a registered one stays.
-
-    ID is the volume's whole ID or the beginning of it, if only one begins so.
-    """
-    if kind == "csi":
-        raise _is_csi(volume_id)
+def delete_host_volume(client: SyncClient, volume_id: str, *, force: bool) -> str:
+    """Delete the only host volume whose ID begins so, and return its whole ID."""
 
     def remove(whole: str) -> str:
         client.delete(f"{_HOST}/{segment(whole)}", force="true" if force else "")
         return whole
 
     def find(given: str) -> str | None:
-        found = only_one("volumes", given, (row["ID"] for row in client.get("/v1/volumes", type=kind, prefix=given)))
-        # The volume with exactly this ID comes first among those with this prefix.
-        if found is None and any(
-            row["ID"] == given for row in client.get("/v1/volumes", type="csi", prefix=given, per_page="1")
-        ):
-            raise _is_csi(given)
-        return found
+        return only_one("volumes", given, (row["ID"] for row in client.get("/v1/volumes", type="host", prefix=given)))
 
     with failing("deleting volume"):
-        whole = with_whole_id(volume_id, remove, find)
-    echo(f'Successfully deleted volume "{whole}"!')
-
-
-def _is_csi(id: str) -> Failed:
-    return Failed(
-        f"Error deleting volume: {id} is a CSI volume, and volstore deletes none at its provider; "
-        f"to forget it: {command_line('volume deregister', id)}"
-    )
+        return with_whole_id(volume_id, remove, find)
 
 
 @click.command(
@@ -224,4 +182,4 @@ def delete_claim(client: SyncClient, claim_id: str, yes: bool) -> None:
     echo(f"Task group host volume claim {whole} successfully deleted")
 
 
-COMMANDS = (create, delete, list_claims, delete_claim)
+COMMANDS = (list_claims, delete_claim)

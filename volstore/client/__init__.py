@@ -7,11 +7,23 @@ from typing import TYPE_CHECKING, Any
 from volstore.client.blocking import SyncClient, members_of
 from volstore.client.client import TIMEOUT, Client, segment
 from volstore.client.connection import DEFAULT_ADDRESS, DEFAULT_PORT, Connection, from_environment
-from volstore.client.errors import BadAddress, BadAnswer, ClientError, HttpError, Unreachable
+from volstore.client.errors import BadAddress, BadAnswer, ClientError, HttpError, OperationFailed, Unreachable
 from volstore.client.exchange import Answer, Headers
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Allocation, Claim, MountOptions, Node, Plugin, Row, Volume
+    from volstore.client.rows import (
+        Allocation,
+        Claim,
+        MountOptions,
+        Node,
+        Operation,
+        Plugin,
+        Row,
+        Schedule,
+        Snapshot,
+        Volume,
+        VolumeClass,
+    )
 
 __all__ = [
     "DEFAULT_ADDRESS",
@@ -29,11 +41,16 @@ __all__ = [
     "HttpError",
     "MountOptions",
     "Node",
+    "Operation",
+    "OperationFailed",
     "Plugin",
     "Row",
+    "Schedule",
+    "Snapshot",
     "SyncClient",
     "Unreachable",
     "Volume",
+    "VolumeClass",
     "from_environment",
     "members_of",
     "segment",

@@ -12,7 +12,7 @@ from dataclasses import replace
 from http.client import HTTPResponse
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from volstore.client.client import TIMEOUT, Client, Kind, Mode
+from volstore.client.client import TIMEOUT, Client, Kind, Mode, Progress
 from volstore.client.connection import Connection, from_environment, ports_of, servers_of
 from volstore.client.errors import Unreachable
 from volstore.client.exchange import WARNING, Answer, Headers, Request, accepted, request_of
@@ -20,7 +20,7 @@ from volstore.client.members import MEMBERS, addresses
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Volume
+    from volstore.client.rows import Operation, Snapshot, Volume
 
 T = TypeVar("T")
 
@@ -70,6 +70,38 @@ class SyncClient:
 
     def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "") -> None:
         result_of(self._client.deregister(volume_id, force=force, namespace=namespace))
+
+    def put_class(self, definition: Mapping[str, Any]) -> None:
+        result_of(self._client.put_class(definition))
+
+    def delete_class(self, name: str) -> None:
+        result_of(self._client.delete_class(name))
+
+    def create(self, volume: Mapping[str, Any], *, namespace: str = "", progress: Progress | None = None) -> Volume:
+        return result_of(self._client.create(volume, namespace=namespace, progress=progress))
+
+    def expand(self, volume_id: str, size: int, *, namespace: str = "", progress: Progress | None = None) -> Volume:
+        return result_of(self._client.expand(volume_id, size, namespace=namespace, progress=progress))
+
+    def destroy(self, volume_id: str, *, namespace: str = "", progress: Progress | None = None) -> None:
+        result_of(self._client.destroy(volume_id, namespace=namespace, progress=progress))
+
+    def create_snapshot(
+        self, volume_id: str, name: str, *, namespace: str = "", progress: Progress | None = None
+    ) -> Snapshot:
+        return result_of(self._client.create_snapshot(volume_id, name, namespace=namespace, progress=progress))
+
+    def delete_snapshot(self, snapshot: Snapshot, *, progress: Progress | None = None) -> None:
+        result_of(self._client.delete_snapshot(snapshot, progress=progress))
+
+    def schedule_snapshots(self, volume_id: str, every: str, keep: str = "", *, namespace: str = "") -> None:
+        result_of(self._client.schedule_snapshots(volume_id, every, keep, namespace=namespace))
+
+    def wait(self, operation_id: str, *, progress: Progress | None = None) -> Operation:
+        return result_of(self._client.wait(operation_id, progress=progress))
+
+    def cancel(self, operation_id: str) -> None:
+        result_of(self._client.cancel(operation_id))
 
     @contextmanager
     def claim(self, volume_id: str, allocation_id: str, mode: Mode = "write", **more: str) -> Iterator[Volume]:

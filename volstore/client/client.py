@@ -3,22 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
 from urllib.parse import quote
 
 from volstore.client.connection import Connection, from_environment, servers_of, tls_context
-from volstore.client.errors import BadAnswer, ClientError, HttpError, Unreachable
+from volstore.client.errors import BadAnswer, ClientError, HttpError, OperationFailed, Unreachable
 from volstore.client.exchange import CREATE_ONLY, WARNING, Answer, Headers, Transport, accepted, request_of
 from volstore.client.members import Members, new_key
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Row, Volume
+    from volstore.client.rows import Operation, Row, Snapshot, Volume
 
 Kind = TypeVar("Kind", bound="Row")
 Mode = Literal["read", "write"]
+Progress = Callable[["Operation"], None]
 
 TIMEOUT = 60.0
 """Seconds: more than the 5 s that a server waits for a leader, and enough for a snapshot."""
@@ -26,6 +27,7 @@ PATIENCE = 30.0
 HELD = 60.0
 """Seconds for which a server holds a blocking query while nothing changes; it may add a sixteenth."""
 _NONE: Mapping[str, str] = {}
+_SNAPSHOTS = "/v1/volumes/snapshot"
 _WITHOUT_CHANGES = frozenset({"type", "per_page", "next_token", "reverse"})
 """Parameters of lists for which servers can't send only changes."""
 
@@ -146,6 +148,83 @@ class Client:
         parameters = {**_within(namespace), "force": "true" if force else ""}
         await self.request("DELETE", f"/v1/volume/csi/{segment(volume_id)}", parameters)
 
+    async def put_class(self, definition: Mapping[str, Any]) -> None:
+        """Make or replace a class. Its fields are the API's: `{"Name": "fast", "PluginID": …}`."""
+        await self.request("PUT", f"/v1/class/{segment(definition['Name'])}", body=definition)
+
+    async def delete_class(self, name: str) -> None:
+        await self.request("DELETE", f"/v1/class/{segment(name)}")
+
+    async def create(
+        self, volume: Mapping[str, Any], *, namespace: str = "", progress: Progress | None = None
+    ) -> Volume:
+        """Have a plugin make a volume, and return it. Its fields are the API's: `{"ID": "db1", "Class": "fast"}`, or
+        those of a register.
+
+        Like the other methods that need a plugin, it takes as long as that does, and raises OperationFailed. `progress`
+        gets the operation at each change. The operation goes on if the call is cancelled, and a repeated call joins it.
+        """
+        from volstore.client.rows import Volume  # imported here, as the command line doesn't need it
+
+        id, namespace = volume["ID"], volume.get("Namespace") or namespace
+        path = f"/v1/volume/csi/{segment(id)}/create"
+        await self._operate("PUT", path, _within(namespace), {"Volumes": [volume]}, progress)
+        return await self.read(Volume, id, namespace=namespace)
+
+    async def expand(
+        self, volume_id: str, size: int, *, namespace: str = "", progress: Progress | None = None
+    ) -> Volume:
+        """Grow a volume to at least `size` bytes, and return it."""
+        from volstore.client.rows import Volume
+
+        path = f"/v1/volume/csi/{segment(volume_id)}/expand"
+        await self._operate("PUT", path, _within(namespace), {"RequestedCapacityMin": size}, progress)
+        return await self.read(Volume, volume_id, namespace=namespace)
+
+    async def destroy(self, volume_id: str, *, namespace: str = "", progress: Progress | None = None) -> None:
+        """Delete a volume and its disk. Its snapshots stay."""
+        await self._operate("DELETE", f"/v1/volume/csi/{segment(volume_id)}/delete", _within(namespace), None, progress)
+
+    async def create_snapshot(
+        self, volume_id: str, name: str, *, namespace: str = "", progress: Progress | None = None
+    ) -> Snapshot:
+        """Take a snapshot of a volume. The same name gives the same snapshot."""
+        from volstore.client.rows import Snapshot
+
+        body = {"Snapshots": [{"SourceVolumeID": volume_id, "Name": name}]}
+        await self._operate("PUT", _SNAPSHOTS, _within(namespace), body, progress)
+        for found in await self.find(Snapshot, volume_id=volume_id, **_within(namespace)):
+            if found.name == name:
+                return found
+        raise HttpError(404, "snapshot not found: somebody else has deleted it meanwhile")
+
+    async def delete_snapshot(self, snapshot: Snapshot, *, progress: Progress | None = None) -> None:
+        named = {"namespace": snapshot.namespace, "plugin_id": snapshot.plugin_id, "snapshot_id": snapshot.id}
+        await self._operate("DELETE", _SNAPSHOTS, named, None, progress)
+
+    async def schedule_snapshots(self, volume_id: str, every: str, keep: str = "", *, namespace: str = "") -> None:
+        """Give a volume its own schedule, in durations like "6h" and "7d". An empty `every` turns snapshots off."""
+        path = f"/v1/volume/csi/{segment(volume_id)}/schedule"
+        await self.request("PUT", path, _within(namespace), {"Every": every, "Keep": keep})
+
+    async def wait(self, operation_id: str, *, progress: Progress | None = None) -> Operation:
+        """The operation, once it is done. Raises OperationFailed if it ends in another way."""
+        from volstore.client.rows import Operation
+
+        async with aclosing(self.watch(Operation, operation_id)) as changes:
+            while (operation := await anext(changes)) is not None and not operation.ended:
+                if progress is not None:
+                    progress(operation)
+        if operation is None:
+            raise HttpError(404, f"operation not found: {operation_id}")
+        if operation.state != "done":
+            raise OperationFailed(operation.error or f"operation {operation_id} is {operation.state}", operation.state)
+        return operation
+
+    async def cancel(self, operation_id: str) -> None:
+        """Cancel an operation, or dismiss one that has leaked."""
+        await self.request("DELETE", f"/v1/operation/{segment(operation_id)}")
+
     @asynccontextmanager
     async def claim(
         self,
@@ -246,6 +325,18 @@ class Client:
     @cached_property
     def _blocking(self) -> Client:
         return Client(self.connection, self._timeout, 0, transport=OverHttpClient(self.connection), warn=self._warn)
+
+    async def _operate(
+        self, method: str, path: str, parameters: Mapping[str, str], body: Any, progress: Progress | None
+    ) -> None:
+        """Send a request that begins operations, and wait for them. Nomad has none: it answers when it is done."""
+        answer = await self.request(method, path, {**parameters, "detach": "true"}, body)
+        for operation in (answer or {}).get("Operations") or ():
+            try:
+                await self.wait(operation["ID"], progress=progress)
+            except OperationFailed as error:
+                if (method, operation["Kind"], error.state) != ("DELETE", "create", "cancelled"):
+                    raise  # to delete a volume that is being created is to cancel that
 
     async def _claim(self, volume_id: str, body: Mapping[str, str], namespace: str, key: str = "") -> Any:
         path = f"/v1/volume/csi/{segment(volume_id)}/claim"

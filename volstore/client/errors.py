@@ -43,6 +43,14 @@ class BadAnswer(ClientError):
     """The answer is invalid: the server is neither volstore nor Nomad."""
 
 
+class OperationFailed(ClientError):
+    """An operation ended without success; the text says why. `state`: failed, cancelled or leaked."""
+
+    def __init__(self, text: str, state: str = "failed") -> None:
+        super().__init__(text)
+        self.state = state
+
+
 # The errors that transports raise when a request isn't answered.
 
 

@@ -154,3 +154,76 @@ class Allocation(Row, frozen=True, kw_only=True):
     task_group: str = ""
     client_status: str = ""
     desired_status: str = ""
+
+
+class Schedule(Struct, frozen=True, rename=_in_the_api):
+    """A snapshot each `every`, of which those of the last `keep` stay. Both are durations like "6h0m0s"."""
+
+    every: str = ""
+    keep: str = ""
+
+
+class VolumeClass(Row, frozen=True, kw_only=True):
+    """A class, whose `id` is its name; volstore's alone. Sizes are bytes, 0 for none."""
+
+    PATH = "/v1/class/"
+    LIST = "/v1/classes"
+
+    name: str = ""
+    description: str = ""
+    plugin_id: str = ""
+    namespaces: list[str] = []
+    parameters: dict[str, str] = {}
+    secret_keys: list[str] = []
+    default_size: int = 0
+    max_size: int = 0
+    owner: str = ""
+    group: str = ""
+    mode: str = ""
+    prefix: str = ""
+    failover: str = ""
+    delete_on_remove: bool = False
+    snapshot_schedule: Schedule | None = None
+
+    @classmethod
+    def _without_null(cls, answer: Any) -> Any:
+        found = super()._without_null(answer)
+        return {"ID": found.get("Name"), **found} if isinstance(found, dict) else found
+
+
+class Snapshot(Row, frozen=True, kw_only=True):
+    """A volume's snapshot, whose `id` is the plugin's; volstore's alone. They can be listed, but not read one by one.
+    `create_time`: seconds since 1970."""
+
+    LIST = "/v1/snapshots"
+
+    namespace: str = "default"
+    name: str = ""
+    plugin_id: str = ""
+    source_volume_id: str = ""
+    size_bytes: int = 0
+    create_time: int = 0
+    is_ready: bool = False
+    scheduled: bool = False
+
+
+class Operation(Row, frozen=True, kw_only=True):
+    """The creation, expansion or deletion of a volume or snapshot; volstore's alone. `state`: queued, assigned, done,
+    failed, cancelled or leaked. `step` says in words what it does or waits for."""
+
+    PATH = "/v1/operation/"
+    LIST = "/v1/volumes/operations"
+
+    kind: str = ""
+    state: str = ""
+    step: str = ""
+    namespace: str = "default"
+    volume_id: str = ""
+    plugin_id: str = ""
+    external_id: str = ""
+    snapshot_id: str = ""
+    error: str = ""
+
+    @property
+    def ended(self) -> bool:
+        return self.state not in ("queued", "assigned")

@@ -17,6 +17,7 @@ TOPICS = (
     "Node",
     "NodePool",
     "Operator",
+    "SnapshotSchedule",
     "Standby",
     "VolumeOperation",
     "VolumeSnapshot",

@@ -30,6 +30,7 @@ import volstore.core.lifecycle.reports
 import volstore.core.lifecycle.requests
 import volstore.core.namespaces.commands
 import volstore.core.nodes.commands
+import volstore.core.schedules.commands
 import volstore.core.standbys.commands
 import volstore.core.usage.commands
 import volstore.core.volumes.commands  # noqa: F401

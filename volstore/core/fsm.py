@@ -17,6 +17,7 @@ from volstore.core.commands import DECLARATIONS, level_of, may
 from volstore.core.events import Event
 from volstore.core.nodes.commands import end_drains
 from volstore.core.rules import Refusal
+from volstore.core.schedules import following
 from volstore.core.standbys import queue
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
@@ -100,6 +101,10 @@ def apply(state: State, stamped: Stamped) -> Outcome:
         queue.follow_all(state.successor)
     elif state.standbys.rows:
         queue.follow(state, state.events_from(earlier_events))
+    if state.successor is not None:
+        following.follow_restore(state.successor)
+    elif state.classes or state.schedules:
+        following.follow(state, state.events_from(earlier_events))
     outcome = Outcome(state.index) if refusal is None else _refused(state, refusal)
     if key is not None:
         state.outcomes.remember(key, state.counted_from, outcome)

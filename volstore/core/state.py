@@ -25,6 +25,7 @@ from volstore.core.lifecycle.tables import Lifecycle
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, FullNamespace, Namespace
 from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, NodePool, Plugin
 from volstore.core.nodes.tables import Draining, Instances, Nodes
+from volstore.core.schedules.rows import Schedules
 from volstore.core.standbys.tables import Standbys
 from volstore.core.store import snapshot
 from volstore.core.store.logtime import MAX_STEP, Timers
@@ -89,6 +90,7 @@ class State:
         self.classes = Rows(CLASS, "classes", VolumeClass, lambda row: row.name, self.tombstones, self.note)
         self.failover = Failover(self.tombstones, self.note)
         self.lifecycle = Lifecycle(self.tombstones, self.note)
+        self.schedules = Schedules(self.tombstones, self.note)
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -113,6 +115,7 @@ class State:
         yield from self.failover.stored()
         yield Stored(self.attachments.conditions, self.attachments.conditions.load, bool(self.attachments.conditions))
         yield from self.lifecycle.stored()
+        yield Stored(self.schedules, self.schedules.load, bool(self.schedules))
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

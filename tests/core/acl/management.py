@@ -38,6 +38,7 @@ from volstore.core.legacy.commands import (
 from volstore.core.lifecycle.reports import AskPlugins
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespaceV2
 from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, SweepNode
+from volstore.core.schedules.commands import RunSchedules
 
 MANAGEMENT_ALONE: frozenset[type] = frozenset(
     (
@@ -82,6 +83,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         RestoreBackupV2,
         EndDrain,
         AskPlugins,
+        RunSchedules,
         PutClass,
         DeleteClass,
         AssignCheckers,

@@ -124,6 +124,7 @@ from volstore.core.nodes.commands import (
     UpdateDrainV2,
 )
 from volstore.core.nodes.rows import Drain, NodePool, reported
+from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.usage.commands import ReportConditions
@@ -335,6 +336,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (SetFailover("other", "v", "automatic"), set()),
     (PutClass(VolumeClass(name="fast", plugin_id="p")), set()),
     (DeleteClass("fast"), set()),
+    (SetSchedule("default", "v", None), {"write"}),
+    (RunSchedules(), set()),
     (DeleteNamespace("default"), set()),
     (PutJobPolicy("p", "", "", parse_policy(""), JobAcl("default")), set()),
     (PutAclRole("id", "role", "", ("read",), True), set()),

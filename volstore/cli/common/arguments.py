@@ -46,6 +46,20 @@ class Duration(click.ParamType[float]):
             self.fail(str(error), parameter, ctx)
 
 
+class Size(click.ParamType[int]):
+    """Bytes, written like 10GiB or 500MB; not 0."""
+
+    name = "size"
+
+    def convert(self, value: Any, parameter: click.Parameter | None, ctx: click.Context | None) -> int:
+        from volstore.common.units import parse_size  # imported here, as most commands need no `decimal`
+
+        try:
+            return parse_size(str(value)) or self.fail("a size is more than 0", parameter, ctx)
+        except ValueError as error:
+            self.fail(str(error), parameter, ctx)
+
+
 class SingleDash(click.Command):
     """A command that accepts `-json` and `-address=x` for `--json` and `--address=x`, as Nomad's do.
 
@@ -362,7 +376,6 @@ INSTEAD_OF_FLAGS = {
     "monitor --log-include-location": "lines of this log don't say where in the program they are from",
     "monitor --node-id": "node agents keep their logs on their nodes",
     "node status --stats": "node agents report the resources of their nodes, not their use",
-    "volume delete --secret": "volstore deletes no CSI volume at its provider; volstore volume deregister forgets one",
 }
 INSTEAD = {
     "alloc": _SCHEDULED,
@@ -375,10 +388,6 @@ INSTEAD = {
     ),
     "system gc": "it happens by itself every minute; to have it now: volstore operator api -X PUT /v1/system/gc",
     "volume list": "volstore volume status lists them",
-    "volume snapshot": (
-        "volstore asks no storage provider for anything: make the snapshot with the provider's own tools; a volume "
-        "that was made from one is registered with its snapshot_id"
-    ),
 }
 
 

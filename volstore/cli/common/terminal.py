@@ -50,3 +50,14 @@ def progress(what: str, total: int | None = None) -> Iterator[Callable[[Callable
     with Progress(*columns, console=Console(stderr=True), transient=True) as shown:
         task = shown.add_task(what, total=total)
         yield lambda done: shown.update(task, completed=done())
+
+
+@contextmanager
+def spinner() -> Iterator[Callable[[str], None]]:
+    """A line on stderr while the block runs, with the time so far. The block gets a callback that sets its text."""
+    from rich.progress import Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
+
+    columns = (SpinnerColumn(), TimeElapsedColumn(), TextColumn("{task.description}", markup=False))
+    with Progress(*columns, console=Console(stderr=True), transient=True) as shown:
+        task = shown.add_task("", total=None)
+        yield lambda text: shown.update(task, description=text)

@@ -30,7 +30,10 @@ from volstore.cli.host_volumes import COMMANDS as HOST_VOLUME_COMMANDS
 from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_override, register_host_volume
 from volstore.cli.volumes.apply import apply, export
 from volstore.cli.volumes.failover import failover
+from volstore.cli.volumes.lifecycle import create, delete, expand, show_lifecycle
+from volstore.cli.volumes.operations import operation
 from volstore.cli.volumes.samples import HOST_HCL, HOST_JSON, SAMPLE_HCL, SAMPLE_JSON
+from volstore.cli.volumes.snapshots import snapshot
 from volstore.cli.volumes.views import (
     find_volume,
     host_volume_table,
@@ -48,7 +51,7 @@ from volstore.client.exchange import CREATE_ONLY
 
 @click.group(cls=VolumeGroup)
 def volume() -> None:
-    """Register, inspect, claim and deregister volumes.
+    """Create, register, inspect, claim, snapshot and delete volumes.
 
     \b
     Long flags may have one dash or two: -json, --json.
@@ -58,6 +61,8 @@ def volume() -> None:
     """
 
 
+for _command in (create, expand, delete, snapshot, operation):
+    volume.add_command(_command)
 for _command in (apply, claim, release, detach, export, failover, history, move, *HOST_VOLUME_COMMANDS):
     volume.add_command(_command)
 
@@ -120,7 +125,7 @@ def status(
         if not form.prints(volumes) and (volumes or one == kinds[-1]):
             _print_list(one, volumes, verbose=verbose or form.wide, wide=form.wide)
             if verbose and one == "csi" and client.of_volstore:
-                show_external(client, volumes)
+                show_external(client, volumes, every=not (node_id or paging.given))
 
 
 def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bool, verbose: bool, form: Form) -> None:
@@ -133,6 +138,7 @@ def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bo
                 if not short:
                     show_usage(client, shown)
                     show_standbys(client, shown)
+                    show_lifecycle(client, shown)
                 show_problems(client, shown)
                 if not short:
                     show_latest(client, shown)

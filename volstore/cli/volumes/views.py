@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from volstore.cli.claims import show_claims
@@ -229,15 +229,26 @@ def show_host_volume(item: dict[str, Any], *, short: bool, verbose: bool) -> Non
         show_allocations(item.get("Allocations"), verbose=verbose)
 
 
-def show_external(client: SyncClient, volumes: Sequence[dict[str, Any]]) -> None:
-    """Print the disks of those volumes whose plugins have a healthy controller, a table for each plugin."""
-    shown = {(one["PluginID"], one["ExternalID"]) for one in volumes if one.get("ControllersHealthy")}
-    for plugin in sorted({plugin for plugin, _ in shown}):
-        with failing("querying external volumes"):
-            disks = client.get("/v1/volumes/external", plugin_id=plugin)["Volumes"] or []
-        if rows := [_external_row(disk) for disk in disks if (plugin, disk["ExternalID"]) in shown]:
+def show_external(client: SyncClient, volumes: Sequence[dict[str, Any]], *, every: bool) -> None:
+    """Print the disks of those volumes whose plugins have a healthy controller, a table for each plugin. `every`: the
+    other disks of these plugins, too."""
+    for plugin in sorted({one["PluginID"] for one in volumes if one.get("ControllersHealthy")}):
+        with failing(f'querying the disks of plugin "{plugin}"'):
+            disks = list(_external(client, plugin))
+        shown = {one["ExternalID"] for one in volumes if one["PluginID"] == plugin}
+        if rows := [_external_row(disk) for disk in disks if every or disk["ExternalID"] in shown]:
             echo()
             table(["External ID", "Condition", "Nodes"], rows)
+
+
+def _external(client: SyncClient, plugin: str) -> Iterator[dict[str, Any]]:
+    """All pages. A plugin that repeats a token would never end."""
+    token, seen = "", set()
+    while token not in seen:
+        seen.add(token)
+        page = client.get("/v1/volumes/external", plugin_id=plugin, next_token=token)
+        yield from page["Volumes"] or ()
+        token = page["NextToken"]
 
 
 def _external_row(disk: dict[str, Any]) -> list[str]:

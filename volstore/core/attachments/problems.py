@@ -13,6 +13,7 @@ from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
 from volstore.core.lifecycle import problems as of_operations
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import Plugin
+from volstore.core.schedules.problems import of_schedules
 from volstore.core.standbys.rows import WAITING
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
@@ -64,6 +65,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     for call in attachments.calls:
         yield from _of_call(state, call)
     yield from (Problem(*found) for found in of_operations.of_all(state))
+    yield from (Problem(*found) for found in of_schedules(state, state.schedules))
     yield from _of_hosts(state)
     for key in state.standbys.queues():
         yield from _of_queue(state, key)
@@ -87,6 +89,7 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
             yield from _of_call(state, call)
     yield from _of_queue(state, key)
     yield from (Problem(*found) for found in of_operations.of_one(state, volume))
+    yield from (Problem(*found) for found in of_schedules(state, [state.schedules.of(*key)]))
 
 
 def _of_queue(state: State, key: Key) -> Iterator[Problem]:

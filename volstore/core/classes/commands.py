@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from volstore.core.classes.rows import VolumeClass
 from volstore.core.classes.rules import class_refusal
+from volstore.core.classes.use import not_found, volumes_of
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import REQUEST
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
@@ -25,10 +26,6 @@ class PutClass(Command, frozen=True, tag="put-class"):
     keep_secrets: bool = False
 
 
-def not_found(name: str) -> Refusal:
-    return Refusal(404, f"validation: class not found: {quoted(name)}; volstore class list shows those that exist")
-
-
 def _completed(command: PutClass, old: VolumeClass | None) -> VolumeClass:
     """With defaults and with what it keeps. Secrets serve other namespaces only where the class says so."""
     row = command.row
@@ -43,11 +40,22 @@ def _completed(command: PutClass, old: VolumeClass | None) -> VolumeClass:
     )
 
 
+def _in_use(state: State, name: str) -> str:
+    """One of the class's volumes in words; "" if it has none."""
+    for one in state.lifecycle.creates_of_class(name):
+        return f"volume {one.volume_id} of namespace {one.namespace} is being created from it"
+    for volume in volumes_of(state, name):
+        return f"it has volumes, {volume.id} of namespace {volume.namespace} among them"
+    return ""
+
+
 def _conflict(state: State, row: VolumeClass, old: VolumeClass | None) -> Refusal | None:
     if row.mount_options is not None and REDACTED in row.mount_options.mount_flags:
         return Refusal(400, f"validation: {REDACTED} stands for mount flags that reads hide: give the flags themselves")
     if old is None and len(state.classes) >= MOST_CLASSES:
         return Refusal(409, f"there are {MOST_CLASSES} classes, and {quoted(row.name)} would be one more")
+    if old is not None and old.plugin_id != row.plugin_id and (why := _in_use(state, row.name)):
+        return Refusal(409, f"the plugin of class {row.name} cannot be updated: {why}")
     for other in state.classes if row.prefix else ():
         shorter, longer = sorted((row.prefix, other.prefix), key=len)
         if other.name != row.name and shorter and longer.startswith(shorter):
@@ -93,6 +101,8 @@ class DeleteClass(Command, frozen=True, tag="delete-class"):
 def _delete_class(state: State, command: DeleteClass) -> Refusal | None:
     if state.classes.get(command.name) is None:
         return not_found(command.name)
+    if why := _in_use(state, command.name):
+        return Refusal(409, f"class {command.name} is in use: {why}")
     state.classes.delete(command.name, state.index)
     return None
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.attachments.claiming import reaches
+from volstore.core.classes.use import filled
 from volstore.core.lifecycle import clean_ups, guards, operations, placement, texts
 from volstore.core.lifecycle.operations import unique_name
 from volstore.core.lifecycle.rows import (
@@ -31,11 +32,6 @@ from volstore.core.volumes.rows import ACCESS_MODES_TODAY, REDACTED, Topology, T
 
 MOST_COPIES = 3
 """How often a copy is begun before its create fails."""
-
-
-def filled(state: State, given: Volume, class_name: str) -> tuple[Volume, Root | None] | Refusal:
-    """The whole definition of a new volume of a class."""
-    return Refusal(404, f"class not found: {short(class_name)}")
 
 
 def missing_refusal(given: Volume) -> Refusal | None:

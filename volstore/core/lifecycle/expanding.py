@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from volstore.core.attachments.rows import Attachment
 from volstore.core.claims.rows import WRITE
+from volstore.core.classes.use import class_of, size_refusal
 from volstore.core.lifecycle import guards, operations, placement, texts
 from volstore.core.lifecycle.rows import DONE, EXPAND, EXPAND_VOLUME, CallResult, Disk, VolumeOperation
 from volstore.core.nodes import executors as able
@@ -55,6 +56,8 @@ def expansion_refusal(state: State, volume: Volume, low: int, high: int, *, wait
     """`waits`: it may be queued although no controller is up."""
     if not volume.external_id:
         return Refusal(400, f"validation: volume {volume.id} has no external ID, by which its plugin would know it")
+    if refusal := size_refusal(class_of(state, volume), low):
+        return refusal
     if (one := running(state, volume)) is not None:
         is_same = one.volume is not None and one.volume.requested_capacity_min == low and not one.cancelled
         if is_same and (one.namespace, one.volume_id) == (volume.namespace, volume.id):

@@ -12,6 +12,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights, is_node_of_all
+from volstore.core.classes.use import node_may_delete
 from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
 from volstore.core.lifecycle import creating, deleting, expanding, operations, outcomes, placement, snapshots
@@ -339,6 +340,10 @@ def _delete(state: State, command: DeleteVolume) -> Refusal | None:
     return _begun([id])
 
 
+def _may_delete(state: State, rights: Rights, command: DeleteVolume) -> bool:
+    return may_write(rights, command.namespace) or node_may_delete(state, rights, command.namespace, command.id)
+
+
 Declaration(
     ExpandVolume,
     apply=_expand,
@@ -355,7 +360,7 @@ Declaration(
     DeleteVolume,
     apply=_delete,
     level=9,
-    may=lambda state, rights, command: may_write(rights, command.namespace),
+    may=_may_delete,
     cause=REQUEST,
     cost=None,
     quota=None,

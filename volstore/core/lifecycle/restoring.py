@@ -27,6 +27,7 @@ def keep(before: State, after: State) -> None:
         new.put_disk(replace(disk, late_until=moved(disk.late_until)))
     for row in old.snapshots:
         if after.namespace(row.namespace) is not None:
+            row = replace(row, taken_at=row.taken_at + shift)
             new.put_snapshot(replace(row, late_until=moved(row.late_until), modify_index=after.index))
     for one in new.unfinished():
         if old.operations.get(one.id) is None:

@@ -10,9 +10,9 @@ from volstore.formats.hcl.parser import HclError, Item, Items
 from volstore.formats.hcl.volume_file import VolumeFileError
 
 
-def parse(source: str, name: str, *, or_csi: bool = True) -> dict[str, Any] | None:
+def parse(source: str, name: str) -> dict[str, Any] | None:
     """Parse the volume. None if the file isn't of `type = "host"`. `name` is the file's name in errors. Raises
-    VolumeFileError. `or_csi`: a syntax error gives None too, as files of CSI volumes have a wider syntax.
+    VolumeFileError. A syntax error gives None too, as files of CSI volumes have a wider syntax.
     """
     try:
         items = json_form.parse(source, last_commas=True) if json_form.is_json(source) else parser.parse(source)
@@ -20,9 +20,9 @@ def parse(source: str, name: str, *, or_csi: bool = True) -> dict[str, Any] | No
         if not isinstance(kind, str) or kind.lower() != "host":
             return None
         volume = read_fields(items, _VOLUME, "a host volume", any_case=True)
-    except (FieldError, HclError) as error:
-        if or_csi and isinstance(error, HclError):
-            return None
+    except HclError:
+        return None
+    except FieldError as error:
         place = "" if error.place is None else ":{}:{}".format(*error.place)
         raise VolumeFileError(f"{name}{place}: {error}") from None
     del volume["type"]

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.commands import DECLARATIONS, Command
+from volstore.core.schedules.commands import RunSchedules
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader, Overloaded
 from volstore.core.store.logtime import TICK_EVERY
@@ -82,6 +84,7 @@ def is_due(state: State, elapsed: int, down_for: int) -> bool:
         state.upload.next_expiry(),
         state.attachments.next_due(),
         state.lifecycle.next_due(),
+        state.schedules.next_due(),
         state.failover.next_due(),
     )
     waited_for = [expiry for expiry in expiries if expiry is not None]
@@ -148,6 +151,7 @@ class Timekeeper:
         try:
             while True:
                 await self._look()
+                await self._run_schedules()
                 await asyncio.sleep(LOOK_EVERY)
         except Exception as error:
             self._failed(error)
@@ -167,3 +171,9 @@ class Timekeeper:
             return  # the next check tries again
         if not measured:
             self._began()
+
+    async def _run_schedules(self) -> None:
+        state = self._registry.state
+        if state.schedules.due(state.log_time, 1):
+            with suppress(NoLeader, Overloaded):  # the next check tries again
+                await self._registry.submit(RunSchedules(), asyncio.get_running_loop().time() + _DEADLINE)

@@ -1,0 +1,138 @@
+"""The endpoints of a volume's schedule of snapshots."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from volstore.api.acl.views import go_duration
+from volstore.api.classes import SCHEDULE as BODY
+from volstore.api.common.filters import schema_of
+from volstore.api.common.resource import Events, Resource, Right, showing
+from volstore.api.common.views import View
+from volstore.core.acl.callers import WRITE_VOLUME, Rights
+from volstore.core.schedules.commands import SetSchedule
+from volstore.core.schedules.rows import OFF, SCHEDULE, VolumeSchedule, schedule_id
+from volstore.core.schedules.running import trouble
+from volstore.core.state import State
+from volstore.http.auth.rights import READ_VOLUME
+from volstore.http.json.parameters import BLOCKING, LISTING, NAMESPACE
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Reply
+from volstore.http.server.call import Call
+from volstore.http.server.commit import commit
+from volstore.http.server.declaration import NotFound, Query, Read, Write
+
+_MISSING = "missing volume ID"
+_READS = Right((*READ_VOLUME, WRITE_VOLUME))
+
+
+class VolumeScheduleView(View):
+    """`Every` and `Keep` are durations in Go's notation, empty if no snapshots are taken. `Class`: the class whose
+    schedule it is; empty for the volume's own. `LastTime`: when the last good snapshot was done, in nanoseconds since
+    1970. `Problem` is empty while all is well."""
+
+    class_: str
+    every: str
+    keep: str
+    last_time: int
+    modify_index: int
+    namespace: str
+    problem: str
+    volume_id: str
+
+
+def _view(state: State, row: VolumeSchedule) -> VolumeScheduleView:
+    return VolumeScheduleView(
+        class_=row.class_name,
+        every=go_duration(row.schedule.every),
+        keep=go_duration(row.schedule.keep),
+        last_time=row.last_date,
+        modify_index=row.modify_index,
+        namespace=row.namespace,
+        problem=trouble(state, row),
+        volume_id=row.volume_id,
+    )
+
+
+SCHEDULES = Resource[VolumeSchedule](
+    kind=SCHEDULE,
+    rows=lambda state: state.schedules,
+    id=attrgetter("id"),
+    namespace=attrgetter("namespace"),
+    right=_READS,
+    view=_view,
+    schema=schema_of(VolumeScheduleView, "SnapshotSchedule"),
+    missing_id=_MISSING,
+    not_found="volume not found",
+    events=Events(topic="SnapshotSchedule", right=_READS, keys=lambda row: (row.volume_id,)),
+    search=None,
+)
+
+
+def _read(call: Call) -> Query:
+    namespace, id = call.query.namespace, call.path_id(_MISSING)
+
+    def view(state: State) -> VolumeScheduleView:
+        if state.volume(namespace, id) is None:
+            raise NotFound("volume not found")
+        none = VolumeSchedule(namespace=namespace, volume_id=id, schedule=OFF, due=0, begun=0)
+        return _view(state, state.schedules.of(namespace, id) or none)
+
+    return SCHEDULES.watch_row(schedule_id(namespace, id), showing(view))
+
+
+async def _put(call: Call) -> Reply:
+    command = SetSchedule(call.query.namespace, call.path_id(_MISSING), read_json(call.body, BODY))
+    return (await commit(call, command)).reply()
+
+
+async def _delete(call: Call) -> Reply:
+    return (await commit(call, SetSchedule(call.query.namespace, call.path_id(_MISSING), None))).reply()
+
+
+def _writes(call: Call, state: State, rights: Rights) -> bool:
+    return rights.acl.allows(WRITE_VOLUME, call.query.namespace)
+
+
+_DENIAL = 'csi-write-volume in namespace "{namespace}", and plugin read'
+
+LIST = Read(
+    route="GET /v1/snapshots/schedules",
+    name="listSnapshotSchedules",
+    need=_READS,
+    summary="List the volumes' schedules of snapshots",
+    answer=list[VolumeScheduleView],
+    parameters=(NAMESPACE, *LISTING, *BLOCKING),
+    ask=SCHEDULES.list_where,
+)
+READ = Read(
+    route="GET /v1/volume/csi/{id}/schedule",
+    name="readSnapshotSchedule",
+    need=_READS,
+    summary="Read a volume's schedule of snapshots",
+    answer=VolumeScheduleView,
+    parameters=(NAMESPACE, *BLOCKING),
+    statuses=(404,),
+    ask=_read,
+)
+PUT = Write(
+    route="PUT /v1/volume/csi/{id}/schedule",
+    name="putSnapshotSchedule",
+    before_body=_writes,
+    denial=_DENIAL,
+    summary="Give a volume its own schedule of snapshots; an empty one turns them off",
+    parameters=(NAMESPACE,),
+    body=BODY,
+    statuses=(404,),
+    reply=_put,
+)
+DELETE = Write(
+    route="DELETE /v1/volume/csi/{id}/schedule",
+    name="deleteSnapshotSchedule",
+    before_body=_writes,
+    denial=_DENIAL,
+    summary="Let a volume follow its class's schedule of snapshots, if that has one",
+    parameters=(NAMESPACE,),
+    statuses=(404,),
+    reply=_delete,
+)

@@ -1,0 +1,237 @@
+"""`volstore volume create|expand|delete`: a volume's life, through its plugin."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import click
+
+from volstore.cli.common.arguments import SingleDash, Size, complete_volume, connected, read_file
+from volstore.cli.common.output import Failed, bytes_text, complain, echo, failing, fields
+from volstore.cli.common.short_ids import id_if_named
+from volstore.cli.host_volumes import create_host_volume, delete_host_volume, host_volume_id, policy_override
+from volstore.cli.volumes.operations import begin, detach_option, follow, operation_table, secret_option
+from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table
+from volstore.cli.volumes.views import show_volume
+from volstore.client import HttpError, OperationFailed, SyncClient, segment
+from volstore.common.text import command_line
+
+_SNAPSHOTS_SHOWN = 5
+_ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
+
+
+def _path(volume_id: str, rest: str = "") -> str:
+    if not volume_id:
+        raise click.UsageError("ID is empty")
+    return f"/v1/volume/csi/{segment(volume_id)}{rest}"
+
+
+def _if_there(client: SyncClient, path: str, **parameters: str) -> Any:
+    """The answer; None if there is no such thing, the caller may not see it, or the server doesn't know the route."""
+    try:
+        return client.get(path, **parameters)
+    except HttpError as error:
+        if error.status not in (403, 404, 405):
+            raise
+        return None
+
+
+@click.command(
+    cls=SingleDash,
+    short_help="Have a plugin make a volume, from a class or a file.",
+    examples=[
+        "volstore volume create db1 --class fast --size 10GiB",
+        "volstore volume create db2 --from-snapshot before-upgrade",
+        "volstore volume create db3 --clone db1",
+        "volstore volume create db1.hcl",
+    ],
+)
+@click.argument("given", metavar="ID|FILE", type=click.Path(allow_dash=True, readable=False))
+@click.option("--class", "class_name", metavar="NAME", default="", help="Make it of this class. [that of its source]")
+@click.option("--size", type=Size(), help="At least this large. [as its source, or the class's default]")
+@click.option("--from-snapshot", "snapshot", metavar="SNAPSHOT", default="", help="Fill it from this (name or ID).")
+@click.option("--clone", metavar="VOLUME", default="", shell_complete=complete_volume, help="Fill it from this volume.")
+@click.option("--node", metavar="NODE", default="", help="Make it where this node (name or ID) can reach it.")
+@detach_option
+@click.option("--verbose", is_flag=True, help="Show the whole volume once it is ready.")
+@host_volume_id
+@policy_override
+@connected
+def create(
+    client: SyncClient,
+    given: str,
+    class_name: str,
+    size: int | None,
+    snapshot: str,
+    clone: str,
+    node: str,
+    detach: bool,
+    verbose: bool,
+    volume_id: str,
+) -> None:
+    """Make a volume with this ID, if --class, --from-snapshot or --clone is given. Otherwise make the volumes in FILE,
+    in Nomad's HCL or JSON; `-` is stdin.
+
+    A CSI volume that exists is changed as by `register`, and grows if it is smaller than asked. A host volume
+    (`type = "host"`) is changed if the file has its `id`; the first node that meets the constraints gets a new one.
+    """
+    if class_name or snapshot or clone:
+        if volume_id or (snapshot and clone):
+            raise click.UsageError("--id is for host volumes" if volume_id else "give --from-snapshot or --clone")
+        volume = {"ID": given, "RequestedCapacityMin": size or 0, **_source(client, class_name, snapshot, clone)}
+        _create(client, [volume], node, keep_secrets=False, detach=detach, verbose=verbose)
+        return
+    if size or (given != "-" and not Path(given).exists() and not {".", "/"} & set(given)):
+        raise click.UsageError("give a FILE that describes the volume, or an ID with --class; see volstore class list")
+    text, name = read_file(given)
+    if not node and create_host_volume(client, text, name, volume_id, detach=detach, verbose=verbose):
+        return
+    from volstore.formats.hcl import volume_file  # imported here, as `volume status` needs no HCL
+
+    try:
+        parsed = volume_file.parse(text, name)
+    except volume_file.VolumeFileError as error:
+        raise Failed(f"Error decoding the volume definition: {error}") from None
+    for warning in parsed.warnings:
+        complain(f"Warning: {warning}")
+    _create(client, parsed.volumes, node, keep_secrets=parsed.keeps_secrets, detach=detach, verbose=verbose)
+
+
+def _source(client: SyncClient, class_name: str, snapshot: str, clone: str) -> dict[str, str]:
+    """The fields of a new volume that name its class and its source."""
+    named, origin = {}, clone
+    if snapshot:
+        found = find_snapshot(client, snapshot)
+        named, origin = {"SnapshotID": found["ID"]}, found["SourceVolumeID"]
+    with failing("querying the source"):
+        if clone:
+            named = {"CloneID": client.get(_path(clone))["ExternalID"] or clone}
+        if not class_name and origin:
+            class_name = (_if_there(client, _path(origin, "/disk")) or {}).get("Class", "")
+    if not class_name:
+        raise Failed("Error creating volume: its source is of no class, or is deleted; name one with --class")
+    return {**named, "Class": class_name}
+
+
+def _create(
+    client: SyncClient, volumes: list[dict[str, Any]], node: str, *, keep_secrets: bool, detach: bool, verbose: bool
+) -> None:
+    """All operations begin before the first is waited for."""
+    with failing("creating volume"):
+        parameters = {"node_id": id_if_named(client, node) if node else "", "keep_secrets": "true" * keep_secrets}
+        answer = begin(client, "PUT", _path(volumes[0]["ID"], "/create"), parameters, {"Volumes": volumes})
+        if not follow(client, answer, detach=detach):
+            return
+        made = answer["Volumes"]
+        if answer.get("Operations"):
+            made = [client.get(_path(one["ID"]), **_namespace_of(one)) for one in volumes]
+    for one in made:
+        echo(f"Created external volume {one['ExternalID']} with ID {one['ID']}")
+        if verbose:
+            show_volume(one, verbose=True)
+
+
+def _namespace_of(volume: dict[str, Any]) -> dict[str, str]:
+    return {"namespace": volume["Namespace"]} if volume.get("Namespace") else {}
+
+
+@click.command(cls=SingleDash, short_help="Make a volume larger.", examples=["volstore volume expand db1 --size 20GiB"])
+@_ID
+@click.option("--size", type=Size(), required=True, help="The new size, like 20GiB.")
+@detach_option
+@connected
+def expand(client: SyncClient, volume_id: str, size: int, detach: bool) -> None:
+    """Have the plugin grow the volume with exactly this ID. Volumes never shrink.
+
+    Its file system grows where it is mounted to write, or else at the next such mount.
+    """
+    with failing("expanding volume"):
+        answer = begin(client, "PUT", _path(volume_id, "/expand"), {}, {"RequestedCapacityMin": size})
+        if not follow(client, answer, detach=detach):
+            return
+        capacity = bytes_text(client.get(_path(volume_id))["Capacity"])
+    if answer.get("Operations"):
+        echo(f'Expanded volume "{volume_id}" to {capacity}')
+    else:
+        echo(f'Volume "{volume_id}" has {capacity} already')
+
+
+@click.command(
+    cls=SingleDash,
+    short_help="Delete a volume with its content.",
+    examples=["volstore volume delete db1", "volstore volume delete --type=host 0b2f7a1c"],
+)
+@_ID
+@click.option("--type", "kind", type=click.Choice(["host", "csi"]), help="Of which. [whichever has this ID]")
+@click.option("--force", is_flag=True, help="Forget a host volume, too, if its node is down or can't remove it.")
+@secret_option
+@detach_option
+@connected
+def delete(
+    client: SyncClient, volume_id: str, kind: str | None, force: bool, secrets: dict[str, str], detach: bool
+) -> None:
+    """Delete a volume and its disk, for good. It is refused while the volume is in use. Its snapshots stay. To keep the
+    disk, use `deregister`.
+
+    A CSI volume needs its whole ID; for a host volume the beginning will do. A registered host volume keeps its files.
+    """
+    path = _path(volume_id, "/delete")
+    if (kind or _kind_of(client, volume_id)) == "host":
+        if secrets or detach:
+            raise click.UsageError("--secret and --detach are for CSI volumes")
+        volume_id = delete_host_volume(client, volume_id, force=force)
+    elif force:
+        forget = command_line("volume deregister --force", volume_id)
+        raise click.UsageError(f"--force is for host volumes; to forget a CSI volume and keep its disk: {forget}")
+    else:
+        with failing("deleting volume"):
+            answer = begin(client, "DELETE", path, {}, secrets=secrets)
+            try:
+                if not follow(client, answer, detach=detach):
+                    return
+            except OperationFailed as error:
+                if (answer["Operations"][0]["Kind"], error.state) != ("create", "cancelled"):
+                    raise  # to delete a volume that is being created is to cancel that
+    echo(f'Successfully deleted volume "{volume_id}"!')
+
+
+def _kind_of(client: SyncClient, volume_id: str) -> str:
+    """The type of the volume that `delete` means. A short name such as `db1` may also begin a host volume's ID."""
+    with failing("querying volumes"):
+        is_csi = _if_there(client, _path(volume_id)) is not None
+        hosts = _if_there(client, "/v1/volumes", type="host", prefix=volume_id)
+        if hosts is None:  # a whole ID needs no right to list
+            return "host" if not is_csi and len(volume_id) == 36 and volume_id.count("-") == 4 else "csi"
+    if hosts and is_csi:
+        raise click.UsageError(f'"{volume_id}" is a CSI volume, and the beginning of a host volume\'s ID: give --type')
+    return "host" if hosts else "csi"
+
+
+def show_lifecycle(client: SyncClient, volume: dict[str, Any]) -> None:
+    """Print a volume's class, schedule, operations and newest snapshots, if it has any. Nomad has none of them."""
+    if not client.of_volstore:
+        return
+    id, where = volume["ID"], _namespace_of(volume)
+    with failing("querying volume"):
+        disk = _if_there(client, _path(id, "/disk"), **where)
+        if disk is None:
+            return
+        schedule = _if_there(client, _path(id, "/schedule"), **where)
+        snapshots = _if_there(client, OURS, volume_id=id, **where)
+    facts: list[tuple[str, object]] = [("Class", disk["Class"])] if disk["Class"] else []
+    if disk["ExpandTo"]:
+        waits = disk["ExpandError"] or "waits for a mount to write"
+        facts.append(("File System", f"grows to {bytes_text(disk['ExpandTo'])}: {waits}"))
+    if schedule and schedule["Every"]:
+        facts += schedule_fields(schedule)
+    if facts:
+        echo()
+        fields(facts)
+    if disk["Operations"]:
+        echo("\nOperations")
+        operation_table(disk["Operations"])
+    if snapshots:
+        some = f" (the newest {_SNAPSHOTS_SHOWN} of {len(snapshots)})" if len(snapshots) > _SNAPSHOTS_SHOWN else ""
+        echo(f"\nSnapshots{some}")
+        snapshot_table(snapshots[-_SNAPSHOTS_SHOWN:])

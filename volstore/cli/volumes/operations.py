@@ -1,0 +1,210 @@
+"""`volstore volume operation`, and how other verbs begin operations and follow them."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from volstore.cli.common.arguments import Group, complete_volume, connected, output_options, reading
+from volstore.cli.common.output import Failed, Form, ago, complain, echo, failing, fields, show_warnings, table
+from volstore.cli.common.paging import Paging, list_options
+from volstore.client import SyncClient, Unreachable, segment
+from volstore.common.text import command_line, printable
+
+if TYPE_CHECKING:
+    from volstore.client import Operation
+
+_PATIENCE = 60.0
+"""Seconds for which a wait outlasts servers that don't answer."""
+_QUIET = 1.0
+"""Seconds before the first line of progress in a pipe: most operations need none."""
+
+detach_option = click.option("--detach", is_flag=True, help="Print the operation's ID, and don't wait for its end.")
+
+
+def pairs(ctx: click.Context, parameter: click.Parameter, given: Sequence[str]) -> dict[str, str]:
+    """The callback of an option with values `KEY=VALUE`. Its error doesn't quote them: they may be secrets."""
+    found = [one.partition("=") for one in given]
+    if not all(key and sign for key, sign, _ in found):
+        raise click.BadParameter("write it as KEY=VALUE", ctx, parameter)
+    return {key: value for key, _, value in found}
+
+
+secret_option = click.option(
+    "--secret", "secrets", metavar="KEY=VALUE", multiple=True, callback=pairs, help="A further secret for the plugin."
+)
+
+
+def secrets_header(secrets: Mapping[str, str]) -> dict[str, str]:
+    """For requests without a body. Raises click.UsageError for a secret that the header can't carry."""
+    listed = [f"{key}={value}" for key, value in secrets.items()]
+    if any("," in one or not (one.isascii() and one.isprintable()) for one in listed):
+        raise click.UsageError("--secret travels in a header, so it has only printable ASCII, and no comma")
+    return {"X-Nomad-CSI-Secrets": ",".join(listed)} if listed else {}
+
+
+def begin(
+    client: SyncClient,
+    method: str,
+    path: str,
+    parameters: Mapping[str, str],
+    body: Any = None,
+    secrets: Mapping[str, str] | None = None,
+) -> dict[str, Any]:
+    """Send a request that begins operations, and return the answer at once. Nomad has no operations: it answers when
+    it is done. Raises ClientError."""
+    headers = secrets_header(secrets or {})
+    answer: dict[str, Any] = client.ask(method, path, {**parameters, "detach": "true"}, body, headers=headers)[0] or {}
+    show_warnings(answer.get("Warnings") or "")
+    return answer
+
+
+def follow(client: SyncClient, answer: Mapping[str, Any], *, detach: bool) -> bool:
+    """Wait for the operations of an answer, or with `detach` print their IDs. Returns whether they are done. Raises
+    ClientError."""
+    begun = answer.get("Operations") or ()
+    for one in begun:
+        if detach:
+            echo(one["ID"])
+        else:
+            _wait(client, one["ID"])
+    return not (detach and begun)
+
+
+def _wait(client: SyncClient, operation_id: str) -> None:
+    goes_on = f"The operation goes on: {command_line('volume operation wait', operation_id)}"
+    try:
+        with _steps() as show, SyncClient(client.connection, patience=_PATIENCE) as patient:
+            patient.wait(operation_id, progress=show)
+    except KeyboardInterrupt:
+        complain(goes_on)
+        raise
+    except Unreachable as error:
+        raise Failed(f"Error waiting for the operation: {error}. {goes_on}") from None
+
+
+@contextmanager
+def _steps() -> Iterator[Callable[[Operation], None]]:
+    """Shows an operation's step on stderr: on a terminal in place, otherwise as a line for each."""
+
+    def words(operation: Operation) -> str:
+        error = f" (last error: {operation.error})" if operation.error and operation.error not in operation.step else ""
+        return printable(f"{operation.kind} {operation.volume_id or operation.snapshot_id}: {operation.step}{error}")
+
+    if sys.stderr.isatty():
+        from volstore.cli.common.terminal import spinner
+
+        with spinner() as say:
+            yield lambda operation: say(words(operation))
+        return
+    from threading import Timer
+
+    latest, said, late = "", "", False
+
+    def tell(text: str = "", *, now: bool = False) -> None:
+        nonlocal latest, said, late
+        latest, late = text or latest, late or now
+        if late and latest != said:
+            complain(said := latest)
+
+    timer = Timer(_QUIET, tell, kwargs={"now": True})
+    timer.start()
+    try:
+        yield lambda operation: tell(words(operation))
+    finally:
+        timer.cancel()
+        timer.join()
+
+
+def operation_table(operations: Sequence[dict[str, Any]]) -> None:
+    now = time.time()
+    rows = [
+        [
+            one["ID"],
+            one["Kind"],
+            one["VolumeID"],
+            one["State"],
+            ago(one["CreateTime"], now),
+            one["Error"] or one["Step"],
+        ]
+        for one in operations
+    ]
+    table(["ID", "Kind", "Volume ID", "State", "Begun", "Step"], rows)
+
+
+@click.group(cls=Group)
+def operation() -> None:
+    """Follow and cancel the operations that create, expand, snapshot and delete volumes."""
+
+
+_ID = click.argument("operation_id", metavar="OPERATION")
+
+
+def _path(operation_id: str) -> str:
+    if not operation_id:
+        raise click.UsageError("OPERATION is empty")
+    return f"/v1/operation/{segment(operation_id)}"
+
+
+@operation.command("list", examples=["volstore volume operation list", "volstore volume operation list db1"])
+@click.argument("volume_id", metavar="[VOLUME]", default="", shell_complete=complete_volume)
+@list_options
+@output_options
+@reading
+def list_operations(client: SyncClient, paging: Paging, volume_id: str, form: Form) -> None:
+    """List the operations that run, have leaked, or ended in the last hour."""
+    with failing("querying operations"):
+        found = paging.fetch(client, "/v1/volumes/operations", volume_id=volume_id)
+    if form.prints(found):
+        return
+    if found:
+        operation_table(found)
+    else:
+        complain("No operations")
+
+
+@operation.command(examples=["volstore volume operation status vop-412-0"])
+@_ID
+@output_options
+@reading
+def status(client: SyncClient, operation_id: str, form: Form) -> None:
+    """Show an operation."""
+    with failing("querying operation"):
+        found = client.get(_path(operation_id))
+    if form.prints(found):
+        return
+    names = ("ID", "Kind", "State", "Step", "Namespace", "Volume ID", "Plugin ID", "CSI Name", "External ID")
+    names += ("Snapshot ID", "Executor", "Attempt", "Code", "Error")
+    shown = [(name, found.get(name.replace(" ", ""))) for name in names]
+    fields([*shown, ("Begun", ago(found.get("CreateTime"), time.time()))])
+
+
+@operation.command(examples=["volstore volume operation wait vop-412-0"])
+@_ID
+@connected
+def wait(client: SyncClient, operation_id: str) -> None:
+    """Wait for an operation's end. The exit code is 1 unless it succeeds."""
+    with failing("in operation"):
+        client.get(_path(operation_id))  # a server that can't be reached is an error at once
+        _wait(client, operation_id)
+    echo(f"Operation {operation_id} is done")
+
+
+@operation.command(examples=["volstore volume operation cancel vop-412-0"])
+@_ID
+@connected
+def cancel(client: SyncClient, operation_id: str) -> None:
+    """Cancel an operation, or dismiss one that has leaked.
+
+    A disk or snapshot that it may have made is deleted.
+    """
+    with failing("cancelling operation"):
+        if "VolumeID" not in client.get(_path(operation_id)):
+            raise Failed(f"Error: it attaches or detaches a disk; see {command_line('node cancel -h')}")
+        client.delete(_path(operation_id))
+    echo(f"Cancelled operation {operation_id}")

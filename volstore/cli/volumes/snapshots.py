@@ -1,0 +1,221 @@
+"""`volstore volume snapshot`: take, list, delete and schedule snapshots of volumes."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+import click
+
+from volstore.cli.common.arguments import Duration, Group, complete_volume, connected, output_options, reading
+from volstore.cli.common.output import Failed, Form, ago, bytes_text, complain, echo, failing, fields, table
+from volstore.cli.common.paging import Paging, list_options
+from volstore.cli.volumes.operations import begin, detach_option, follow, pairs, secret_option, secrets_header
+from volstore.cli.volumes.views import find_volume, schedule_text
+from volstore.client import SyncClient, segment
+from volstore.common.text import command_line
+
+_OF_PLUGINS, OURS = "/v1/volumes/snapshot", "/v1/snapshots"
+_PER_PAGE = "30"
+
+
+@click.group(cls=Group)
+def snapshot() -> None:
+    """Take, list, delete and schedule snapshots of volumes."""
+
+
+_VOLUME = click.argument("volume_id", metavar="VOLUME", shell_complete=complete_volume)
+_VERBOSE = click.option("--verbose", is_flag=True, help="Show whole IDs of disks.")
+
+
+def _facts(one: dict[str, Any]) -> list[object]:
+    made = datetime.fromtimestamp(one["CreateTime"], UTC).strftime("%Y-%m-%dT%H:%M:%SZ") if one["CreateTime"] else ""
+    return [bytes_text(one["SizeBytes"]), made, one["IsReady"]]
+
+
+def _table_as_nomads(snapshots: Sequence[dict[str, Any]], *, verbose: bool) -> None:
+    rows = [[one["ID"], one["ExternalSourceVolumeID"][: None if verbose else 12], *_facts(one)] for one in snapshots]
+    table(["Snapshot ID", "Volume ID", "Size", "Create Time", "Ready?"], rows)
+
+
+def snapshot_table(snapshots: Sequence[dict[str, Any]]) -> None:
+    rows = [[one["Name"], one["SourceVolumeID"], *_facts(one), one["Scheduled"], one["ID"]] for one in snapshots]
+    table(["Name", "Volume ID", "Size", "Create Time", "Ready?", "Scheduled", "Snapshot ID"], rows)
+
+
+def find_snapshot(client: SyncClient, given: str) -> dict[str, Any]:
+    """The snapshot with exactly this ID or name, or `VOLUME/NAME`. Raises Failed."""
+    with failing("querying snapshots"):
+        listed: list[dict[str, Any]] = client.get(OURS)
+    found = [one for one in listed if given in (one["ID"], one["Name"], f"{one['SourceVolumeID']}/{one['Name']}")]
+    if not found:
+        raise Failed(f'No snapshot with name or ID "{given}" found; volstore volume snapshot list shows them')
+    if len(found) > 1:
+        snapshot_table(found)
+        raise Failed(f'"{given}" matches {len(found)} snapshots; give VOLUME/NAME or the ID')
+    return found[0]
+
+
+@snapshot.command(examples=["volstore volume snapshot create db1 before-upgrade"])
+@_VOLUME
+@click.argument("name", metavar="[NAME]", default="")
+@click.option("--parameter", "parameters", metavar="KEY=VALUE", multiple=True, callback=pairs, help="For the plugin.")
+@secret_option
+@detach_option
+@_VERBOSE
+@connected
+def create(
+    client: SyncClient,
+    volume_id: str,
+    name: str,
+    parameters: dict[str, str],
+    secrets: dict[str, str],
+    detach: bool,
+    verbose: bool,
+) -> None:
+    """Take a snapshot of a volume. The same NAME gives the same snapshot; the default is the volume's ID and the time.
+
+    It holds what is on the disk at that moment, as after a power cut.
+    """
+    volume = find_volume(client, volume_id, list_matches=True)
+    name = name or f"{volume['ID'][:100]}-{datetime.now(UTC):%Y%m%d-%H%M%S}"
+    asked = {"SourceVolumeID": volume["ID"], "Name": name, "Parameters": parameters, "Secrets": secrets}
+    where = {"namespace": volume["Namespace"]}
+    with failing("snapshotting volume"):
+        answer = begin(client, "PUT", _OF_PLUGINS, where, {"Snapshots": [asked]})
+        if not follow(client, answer, detach=detach):
+            return
+        made = answer["Snapshots"]
+        if answer.get("Operations"):
+            made = [one for one in client.get(OURS, volume_id=volume["ID"], **where) if one["Name"] == name]
+    _table_as_nomads(made, verbose=verbose)
+
+
+@snapshot.command("list", examples=["volstore volume snapshot list db1", "volstore volume snapshot list --plugin dir"])
+@click.argument("volume_id", metavar="[VOLUME]", default="", shell_complete=complete_volume)
+@click.option("--plugin", metavar="ID", default="", help="Ask this plugin for the snapshots that it has.")
+@secret_option
+@_VERBOSE
+@list_options
+@output_options
+@reading
+def list_snapshots(
+    client: SyncClient, paging: Paging, volume_id: str, plugin: str, secrets: dict[str, str], verbose: bool, form: Form
+) -> None:
+    """List the snapshots of a volume or of the namespace, also those of deleted volumes."""
+    if plugin:
+        if volume_id or paging.filter or paging.sort or paging.reverse:
+            raise click.UsageError(
+                "--plugin lists all that it has, in its order: leave out VOLUME, --filter and --sort"
+            )
+        _list_of_plugin(client, plugin, paging, secrets, form, verbose=verbose)
+        return
+    if secrets:
+        raise click.UsageError("--secret is for --plugin")
+    with failing("querying snapshots"):
+        found = paging.fetch(client, OURS, volume_id=volume_id)
+    if form.prints(found):
+        return
+    if found:
+        snapshot_table(found)
+    else:
+        complain("No snapshots")
+
+
+def _list_of_plugin(
+    client: SyncClient, plugin: str, paging: Paging, secrets: dict[str, str], form: Form, *, verbose: bool
+) -> None:
+    asked = {"plugin_id": plugin, "per_page": paging.per_page or _PER_PAGE, "next_token": paging.next_token}
+    with failing(f'querying the snapshots of plugin "{plugin}"'):
+        answer, _ = client.ask("GET", _OF_PLUGINS, asked, headers=secrets_header(secrets))
+    found = answer["Snapshots"] or []
+    if not form.prints(found):
+        _table_as_nomads(found, verbose=verbose)
+    if token := answer["NextToken"]:
+        complain(f"Results have been paginated. For the next page, run the command again with -page-token {token}")
+
+
+@snapshot.command(
+    examples=["volstore volume snapshot delete before-upgrade", "volstore volume snapshot delete dir 6b07e8bc"]
+)
+@click.argument("named", metavar="[PLUGIN] SNAPSHOT", nargs=-1, required=True)
+@secret_option
+@detach_option
+@connected
+def delete(client: SyncClient, named: tuple[str, ...], secrets: dict[str, str], detach: bool) -> None:
+    """Delete a snapshot. SNAPSHOT is its name, VOLUME/NAME or its whole ID.
+
+    After a PLUGIN it is the ID, as in Nomad; then nothing is printed, and an unknown ID is no error.
+    """
+    if len(named) > 2 or not all(named):
+        raise click.UsageError("give a snapshot, or a plugin and a snapshot's ID")
+    asked = {"plugin_id": named[0], "snapshot_id": named[-1]}
+    if len(named) == 1:
+        found = find_snapshot(client, named[0])
+        asked = {"plugin_id": found["PluginID"], "snapshot_id": found["ID"], "namespace": found["Namespace"]}
+    with failing("deleting snapshot"):
+        done = follow(client, begin(client, "DELETE", _OF_PLUGINS, asked, secrets=secrets), detach=detach)
+    if done and len(named) == 1:
+        echo(f'Successfully deleted snapshot "{named[0]}"!')
+
+
+@snapshot.command(
+    examples=[
+        "volstore volume snapshot schedule db1 --every 6h --keep 7d",
+        "volstore volume snapshot schedule db1",
+        "volstore volume snapshot schedule db1 --off",
+    ]
+)
+@_VOLUME
+@click.option("--every", type=Duration(), help="The time between two snapshots.")
+@click.option("--keep", type=Duration(), help="Delete scheduled snapshots that are so much older than the newest.")
+@click.option("--off", is_flag=True, help="Take and delete none, whatever the volume's class says.")
+@click.option("--as-class", is_flag=True, help="Follow the schedule of the volume's class again.")
+@output_options
+@connected
+def schedule(
+    client: SyncClient, volume_id: str, every: float | None, keep: float | None, off: bool, as_class: bool, form: Form
+) -> None:
+    """Show or change the schedule of a volume's snapshots.
+
+    The first is taken at once. The newest three always stay, and so do all that no schedule took.
+    """
+    changes = every is not None or keep is not None
+    if changes + off + as_class > 1:
+        raise click.UsageError("give --every and --keep, or --off, or --as-class")
+    if not volume_id or 0 in (every, keep):
+        raise click.UsageError("--every and --keep are more than 0" if volume_id else "VOLUME is empty")
+    path = f"/v1/volume/csi/{segment(volume_id)}/schedule"
+    with failing("scheduling snapshots"):
+        if changes:
+            client.put(path, _changed(client, path, every, keep))
+        elif off:
+            client.put(path, {})
+        elif as_class:
+            client.delete(path)
+        found = client.get(path)
+    if form.prints(found):
+        return
+    if found["Every"]:
+        fields(schedule_fields(found))
+    else:
+        echo(f"No schedule; to set one: {command_line('volume snapshot schedule --every 6h --keep 7d', volume_id)}")
+
+
+def _changed(client: SyncClient, path: str, every: float | None, keep: float | None) -> dict[str, object]:
+    """A schedule with the given periods; one that isn't given stays."""
+    old = client.get(path) if None in (every, keep) else {}
+    if old and not old["Every"]:
+        raise click.UsageError("a new schedule needs both --every and --keep")
+    return {name: old[name] if one is None else round(one * 1e9) for name, one in (("Every", every), ("Keep", keep))}
+
+
+def schedule_fields(found: dict[str, Any]) -> list[tuple[str, object]]:
+    origin = f" (class {found['Class']})" if found["Class"] else ""
+    shown: list[tuple[str, object]] = [
+        ("Snapshot Schedule", schedule_text(found) + origin),
+        ("Last Snapshot", ago(found["LastTime"], time.time())),
+    ]
+    return [*shown, ("Schedule Problem", found["Problem"])] if found["Problem"] else shown

@@ -1,0 +1,80 @@
+"""The commands about schedules of snapshots."""
+
+from __future__ import annotations
+
+from volstore.core.acl.callers import WRITE_VOLUME, Rights
+from volstore.core.classes.rows import Schedule
+from volstore.core.classes.rules import schedule_fault
+from volstore.core.commands import Command, Declaration, in_namespace, management_only
+from volstore.core.history.changes import REQUEST
+from volstore.core.rules import Refusal, short
+from volstore.core.schedules import following, running
+from volstore.core.schedules.rows import OFF
+from volstore.core.state import State
+
+AT_ONCE = 32
+"""The most schedules that one command runs."""
+
+
+class SetSchedule(Command, frozen=True, tag="set-schedule"):
+    """Give a volume its own schedule, which may be OFF. None: that of its class."""
+
+    namespace: str
+    volume_id: str
+    schedule: Schedule | None
+
+
+def _set_schedule(state: State, command: SetSchedule) -> Refusal | None:
+    volume, schedule = state.volume(command.namespace, command.volume_id), command.schedule
+    if volume is None:
+        return Refusal(404, f"volume not found: {short(command.volume_id)}")
+    if schedule is None:
+        following.as_class(state, volume)
+        return None
+    if schedule != OFF and (fault := schedule_fault(schedule)):
+        return Refusal(400, f"validation: {fault}")
+    following.give(state, volume, schedule)
+    return None
+
+
+def _may_set(state: State, rights: Rights, command: SetSchedule) -> bool:
+    """As to take a snapshot."""
+    return rights.acl.allows(WRITE_VOLUME, command.namespace) and rights.acl.allows_area("plugin", "read")
+
+
+Declaration(
+    SetSchedule,
+    apply=_set_schedule,
+    level=9,
+    may=_may_set,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [in_namespace(command.namespace, command.volume_id)],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class RunSchedules(Command, frozen=True, tag="run-schedules"):
+    """Begin the snapshots and deletions that are due. The leader proposes it; too often does no harm."""
+
+
+def _run_schedules(state: State, command: RunSchedules) -> Refusal | None:
+    for row in state.schedules.due(state.log_time, AT_ONCE):
+        running.run(state, row)
+    return None
+
+
+Declaration(
+    RunSchedules,
+    apply=_run_schedules,
+    level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: (),
+    fresh_time=None,
+    fall_back=None,
+)
