@@ -78,8 +78,8 @@ async def test_help_ends_with_an_example_and_a_wrong_command_is_told_the_right_o
     refused = await cli("volume", "show")
     assert refused.code == 2
     there = (
-        "apply, claim, claim delete, claim list, create, delete, deregister, detach, expand, export, history, init, "
-        "move, operation, register, release, restore, snapshot, status"
+        "apply, claim, claim delete, claim list, create, delete, deregister, detach, expand, export, failover, "
+        "history, init, move, operation, register, release, restore, snapshot, status"
     )
     assert f"There are: {there}." in refused.stderr
 
