@@ -141,7 +141,7 @@ async def test_calls_wait_for_a_place_and_one_that_never_got_it_was_not_sent(sta
         assert stage.plugin.controller_calls.locked() == (calls == 1)
         stage.lease = None
         await stage.give()
-        ends = await stage.ends(5)
+        ends = await stage.ends(4)
     assert [ends[f"v{number}"] for number in range(running)] == [("CANCELLED", True)] * running
     assert ends["v3"] == ("NOT_SENT", False)
 

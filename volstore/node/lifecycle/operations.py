@@ -126,6 +126,9 @@ class VolumeOperations:
 
     async def _hold(self, operation: Operation, lease: _Lease) -> str:
         """Renew the lease until it is lost. Returns why."""
+        if operation.kind in _QUESTIONS:  # nobody waits longer for its answer
+            await asyncio.sleep(lease.until - time.monotonic())
+            return "the plugin hasn't answered in time"
         failures = 0
         while (left := lease.until - time.monotonic()) > 0:
             with contextlib.suppress(TimeoutError):
