@@ -35,6 +35,15 @@ def test_input_that_is_no_pair_is_refused() -> None:
         load({"meta": ("rack",)}, {}, None)
 
 
+def test_a_controller_gets_as_many_calls_at_once_as_the_file_says(tmp_path):
+    file = tmp_path / "node.toml"
+    file.write_text('plugins = { a = "/a.sock", b = "/b.sock" }\ncontroller_calls = { a = 1 }\n')
+    assert [one.controller_calls for one in load({}, {}, str(file)).plugins.values()] == [1, 128]
+    for wrong, told in (("a=0", "from 1 to 1000"), ("a=many", "ID=NUMBER"), ("4", "ID=NUMBER"), ("c=1", "no plugin c")):
+        with pytest.raises(ConfigError, match=told):
+            load({"controller_calls": (wrong,)}, {}, str(file))
+
+
 def test_a_plugin_needs_one_of_its_services() -> None:
     with pytest.raises(ConfigError, match="name it in one, or in neither"):
         load({"plugins": ["a=/a.sock"], "node_only": ["a"], "controller_only": ["a"]}, {}, None)
