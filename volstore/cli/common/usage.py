@@ -20,4 +20,4 @@ def inodes_text(usage: Mapping[str, Any] | None) -> str:
 def _text(usage: Mapping[str, Any] | None, unit: str, shown: Callable[[int], str]) -> str:
     used, available, total = ((usage or {}).get(name + unit, 0) for name in ("Used", "Available", "Total"))
     whole = used + available if available else total  # as df has it
-    return f"{shown(used)} of {shown(total or whole)} ({used / whole:.0%})" if whole and (used or available) else ""
+    return f"{shown(used)} of {shown(whole)} ({used / whole:.0%})" if whole and (used or available) else ""
