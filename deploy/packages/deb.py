@@ -39,7 +39,8 @@ _DOCUMENTS = (
 def main(folder: Path) -> None:
     """Pack the wheel that `make dist` left in `folder`, and write the package beside it."""
     (wheel,) = folder.glob("volstore-*.whl")
-    version = wheel.name.split("-")[1].replace(".dev", "~dev")  # for dpkg, only ~ comes before the release
+    # The package's revision grows with each commit, so that apt sees an upgrade.
+    version = f"{wheel.name.split('-')[1]}-{int(git('rev-list', '--count', 'HEAD'))}"
     architecture = _output("dpkg", "--print-architecture")
     with tempfile.TemporaryDirectory() as temporary:
         root = Path(temporary, "root")

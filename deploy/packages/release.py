@@ -5,7 +5,6 @@ from __future__ import annotations
 import gzip
 import io
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -14,7 +13,6 @@ import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-_DECLARED = re.compile(r'(?<=^version = ")[^"]+', re.MULTILINE)
 _BUILD = """
 import sys
 from setuptools import build_meta
@@ -32,8 +30,6 @@ def main(target: Path) -> None:
         source, built = Path(folder, "source"), Path(folder, "built")
         for name in git("ls-files", "-z").rstrip("\0").split("\0"):
             _copy(ROOT / name, source / name)
-        project = source / "pyproject.toml"
-        project.write_text(_DECLARED.sub(lambda found: version(found[0]), project.read_text(), count=1))
         built.mkdir()
         subprocess.run(
             [sys.executable, "-c", _BUILD, str(built)],
@@ -51,17 +47,6 @@ def main(target: Path) -> None:
             content = _dated(path, epoch) if path.name.endswith(".tar.gz") else path.read_bytes()
             (target / path.name).write_bytes(content)
             print(f"Wrote {target / path.name}")
-
-
-def version(declared: str) -> str:
-    """This commit's version, from the highest tag like v1.2.3 before it. It grows with each commit, so that pip and apt
-    see an upgrade. `declared`: that of pyproject.toml, which counts before the first tag.
-    """
-    tags = re.findall(r"^v(\d+\.\d+\.\d+)$", git("tag", "--merged", "HEAD", "--sort=-version:refname"), re.MULTILINE)
-    if not tags:
-        return f"{declared}.dev{int(git('rev-list', '--count', 'HEAD'))}"
-    since = int(git("rev-list", "--count", f"v{tags[0]}..HEAD"))
-    return f"{tags[0]}.post{since}" if since else str(tags[0])
 
 
 def git(*arguments: str) -> str:

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import re
-import runpy
 import subprocess
 import sys
 import tomllib
 import zipfile
 from pathlib import Path
 
-import pytest
 from packaging.requirements import Requirement
 
 from tests.deploy.machines import ROOT
 
-RELEASE = runpy.run_path(str(ROOT / "deploy/packages/release.py"))
 
 
 def pinned(lock: str) -> dict[str, str]:
@@ -30,7 +27,7 @@ def test_two_builds_have_the_same_bytes_and_all_that_the_program_needs(tmp_path:
     ]
     assert [build.wait() for build in builds] == [0, 0]
     first, second = ({path.name: path.read_bytes() for path in (tmp_path / name).iterdir()} for name in "ab")
-    version = RELEASE["version"](tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"])
+    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
     assert sorted(first) == [f"volstore-{version}-py3-none-any.whl", f"volstore-{version}.tar.gz"]
     assert first == second
     (wheel,) = (tmp_path / "a").glob("*.whl")
@@ -59,15 +56,3 @@ def test_make_run_installs_the_tested_versions_and_no_extras() -> None:
     assert {Requirement(line).name for line in project["dependencies"]} <= running.keys()
     assert running.keys() - runtime.keys() == {"setuptools"}
     assert "botocore" not in running
-
-
-def test_versions_come_from_tags_and_grow_with_each_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    git = ["git", "-C", str(tmp_path), "-c", "user.name=a", "-c", "user.email=a@example.com"]
-    subprocess.run([*git, "init", "-q"], check=True)
-    monkeypatch.setenv("GIT_DIR", str(tmp_path / ".git"))
-    found = []
-    for tag in ("other", "v0.9.0", "v-next", "v0.10.0"):
-        subprocess.run([*git, "commit", "-qm", tag, "--allow-empty"], check=True)
-        subprocess.run([*git, "tag", tag], check=True)
-        found.append(RELEASE["version"]("0.1.0"))
-    assert found == ["0.1.0.dev1", "0.9.0", "0.9.0.post1", "0.10.0"]

@@ -28,37 +28,50 @@ configuration, 130 interrupted.
 """
 
 _COMMANDS = {
-    "agent": "volstore.cli.agent:agent",
-    "volume": "volstore.cli.volumes.commands:volume",
-    "class": "volstore.cli.classes:classes",
-    "plugin": "volstore.cli.nodes.plugins:plugin",
-    "node": "volstore.cli.nodes.commands:node",
-    "namespace": "volstore.cli.namespaces:namespace",
-    "apply": "volstore.cli.volumes.apply:apply",
-    "import": "volstore.cli.nomad.commands:imports",
-    "mount": "volstore.cli.attachments.mount:mount",
-    "unmount": "volstore.cli.attachments.mount:unmount",
-    "mounts": "volstore.cli.attachments.mount:mounts",
-    "run": "volstore.cli.attachments.run:run",
-    "status": "volstore.cli.operator.members:status",
-    "server": "volstore.cli.operator.members:server",
-    "agent-info": "volstore.cli.operator.members:agent_info",
-    "events": "volstore.cli.events:events",
-    "monitor": "volstore.cli.monitor:monitor",
-    "ui": "volstore.cli.ui:ui",
-    "context": "volstore.cli.contexts:context",
-    "login": "volstore.cli.acl.login:login",
-    "acl": "volstore.cli.acl.commands:acl",
-    "operator": "volstore.cli.operator.commands:operator",
-    "setup": "volstore.cli.setup.commands:setup",
-    "init": "volstore.cli.operator.init:init",
-    "tls": "volstore.cli.operator.tls:tls",
-    "keys": "volstore.cli.operator.keys:keys",
-    "audit": "volstore.cli.operator.audit:audit",
-    "journal": "volstore.cli.operator.journal:journal",
-    "drill": "volstore.cli.drill:drill",
-    "completion": "volstore.cli:completion",
-    "version": "volstore.cli:version",
+    "Volumes": {
+        "volume": "volstore.cli.volumes.commands:volume",
+        "class": "volstore.cli.classes:classes",
+        "apply": "volstore.cli.volumes.apply:apply",
+        "import": "volstore.cli.nomad.commands:imports",
+        "namespace": "volstore.cli.namespaces:namespace",
+        "plugin": "volstore.cli.nodes.plugins:plugin",
+    },
+    "On this host": {
+        "mount": "volstore.cli.attachments.mount:mount",
+        "unmount": "volstore.cli.attachments.mount:unmount",
+        "mounts": "volstore.cli.attachments.mount:mounts",
+        "run": "volstore.cli.attachments.run:run",
+    },
+    "Servers and nodes": {
+        "setup": "volstore.cli.setup.commands:setup",
+        "status": "volstore.cli.operator.members:status",
+        "node": "volstore.cli.nodes.commands:node",
+        "server": "volstore.cli.operator.members:server",
+        "operator": "volstore.cli.operator.commands:operator",
+        "events": "volstore.cli.events:events",
+        "monitor": "volstore.cli.monitor:monitor",
+        "ui": "volstore.cli.ui:ui",
+        "drill": "volstore.cli.drill:drill",
+    },
+    "Access": {
+        "context": "volstore.cli.contexts:context",
+        "login": "volstore.cli.acl.login:login",
+        "acl": "volstore.cli.acl.commands:acl",
+    },
+    "A server's process and files": {
+        "agent": "volstore.cli.agent:agent",
+        "agent-info": "volstore.cli.operator.members:agent_info",
+        "init": "volstore.cli.operator.init:init",
+        "tls": "volstore.cli.operator.tls:tls",
+        "keys": "volstore.cli.operator.keys:keys",
+        "audit": "volstore.cli.operator.audit:audit",
+        "journal": "volstore.cli.operator.journal:journal",
+    },
+    "This program": {
+        "help": "volstore.cli:help_command",
+        "completion": "volstore.cli:completion",
+        "version": "volstore.cli:version",
+    },
 }
 
 
@@ -89,6 +102,14 @@ def volstore() -> None:
 def version(ctx: click.Context) -> None:
     """Print volstore's version."""
     _print_version(ctx, None, True)
+
+
+@click.command("help", cls=SingleDash, examples=["volstore help volume create"])
+@click.argument("words", metavar="[COMMAND…]", nargs=-1)
+def help_command(words: tuple[str, ...]) -> None:
+    """Show the help of a command."""
+    with volstore.make_context(PROGRAM, [*words, "--help"]) as context:
+        volstore.invoke(context)
 
 
 @click.command(

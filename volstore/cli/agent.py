@@ -6,6 +6,7 @@ import gc
 import os
 import socket
 from collections.abc import Callable
+from fnmatch import fnmatch
 from typing import Any
 
 import click
@@ -25,6 +26,28 @@ class BadConfiguration(click.ClickException):
         complain(f"Error: {self.message}")
 
 
+_SECTIONS = {
+    "Names and addresses": "name data* *_addr *_advertise http_names servers join cluster_id region",
+    "TLS and encryption": "tls_* insecure_bind *_key_file",
+    "Access and audit": "acl_* audit_* metrics_*",
+    "Backups and the past": "backup_* log_retention*",
+    "Logs": "log_*",
+    "Limits": "limits_* max_*_bytes max_connections* http_*_timeout event_buffer_*",
+    "Nodes": "*_heartbeat_ttl heartbeat_grace max_heartbeats_* node_gc_*",
+    "Raft": "heartbeat_interval election_* snapshot_* follow_moves remove_dead_after",
+}
+"""The help's titles, with patterns of their settings. The first title that fits counts."""
+
+
+def _sections() -> dict[str, str]:
+    titles: dict[str, str] = {}
+    for title, patterns in _SECTIONS.items():
+        for setting in SETTINGS:
+            if any(fnmatch(setting.name, pattern) for pattern in patterns.split()):
+                titles.setdefault(setting.name, title)
+    return titles
+
+
 def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
     """Decorator: adds a flag for each setting.
 
@@ -34,16 +57,20 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
         default = f"default: {setting.default}"
         help_text = f"{setting.help} [{TABLE.variable(setting)}; {setting.name}; {default}]"
         if setting.bare:
-            option = click.option(setting.option, setting.name, is_flag=True, flag_value="true", help=help_text)
+            option = click.option(*setting.options, setting.name, is_flag=True, flag_value="true", help=help_text)
         else:
             option = click.option(
-                setting.option, setting.name, metavar=setting.metavar, multiple=setting.many, help=help_text
+                *setting.options, setting.name, metavar=setting.metavar, multiple=setting.many, help=help_text
             )
         function = option(function)
     return function
 
 
-@click.command(cls=SingleDash, examples=["volstore agent --dev", "volstore agent --config /etc/volstore/volstore.toml"])
+@click.command(
+    cls=SingleDash,
+    sections=_sections(),
+    examples=["volstore agent --dev", "volstore agent --config /etc/volstore/volstore.toml"],
+)
 @click.option("--config", "config_file", metavar="FILE", help=f"TOML file with settings. [{CONFIG_VARIABLE}]")
 @click.option(
     "--dev",

@@ -168,12 +168,16 @@ def ask_far_back(client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
         raise
 
 
-@snapshot.command("list", examples=["volstore operator snapshot list"])
+@snapshot.command("list", examples=["volstore operator snapshot list", "volstore operator snapshot list /var/backups"])
+@click.argument("place_address", metavar="[PLACE]", required=False, type=click.Path())
 @choice_options
 @output_options
 @reading
-def list_reach(client: SyncClient, paging: Paging, form: Form) -> None:
-    """Show the earliest moment of which each server can save a backup."""
+def list_reach(client: SyncClient, place_address: str | None, paging: Paging, form: Form) -> None:
+    """Show the earliest moment of which each server can save a backup, or list the backups in PLACE."""
+    if place_address is not None:
+        _list_backups(place_address, paging, form)
+        return
     with failing("querying the servers"):
         members = members_of(client)
     found: list[dict[str, Any]] = []
@@ -327,12 +331,16 @@ def _checked(content: bytes, what: str) -> BackupMeta:
 
 @click.group(cls=Group)
 def backup() -> None:
-    """Look after saved backups. `volstore operator snapshot` saves, inspects and restores them.
+    """Save, list, restore and prune backups. Nomad's word for a backup is snapshot, and that works, too.
 
     A PLACE is a folder, or s3://BUCKET/FOLDER in S3-compatible storage. The keys for it are looked for as Amazon's
     tools do, in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or in ~/.aws. For other storage than Amazon's,
     AWS_ENDPOINT_URL is its address, and AWS_CA_BUNDLE the file of its authority.
     """
+
+
+for _command in (save, inspect, restore):
+    backup.add_command(_command)
 
 
 @backup.command("list", examples=["volstore operator backup list s3://backups/volstore"])
@@ -342,6 +350,10 @@ def backup() -> None:
 @polled
 def list_backups(place_address: str, paging: Paging, form: Form) -> None:
     """List the backups in PLACE, the newest first."""
+    _list_backups(place_address, paging, form)
+
+
+def _list_backups(place_address: str, paging: Paging, form: Form) -> None:
     with placing():
         found = paging.choose([_shown(one) for one in destination_at(place_address).kept()])
     if form.prints(found):

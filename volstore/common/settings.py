@@ -34,7 +34,7 @@ class Setting:
     `read` turns text into the value, or raises ValueError saying what would be right. `default` is text for `read`;
     with `default_is_prose` it describes for people how the default is computed. `number`: TOML may hold an integer.
     `many`: a list in TOML, a repeated flag, a variable with commas. `switch`: a boolean. `pairs`: a list of
-    KEY=VALUE, which TOML may hold as a table.
+    KEY=VALUE, which TOML may hold as a table. `also`: the flag's name in a release, which is still accepted.
     """
 
     name: str
@@ -48,10 +48,15 @@ class Setting:
     pairs: bool = False
     switch: bool = False
     flag: str = ""
+    also: str = ""
 
     @property
     def option(self) -> str:
         return self.flag or "--" + self.name.replace("_", "-")
+
+    @property
+    def options(self) -> tuple[str, ...]:
+        return (self.option, self.also) if self.also else (self.option,)
 
     @property
     def bare(self) -> bool:

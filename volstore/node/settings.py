@@ -25,7 +25,16 @@ def _switch(text: str) -> bool:
 
 
 SETTINGS = (
-    Setting("servers", "URL", str, "A server's URL; repeat it for each.", DEFAULT_ADDRESS, many=True, flag="--server"),
+    Setting(
+        "servers",
+        "URL",
+        str,
+        "A server's URL; repeat it for each.",
+        DEFAULT_ADDRESS,
+        many=True,
+        flag="--address",
+        also="--server",
+    ),
     Setting(
         "plugins",
         "ID=SOCKET",
@@ -77,9 +86,27 @@ SETTINGS = (
     Setting(
         "token_file", "FILE", str, "A token for the first registration: see `acl token create --node`.", "none", True
     ),
-    Setting("ca_file", "FILE", str, "The authority of the servers' certificates, PEM.", "none", True),
-    Setting("cert_file", "FILE", str, "This node's certificate, PEM.", "none", True),
-    Setting("key_file", "FILE", str, "Its key, PEM.", "none", True),
+    Setting(
+        "ca_file",
+        "FILE",
+        str,
+        "The authority of the servers' certificates, PEM.",
+        "none",
+        True,
+        flag="--ca-cert",
+        also="--ca-file",
+    ),
+    Setting(
+        "cert_file",
+        "FILE",
+        str,
+        "This node's certificate, PEM.",
+        "none",
+        True,
+        flag="--client-cert",
+        also="--cert-file",
+    ),
+    Setting("key_file", "FILE", str, "Its key, PEM.", "none", True, flag="--client-key", also="--key-file"),
     Setting(
         "refresh",
         "BOOL",

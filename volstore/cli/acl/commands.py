@@ -16,7 +16,7 @@ from volstore.cli.common.arguments import Group, connected, output_options, read
 from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, print_json, table
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.common.short_ids import find_token, only_one, with_whole_id
-from volstore.client import HttpError, SyncClient, segment
+from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.private_files import create_private
 from volstore.common.text import printable
 from volstore.common.text_files import parse_json, parse_token
@@ -113,6 +113,18 @@ def create_token(
         "ExpirationTTL": ttl or ("1h" if node_id else ""),
     }
     show_token(lambda: client.put("/v1/acl/token", body), "creating token", form, secret_file)
+    _warn_of_unknown(client, policies)
+
+
+def _warn_of_unknown(client: SyncClient, policies: Sequence[str]) -> None:
+    """A token may name a policy that comes later, but mostly that is a slip."""
+    try:
+        known = {one["Name"] for one in client.get("/v1/acl/policies")} if policies else set()
+    except ClientError as error:
+        complain(f"Warning: the names of the policies were not checked: {error}")
+        return
+    for name in sorted(set(policies) - known):
+        complain(f"Warning: there is no policy {name}; it grants nothing until volstore acl policy apply makes it")
 
 
 @token.command("update", examples=["volstore acl token update -name ci-2 b49b5a0d"])

@@ -37,7 +37,7 @@ _LONGEST_SLEEP = 60.0
 def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
     for setting in reversed(SETTINGS):
         text = f"{setting.help} [{setting.name}; default: {setting.default}]"
-        option = click.option(setting.option, setting.name, metavar=setting.metavar, multiple=setting.many, help=text)
+        option = click.option(*setting.options, setting.name, metavar=setting.metavar, multiple=setting.many, help=text)
         function = option(function)
     return function
 
@@ -50,7 +50,13 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
     ],
 )
 @click.option("--config", "config_file", metavar="FILE", envvar=_CONFIG_VARIABLE, help="TOML file with settings.")
-@click.option("--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True)
+@click.option(
+    "--log-format",
+    type=click.Choice(["text", "console", "json"]),
+    metavar="FORMAT",
+    default="text",
+    help="text for people, json for programs. [text]",
+)
 @_settings
 def run(config_file: str | None, log_format: str, **flags: Any) -> None:
     """Run this host's node agent: it reports the plugins, and mounts the volumes that are claimed here.

@@ -9,6 +9,7 @@ import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from copy import copy
 from datetime import datetime, time, timedelta
 from pathlib import Path
 from typing import Any, TypeVar
@@ -35,13 +36,18 @@ class Duration(click.ParamType[float]):
 
     name = "duration"
 
+    def __init__(self, *, or_seconds: bool = False) -> None:
+        """`or_seconds`: a number without a unit is taken, too."""
+        self._or_seconds = or_seconds
+
     def convert(self, value: Any, parameter: click.Parameter | None, ctx: click.Context | None) -> float:
         if isinstance(value, float):
             return value
         from volstore.common.units import parse_duration  # imported here, as most commands need no `decimal`
 
         try:
-            return parse_duration(str(value))
+            is_number = self._or_seconds and re.fullmatch(r"\d+(\.\d*)?([eE]\d+)?", str(value))
+            return float(value) if is_number else parse_duration(str(value))
         except ValueError as error:
             self.fail(str(error), parameter, ctx)
 
@@ -64,11 +70,16 @@ class SingleDash(click.Command):
     """A command that accepts `-json` and `-address=x` for `--json` and `--address=x`, as Nomad's do.
 
     Its help ends with its `examples`. `tests/cli/test_help.py` reads each as the shell and the command line would.
+    Help shows only the first long name of an option: further ones are those of releases, or of Nomad. `sections`: the
+    titles under which help shows options, by their names.
     """
 
-    def __init__(self, *args: Any, examples: Sequence[str] = (), **kwargs: Any) -> None:
+    def __init__(
+        self, *args: Any, examples: Sequence[str] = (), sections: Mapping[str, str] | None = None, **kwargs: Any
+    ) -> None:
         super().__init__(*args, **kwargs)
         self.examples = examples
+        self._sections = dict.fromkeys(_GENERAL, "General Options") if sections is None else sections
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         options = [parameter for parameter in self.get_params(ctx) if isinstance(parameter, click.Option)]
@@ -94,9 +105,11 @@ class SingleDash(click.Command):
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Show the command's own options first, then the common ones."""
         options = [option for option in self.get_params(ctx) if isinstance(option, click.Option)]
-        found = [(option, option.get_help_record(ctx)) for option in options]
-        for title, general in (("Options", False), ("General Options", True)):
-            records = [record for option, record in found if record and (option.name in _GENERAL) is general]
+        sections: dict[str, list[tuple[str, str]]] = {title: [] for title in ("Options", *self._sections.values())}
+        for option in options:
+            if record := _by_one_name(option).get_help_record(ctx):
+                sections[self._sections.get(option.name or "", "Options")].append(record)
+        for title, records in sections.items():
             if records:
                 with formatter.section(title):
                     formatter.write_dl(records)
@@ -109,6 +122,13 @@ class SingleDash(click.Command):
                 for line in self.examples:
                     formatter.write(f"{'':{formatter.current_indent}}{line}\n")
         super().format_epilog(ctx, formatter)
+
+
+def _by_one_name(option: click.Option) -> click.Option:
+    shown = copy(option)
+    further = [name for name in option.opts if name.startswith("--")][1:]
+    shown.opts = [name for name in option.opts if name not in further]
+    return shown
 
 
 def _double_dashes(args: list[str], short: set[str], switches: set[str]) -> list[str]:
@@ -134,15 +154,19 @@ def _double_dashes(args: list[str], short: set[str], switches: set[str]) -> list
 
 
 class Commands(SingleDash, click.Group):
-    """A group that answers an unknown command with its list of commands, or with an alternative."""
+    """A group that takes other words for some commands, and answers an unknown command with its list of commands, or
+    with an alternative."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        above = ctx.command_path.split()[1:]
+        word = "list" if args[0] == "ls" else args[0]
+        meant = (word, SAME_AS.get(" ".join((*above, word)), ""), *(_SHOWING if word in _SHOWING else ()))
         try:
-            return super().resolve_command(ctx, args)
+            known = next((one for one in meant if self.get_command(ctx, one) is not None), args[0])
+            return super().resolve_command(ctx, [known, *args[1:]])
         except click.UsageError as error:
-            above = ctx.command_path.split()[1:]
             instead = INSTEAD.get(" ".join((*above, args[0]))) or INSTEAD.get(" ".join((*above, *args[:2])))
             if instead:
                 raise click.UsageError(f"{error.message.removesuffix('.')}: {instead}") from None
@@ -152,10 +176,18 @@ class Commands(SingleDash, click.Group):
 class LazyGroup(Commands):
     """A group that imports the module of a command when the command is used."""
 
-    def __init__(self, *args: Any, modules: dict[str, str], **kwargs: Any) -> None:
-        """`modules`: command name → "module:attribute"."""
+    def __init__(self, *args: Any, modules: Mapping[str, Mapping[str, str]], **kwargs: Any) -> None:
+        """`modules`: title in the help → command name → "module:attribute"."""
         super().__init__(*args, **kwargs)
-        self._modules = modules
+        self._titles = modules
+        self._modules = {name: place for some in modules.values() for name, place in some.items()}
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, self._modules))
+        for title, names in self._titles.items():
+            commands = {name: command for name in names if (command := self.get_command(ctx, name))}
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), one.get_short_help_str()) for name, one in commands.items()])
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self._modules)
@@ -371,6 +403,16 @@ key_file_option = click.option(
 
 _SCHEDULED = "volstore runs nothing: a scheduler does, and reports its allocations (volstore node report)"
 
+SAME_AS = {
+    "node list": "status",
+    "operator raft list": "list-peers",
+    "plugin list": "status",
+    "server list": "members",
+    "volume list": "status",
+}
+"""Commands that people type, and the word for which each stands."""
+_SHOWING = ("status", "info", "show")
+"""Each of these words stands for the one that a group has."""
 INSTEAD_OF_FLAGS = {
     "--ui": "volstore ui opens the console",
     "monitor --log-include-location": "lines of this log don't say where in the program they are from",
@@ -387,7 +429,6 @@ INSTEAD = {
         "a node's metadata is `meta` in the configuration of its node agent; volstore node status -verbose shows it"
     ),
     "system gc": "it happens by itself every minute; to have it now: volstore operator api -X PUT /v1/system/gc",
-    "volume list": "volstore volume status lists them",
 }
 
 

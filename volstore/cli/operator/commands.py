@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from volstore.cli.backups import backup, diff, snapshot
-from volstore.cli.common.arguments import Group, connected, key_file_option, output_options, reading
+from volstore.cli.common.arguments import Duration, Group, connected, key_file_option, output_options, reading
 from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, table
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.common.terminal import progress
@@ -186,7 +186,9 @@ def compact(client: SyncClient, forget_past: bool) -> None:
 @operator.command(examples=["volstore operator replace s3 s4"])
 @click.argument("old")
 @click.argument("new")
-@click.option("--timeout", metavar="SECONDS", type=click.FloatRange(min=1), default=600.0, show_default=True)
+@click.option(
+    "--timeout", type=Duration(or_seconds=True), default="10m", show_default=True, help="How long to wait for a server."
+)
 @connected
 def replace(client: SyncClient, old: str, new: str, timeout: float) -> None:
     """Replace the member OLD with the server NEW, in a safe order.

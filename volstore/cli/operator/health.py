@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from volstore.cli.common.arguments import SingleDash, connected, output_options, reading
+from volstore.cli.common.arguments import Duration, SingleDash, connected, output_options, reading
 from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, table, write_private
 from volstore.client import ClientError, SyncClient, members_of
 from volstore.common.quorum import in_restart_order, majority
@@ -134,7 +134,9 @@ _QUIET = 30.0
 @click.option(
     "--run", metavar="COMMAND", help="Restart each server by this shell command, which finds $NODE and $HOST."
 )
-@click.option("--timeout", metavar="SECONDS", type=click.FloatRange(min=1), default=600.0, show_default=True)
+@click.option(
+    "--timeout", type=Duration(or_seconds=True), default="10m", show_default=True, help="How long to wait for a server."
+)
 @connected
 def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
     """Print the order in which to restart the servers: followers first, the leader last. --run also restarts them:

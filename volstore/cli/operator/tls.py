@@ -64,7 +64,14 @@ def cert() -> None:
 )
 @click.option("--region", metavar="REGION", default="global", help="The cluster's region. [global]")
 @click.option("--days", type=int, metavar="DAYS", default=365, help="Validity. [365]")
-@click.option("--ca", "authority", metavar="FILE", type=click.Path(path_type=Path), help="The authority. [DIR/ca.pem]")
+@click.option(
+    "--ca-cert",
+    "--ca",
+    "authority",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="The authority. [DIR/ca.pem]",
+)
 @click.option("--ca-key", metavar="FILE", type=click.Path(path_type=Path), help="Its key. [DIR/ca-key.pem]")
 @click.option(
     "--public-key",
@@ -119,7 +126,14 @@ def create_cert(
 
 @tls.command(examples=["volstore tls revoke server-s4.pem"])
 @click.argument("certificates", metavar="CERTIFICATE...", nargs=-1, required=True)
-@click.option("--ca", "authority", metavar="FILE", type=click.Path(path_type=Path), help="The authority. [DIR/ca.pem]")
+@click.option(
+    "--ca-cert",
+    "--ca",
+    "authority",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="The authority. [DIR/ca.pem]",
+)
 @click.option("--ca-key", metavar="FILE", type=click.Path(path_type=Path), help="Its key. [DIR/ca-key.pem]")
 @_FOLDER
 def revoke(certificates: tuple[str, ...], authority: Path | None, ca_key: Path | None, folder: Path) -> None:

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 import click
 
 from volstore.cli.common.arguments import LARGEST_FILE_BYTES, SingleDash, complete_volume, connected, read_file
-from volstore.cli.common.output import Failed, complain, echo, failing, write_private
+from volstore.cli.common.output import FORMS, Failed, complain, echo, failing, write_private
 from volstore.cli.common.terminal import progress
 from volstore.cli.volumes.definitions import (
     CHANGED,
@@ -263,6 +263,8 @@ def export(
     """
     if Path(out).suffix in _SUFFIXES and not Path(out).is_dir():
         raise click.UsageError(f"-o names a folder; for one file write: > {out}")
+    if out in FORMS:
+        complain(f"Warning: -o names a folder, so the files go into {out}/; --json chooses their form")
     if with_secrets:
         volumes = _with_secrets(client, backup_key_file, set(volume_ids))
     else:

@@ -123,6 +123,11 @@ def switch(text: str) -> bool:
     return one_of("true", "false")(text) == "true"
 
 
+def _log_format(text: str) -> str:
+    """`AgentConfig` calls text "console", and that word is taken, too."""
+    return "console" if text == "console" or one_of("text", "json")(text) == "text" else "json"
+
+
 SETTINGS: tuple[Setting, ...] = (
     Setting("name", "NAME", name, "This server's name, unique in its cluster.", "the host's name", True),
     Setting("data_dir", "DIR", path, "Where log and snapshots are kept.", "none, must be set", True),
@@ -179,7 +184,16 @@ SETTINGS: tuple[Setting, ...] = (
         "false",
         switch=True,
     ),
-    Setting("tls_ca_file", "FILE", path, "Trusted authorities (PEM). With it members use TLS.", "none", True),
+    Setting(
+        "tls_ca_file",
+        "FILE",
+        path,
+        "Trusted authorities (PEM). With it members use TLS.",
+        "none",
+        True,
+        flag="--ca-cert",
+        also="--tls-ca-file",
+    ),
     Setting("tls_cert_file", "FILE", path, "This server's certificate, from `volstore tls`.", "none", True),
     Setting("tls_key_file", "FILE", path, "The key of the certificate.", "none", True),
     Setting("tls_crl_file", "FILE", path, "Revoked certificates, from `volstore tls revoke`.", "none", True),
@@ -298,7 +312,7 @@ SETTINGS: tuple[Setting, ...] = (
         number=True,
     ),
     Setting("log_level", "LEVEL", one_of("debug", "info", "warning", "error"), "The lowest level to log.", "info"),
-    Setting("log_format", "FORMAT", one_of("console", "json"), "console for people, json for programs.", "console"),
+    Setting("log_format", "FORMAT", _log_format, "text for people, json for programs.", "text"),
     Setting(
         "heartbeat_interval",
         "DURATION",
