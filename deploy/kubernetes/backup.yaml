@@ -38,7 +38,7 @@ spec:
               args:
                 - |
                   volstore operator snapshot save "/backups/volstore-$(date -u +%Y%m%dT%H%M%SZ).snap"
-                  volstore operator backup prune -keep=336h /backups
+                  volstore operator backup prune --keep=336h /backups
               env:
                 - {name: VOLSTORE_ADDR, value: "https://volstore:4646"}
                 - {name: VOLSTORE_CACERT, value: /etc/volstore/tls/ca.pem}

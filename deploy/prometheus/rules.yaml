@@ -170,7 +170,7 @@ groups:
         annotations:
           summary: "{{ $value }} plugins have no healthy instance, so their volumes can't be mounted"
           action: >-
-            `volstore operator health` names them, and `volstore plugin status -verbose ID` says what their nodes report
+            `volstore operator health` names them, and `volstore plugin status --verbose ID` says what their nodes report
       - alert: VolstoreVolumeStuck
         expr: max(volstore_host_teardowns_stuck + volstore_host_operations_failing) > 0
         for: 15m

@@ -278,3 +278,27 @@ async def test_completion_without_a_server_offers_nothing_and_says_nothing() -> 
     assert await completed("volstore volume status v", **nowhere) == []
     assert await completed("volstore plugin status e", **nowhere) == []
     assert await completed("volstore volume status v", VOLSTORE_ADDR="ftp://x") == []
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("help volume status", "volume status --help"),
+        ("volume list", "volume status"),
+        ("volume ls", "volume status"),
+        ("node list", "node status"),
+        ("plugin list", "plugin status"),
+        ("namespace ls", "namespace list"),
+        ("namespace info default", "namespace status default"),
+        ("node pool status default", "node pool info default"),
+    ],
+)
+async def test_the_words_that_people_type_are_taken(registry, cli, typed, meant):
+    one, other = await cli(*typed.split()), await cli(*meant.split())
+    assert (one.code, one.stdout, one.stderr) == (0, other.stdout, other.stderr)
+
+
+async def test_help_shows_one_name_of_an_option_and_takes_the_other(cli):
+    shown = (await cli("tls", "revoke", "--help")).stdout
+    assert ("--ca-cert FILE" in shown, "--ca " in shown or "--ca," in shown) == (True, False)
+    assert "gone.pem" in (await cli("tls", "cert", "create", "--cli", "--ca", "gone.pem")).stderr

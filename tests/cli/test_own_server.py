@@ -67,7 +67,7 @@ async def test_lists_are_filtered_and_paged(registry: InProcessRegistry, cli: Cl
     first = await cli("node", "status", "-verbose", "-per-page=2")
     assert [line.split()[0] for line in first.stdout.splitlines()[1:]] == nodes[:2]
     assert first.stderr == (
-        f"Results have been paginated. For the next page, run the command again with -page-token {nodes[2]}\n"
+        f"Results have been paginated. For the next page, run the command again with --page-token {nodes[2]}\n"
     )
     rest = await cli("node", "status", "-verbose", "-page-token", nodes[2])
     assert [line.split()[0] for line in rest.stdout.splitlines()[1:]] == nodes[2:]

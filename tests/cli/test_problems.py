@@ -117,15 +117,15 @@ async def test_detach_takes_a_nodes_name(registry, cli, name):
 @pytest.mark.parametrize(
     "command",
     [
-        "node fence -off -- -n1",
-        "node drain -off -- -n1",
+        "node fence --off -- -n1",
+        "node drain --off -- -n1",
         "node volumes -- -n1",
         "node cancel -- -op",
-        "plugin status -verbose -- -p",
-        "volume detach -namespace=default -- -help -n1",
+        "plugin status --verbose -- -p",
+        "volume detach --namespace=default -- -help -n1",
         "volume deregister -- -help",
         "operator move-peer -- -s1 127.0.0.1:9",
-        "unmount -force -socket=none.sock -- -disk",
+        "unmount --force --socket=none.sock -- -disk",
     ],
 )
 async def test_each_offered_command_takes_ids_after_two_dashes(registry, cli, command):

@@ -79,9 +79,9 @@ def test_the_ends_of_drains_and_fences_are_safe_to_paste(id) -> None:
     machine = holding(id)
     machine.register(volume("w"))
     machine.done(drain_node(id, True))
-    assert f"volstore node drain -off -- {shlex.quote(id)} ends that" in shown(machine, claim("a9", "w"))
+    assert f"volstore node drain --off -- {shlex.quote(id)} ends that" in shown(machine, claim("a9", "w"))
     machine.done(FenceNodeV3(id, True, force=True))
-    assert f"volstore node fence -off -- {shlex.quote(id)} ends that" in shown(machine, claim("a9", "w"))
+    assert f"volstore node fence --off -- {shlex.quote(id)} ends that" in shown(machine, claim("a9", "w"))
 
 
 @pytest.mark.parametrize("id", ["w", "-help", "-namespace=other", "a'b)", "ü"])

@@ -14,7 +14,6 @@ from packaging.requirements import Requirement
 from tests.deploy.machines import ROOT
 
 
-
 def pinned(lock: str) -> dict[str, str]:
     """Versions by name."""
     return dict(re.findall(r"^([a-z0-9-]+)==([^ ]+)", (ROOT / lock).read_text(), re.MULTILINE))

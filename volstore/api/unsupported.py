@@ -62,7 +62,7 @@ _NO_QUOTAS = "it has no quotas"
 _NO_SCHEDULER = "it has no scheduler"
 _KEYS = "it has no gossip, and no keyring; `volstore keys` makes keys for data and backups"
 _WORDS = {
-    "acl/identity": "`volstore acl token create -node ID` makes the token with which a node introduces itself",
+    "acl/identity": "`volstore acl token create --node ID` makes the token with which a node introduces itself",
     "agent/force-leave": "a member is removed by DELETE /v1/operator/raft/peer?id=NAME",
     "agent/join": "a server joins when it is started with --join ADDRESS",
     "agent/keyring": _KEYS,

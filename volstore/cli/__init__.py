@@ -19,7 +19,7 @@ COMPLETION_VARIABLE = "_VOLSTORE_COMPLETE"
 
 _EPILOG = """\
 \b
-Which server: -address or -context, then VOLSTORE_ADDR, NOMAD_ADDR, the
+Which server: --address or --context, then VOLSTORE_ADDR, NOMAD_ADDR, the
 context in use, this machine. See `volstore context`.
 
 \b

@@ -65,7 +65,7 @@ def snapshot() -> None:
     examples=[
         "volstore operator snapshot save backup.snap",
         "volstore operator snapshot save s3://backups/volstore",
-        "volstore operator snapshot save -as-of 14:05 before.snap",
+        "volstore operator snapshot save --as-of 14:05 before.snap",
     ]
 )
 @click.argument("file", required=False, type=click.Path())
@@ -77,7 +77,7 @@ def snapshot() -> None:
 @click.option(
     "--from-log",
     is_flag=True,
-    help="As -stale, but the server first replays all of its log that is committed for certain.",
+    help="As --stale, but the server first replays all of its log that is committed for certain.",
 )
 @click.option("--as-of", "moment", metavar=MOMENT, help="Save the state at that time. See `list`.")
 @connected
@@ -361,7 +361,7 @@ def _list_backups(place_address: str, paging: Paging, form: Form) -> None:
     table(["Saved", "Size", "Backup"], [[one["Saved"], bytes_text(one["Size"]), one["Address"]] for one in found])
 
 
-@backup.command("prune", examples=["volstore operator backup prune -keep=336h s3://backups/volstore"])
+@backup.command("prune", examples=["volstore operator backup prune --keep=336h s3://backups/volstore"])
 @click.argument("place_address", metavar="PLACE", type=click.Path())
 @click.option("--keep", required=True, type=Duration(), help="How much older than the newest one a backup may be.")
 def prune_backups(place_address: str, keep: float) -> None:

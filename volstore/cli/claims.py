@@ -23,7 +23,7 @@ _ALLOCATION = click.argument("allocation_id", metavar="ALLOCATION")
 @click.command(
     cls=SingleDash,
     short_help="Claim a volume for an allocation.",
-    examples=["volstore volume claim -mode=write db1 a8198d79"],
+    examples=["volstore volume claim --mode=write db1 a8198d79"],
 )
 @_VOLUME
 @_ALLOCATION

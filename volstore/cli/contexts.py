@@ -23,8 +23,8 @@ def context() -> None:
 
     \b
     A command takes each of address, token, namespace, … from the first of:
-      1. its flag, such as -token
-      2. the context that -context names
+      1. its flag, such as --token
+      2. the context that --context names
       3. VOLSTORE_TOKEN, then NOMAD_TOKEN
       4. the context in use: that of VOLSTORE_CONTEXT, or of `context use`
 
@@ -96,16 +96,16 @@ def _view(contexts: Contexts, name: str) -> dict[str, Any]:
 @context.command(
     "set",
     examples=[
-        "volstore context set prod -address=https://s1:4646 -ca-cert=ca.pem -token=-",
-        "volstore context set prod -namespace=db",
+        "volstore context set prod --address=https://s1:4646 --ca-cert=ca.pem --token=-",
+        "volstore context set prod --namespace=db",
     ],
 )
 @_NAME
 @connection_options
 def set_context(name: str, **given: str | None) -> None:
-    """Create or change a context by the flags given. An empty one, such as -token=, removes what was there.
+    """Create or change a context by the flags given. An empty one, such as --token=, removes what was there.
 
-    With `-token=-` the token comes from stdin, so that no list of processes shows it. The first context is in use at
+    With `--token=-` the token comes from stdin, so that no list of processes shows it. The first context is in use at
     once.
     """
     if not name:
@@ -122,7 +122,7 @@ def set_context(name: str, **given: str | None) -> None:
             changed[key] = os.path.abspath(changed[key])  # noqa: PTH100
     contexts.named[name] = {key: value for key, value in changed.items() if value}
     if "address" not in contexts.named[name]:
-        raise click.UsageError("say where it is: -address URL")
+        raise click.UsageError("say where it is: --address URL")
     SyncClient(Connection(**contexts.named[name]))  # refuses a bad address
     contexts.current = contexts.current or name
     save(contexts)

@@ -128,7 +128,7 @@ def delete_host_volume(client: SyncClient, volume_id: str, *, force: bool) -> st
     "claim list",
     cls=SingleDash,
     short_help="List task groups' claims on host volumes.",
-    examples=["volstore volume claim list -job=db"],
+    examples=["volstore volume claim list --job=db"],
 )
 @click.option("--job", "job_id", metavar="ID", default="", help="Only of this job.")
 @click.option("--group", default="", metavar="NAME", help="Only of groups of this name.")

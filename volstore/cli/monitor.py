@@ -16,7 +16,7 @@ from volstore.client.members import MEMBERS
 from volstore.common.text import join_address
 
 
-@click.command(cls=SingleDash, examples=["volstore monitor -log-level=debug"])
+@click.command(cls=SingleDash, examples=["volstore monitor --log-level=debug"])
 @click.option(
     "--log-level",
     type=click.Choice(["debug", "info", "warn", "error"], case_sensitive=False),

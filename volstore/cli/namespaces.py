@@ -59,7 +59,7 @@ def inspect(client: SyncClient, name: str, template: str | None) -> None:
         print_json(found)
 
 
-@namespace.command(examples=["volstore namespace apply -description 'Databases' prod"])
+@namespace.command(examples=["volstore namespace apply --description 'Databases' prod"])
 @click.option("--description", metavar="TEXT", help="Its purpose. Without this option the old text stays.")
 @_NAME
 @connected

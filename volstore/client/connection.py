@@ -45,7 +45,7 @@ class Connection:
     def verifies(self) -> bool:
         """Whether the server's certificate is checked. Raises BadAddress."""
         if self.skip_verify.lower() not in ("", "0", "f", "false", "1", "t", "true"):
-            raise BadAddress(f"-tls-skip-verify and its variables take true or false, not {self.skip_verify!r}")
+            raise BadAddress(f"--tls-skip-verify and its variables take true or false, not {self.skip_verify!r}")
         return self.skip_verify.lower() not in ("1", "t", "true")
 
     def __repr__(self) -> str:

@@ -70,7 +70,7 @@ def refused(server: str, error: OSError, *, sent: bool) -> ClientError:
         return BadAddress(f"can't trust {server}: {error.strerror}")
     if why := getattr(error, "verify_message", ""):  # an ssl.SSLCertVerificationError
         return BadAddress(
-            f"can't trust {server}: {why}; name the authority that signed its certificate with -ca-cert FILE "
+            f"can't trust {server}: {why}; name the authority that signed its certificate with --ca-cert FILE "
             "or VOLSTORE_CACERT"
         )
     if server.startswith("https:") and getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":

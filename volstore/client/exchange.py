@@ -116,7 +116,7 @@ def accepted(answer: Answer, connection: Connection) -> Answer:
         return answer
     text = answer.text
     if answer.status == 403 and not connection.token:
-        text += "; no token was given: use -token SECRET or VOLSTORE_TOKEN"
+        text += "; no token was given: use --token SECRET or VOLSTORE_TOKEN"
     if answer.status == 400 and "no CSI plugin named" in text:
         text += (
             "; no node has reported it: volstore plugin list shows the known ones, and volstore setup node --plugin "

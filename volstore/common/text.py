@@ -115,7 +115,7 @@ def command_line(words: str, *ids: str, **options: str) -> str:
 
     IDs follow `--`, so that none can pass for an option, as "-address=HOST" would.
     """
-    flags = [f"-{name}={shlex.quote(value)}" for name, value in options.items()]
+    flags = [f"--{name}={shlex.quote(value)}" for name, value in options.items()]
     return " ".join(["volstore", words, *flags, *(["--", *map(shlex.quote, ids)] if ids else [])])
 
 

@@ -64,9 +64,9 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
         return f"node {found[1]} is about to release it for allocation {found[2]}" if stop else found[0]
 
     text = _HAS.sub(has, text)
-    text = _FREEING.sub(r"\1 -- \2", text)
+    text = _FREEING.sub(lambda found: f"{found[1].replace(' -n', ' --n')} -- {found[2]}", text)
     text = _FENCE.sub(fence, text)
-    text = _ENDING.sub(lambda found: command_line(found[1], found[2]), text)
+    text = _ENDING.sub(lambda found: command_line(found[1].replace("-off", "--off"), found[2]), text)
     text = _CANCEL.sub(lambda found: command_line("node cancel", found[1]), text)
     text = _MOVING.sub(moving, text)
     text = _FULL.sub(r"has reached the limit of plugin \2, which allows \1 volumes there: unmount one first", text)

@@ -346,7 +346,7 @@ class LogAdmin:
             raise ApiError(
                 409,
                 f"{peer.name!r} is a member of this cluster already, with another {what}: remove the old one first, "
-                f"with `volstore operator raft remove-peer -peer-id {peer.name}`; this one is added then",
+                f"with `volstore operator raft remove-peer --peer-id {peer.name}`; this one is added then",
             )
         await self._changed(self._log.add_member(Member(peer.name, peer.address, peer.incarnation), deadline))
 

@@ -83,7 +83,7 @@ class _Until:
             self.doubt = (
                 f"the write after index {self.fsm.state.index} is dated {_written_out(self.next_date)}, {why}: a "
                 "server's clock was wrong, so this state may lack writes from before the time that you asked for. Ask "
-                "by index instead; volstore volume history -json shows the indexes"
+                "by index instead; volstore volume history --json shows the indexes"
             )
         if why or self._looked >= _LOOKED_AT:
             raise _Reached

@@ -97,5 +97,5 @@ def try_next(http_address: str, program: str = "volstore") -> list[str]:
     return [
         f"curl -X PUT {url}/v1/volume/csi/volume-id1 -d '{body}'",
         f"curl '{url}/v1/volumes?type=csi&pretty'",
-        f"{shlex.quote(program)} volume status -address={url} volume-id1",
+        f"{shlex.quote(program)} volume status --address={url} volume-id1",
     ]

@@ -100,7 +100,7 @@ async def test_secrets_are_set_again_unless_a_backup_compares_them(registry: InP
 
     blind = await cli("volume", "apply", "-dry-run", "v.hcl")
     assert blind.code == 0
-    assert blind.stdout.startswith("? default/v: secrets and mount flags can't be compared without -secrets\n")
+    assert blind.stdout.startswith("? default/v: secrets and mount flags can't be compared without --secrets\n")
     known = await cli("volume", "apply", "-secrets", "v.hcl")
     assert known.stdout == "1 unchanged\n"
     assert row(registry, "v").modify_index == index
@@ -242,7 +242,7 @@ async def test_nothing_is_pruned_while_a_file_cannot_be_read(registry: InProcess
     link("d/b.hcl", "../gone.hcl")
     refused = await cli("apply", "-prune", "-yes", "d")
     assert (refused.code, refused.stdout) == (1, "")
-    assert refused.stderr.endswith("-prune could deregister the volumes of d/b.hcl\n")
+    assert refused.stderr.endswith("--prune could deregister the volumes of d/b.hcl\n")
     assert row(registry, "b").id == "b"
     assert (await cli("apply", "d")).code == 0
 

@@ -144,7 +144,7 @@ NODES = Resource[Node](
 
 def _read_meta(call: Call) -> Query:
     if not call.query.text("node_id"):
-        raise ApiError(400, "validation: a server is no node: name one with ?node_id=ID (-node-id)")
+        raise ApiError(400, "validation: a server is no node: name one with ?node_id=ID (--node-id)")
 
     def view(state: State) -> NodeMetaView:
         meta = node_view(NODES.find(state, call.query.text("node_id"))).meta or {}

@@ -75,7 +75,7 @@ def token_self(client: SyncClient, form: Form) -> None:
     show_token(lambda: client.get("/v1/acl/token/self"), "fetching self token", form)
 
 
-@token.command("create", examples=["volstore acl token create -name ci -policy readers -ttl 8h"])
+@token.command("create", examples=["volstore acl token create --name ci --policy readers --ttl 8h"])
 @click.option("--name", metavar="TEXT", default="", help="A name for people.")
 @click.option("--type", "kind", metavar="TYPE", default="client", help="client (default) or management.")
 @_POLICIES
@@ -127,7 +127,7 @@ def _warn_of_unknown(client: SyncClient, policies: Sequence[str]) -> None:
         complain(f"Warning: there is no policy {name}; it grants nothing until volstore acl policy apply makes it")
 
 
-@token.command("update", examples=["volstore acl token update -name ci-2 b49b5a0d"])
+@token.command("update", examples=["volstore acl token update --name ci-2 b49b5a0d"])
 @_ACCESSOR
 @click.option("--name", metavar="TEXT", help="A new name.")
 @click.option("--type", "kind", metavar="TYPE", help="client or management.")
@@ -277,7 +277,7 @@ def role_info(client: SyncClient, name: str, form: Form) -> None:
     _show(found, form)
 
 
-@role.command("create", examples=["volstore acl role create -policy readers readers"])
+@role.command("create", examples=["volstore acl role create --policy readers readers"])
 @click.argument("name", metavar="NAME")
 @click.option("--description", metavar="TEXT", default="", help="The role's purpose.")
 @_POLICIES
@@ -291,7 +291,7 @@ def create_role(client: SyncClient, name: str, description: str, policies: Seque
     _show(made, form)
 
 
-@role.command("update", examples=["volstore acl role update -policy readers -policy ci readers"])
+@role.command("update", examples=["volstore acl role update --policy readers --policy ci readers"])
 @_ROLE
 @click.option("--name", "new_name", metavar="NAME", help="A new name.")
 @click.option("--description", metavar="TEXT", help="A new description.")
@@ -443,8 +443,8 @@ def list_rules(client: SyncClient, paging: Paging, form: Form) -> None:
 @binding_rule.command(
     "create",
     examples=[
-        "volstore acl binding-rule create -auth-method sso -bind-type role -bind-name readers "
-        "-selector '\"storage\" in list.groups'"
+        "volstore acl binding-rule create --auth-method sso --bind-type role --bind-name readers "
+        "--selector '\"storage\" in list.groups'"
     ],
 )
 @click.option("--auth-method", "method", metavar="NAME", required=True, help="The auth method to which it applies.")
@@ -501,7 +501,7 @@ def acl() -> None:
     """
 
 
-@acl.command(examples=["volstore acl bootstrap", "volstore acl bootstrap -secret-file token"])
+@acl.command(examples=["volstore acl bootstrap", "volstore acl bootstrap --secret-file token"])
 @click.argument("file", metavar="[FILE]", default="")
 @SECRET_FILE
 @output_options
@@ -595,7 +595,7 @@ def policy_info(client: SyncClient, name: str, form: Form) -> None:
         echo(printable(line, "\t"))
 
 
-@policy.command("apply", examples=["volstore acl policy apply -description 'Reads volumes' readers readers.hcl"])
+@policy.command("apply", examples=["volstore acl policy apply --description 'Reads volumes' readers readers.hcl"])
 @click.option("--description", metavar="TEXT", default="", help="The policy's purpose.")
 @_NAME
 @click.argument("file", metavar="FILE")

@@ -28,7 +28,7 @@ _POLL_SECONDS = 0.05
 """The longest time that the end of the local server takes."""
 
 
-@click.command(cls=SingleDash, examples=["volstore login", "volstore login -method ci job.jwt"])
+@click.command(cls=SingleDash, examples=["volstore login", "volstore login --method ci job.jwt"])
 @click.argument("file", metavar="[FILE]", default="")
 @click.option("--method", metavar="NAME", default="", help="The auth method; without it the default one.")
 @click.option(

@@ -46,7 +46,7 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
     "run",
     cls=SingleDash,
     examples=[
-        "volstore node run -server https://s1:4646 -plugin nfs=/run/nfs/csi.sock -token-file /etc/volstore/token"
+        "volstore node run --address https://s1:4646 --plugin nfs=/run/nfs/csi.sock --token-file /etc/volstore/token"
     ],
 )
 @click.option("--config", "config_file", metavar="FILE", envvar=_CONFIG_VARIABLE, help="TOML file with settings.")
@@ -77,7 +77,7 @@ def handed_over(config_file: str | None, log_format: str, **flags: Any) -> str:
 @click.command(
     "fence",
     cls=SingleDash,
-    examples=["volstore node fence d5000001 -reason 'power supply burnt'", "volstore node fence -off d5000001"],
+    examples=["volstore node fence d5000001 --reason 'power supply burnt'", "volstore node fence --off d5000001"],
 )
 @click.argument("node_id", metavar="NODE")
 @click.option("--reason", default="", help="Why; it is kept and shown.")
@@ -142,7 +142,7 @@ def volumes(client: SyncClient, paging: Paging, node_id: str, form: Form) -> Non
         echo(f"taken from it while it was fenced, and not yet given up: {one['ExternalID']}")
 
 
-@click.command("report", cls=SingleDash, examples=["volstore node report -heartbeat nodes.json"])
+@click.command("report", cls=SingleDash, examples=["volstore node report --heartbeat nodes.json"])
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
 @click.option("--heartbeat", is_flag=True, help="Stay, and say again and again that the nodes are alive.")
 @connected
@@ -211,7 +211,7 @@ _ASK_SECONDS = 0.25
     "wait",
     cls=SingleDash,
     short_help="Wait until this host's volumes are mounted.",
-    examples=["volstore node wait", "volstore node wait -wait=2m"],
+    examples=["volstore node wait", "volstore node wait --wait=2m"],
 )
 @click.option("--wait", type=Duration(), metavar="DURATION", help="Give up after so long.  [default: never]")
 @socket_option

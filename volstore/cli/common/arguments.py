@@ -213,7 +213,7 @@ _CONNECTION_OPTIONS = (
     ("namespace", "NAME", "The namespace [VOLSTORE_NAMESPACE, NOMAD_NAMESPACE; default: default]."),
     ("region", "NAME", "The region [VOLSTORE_REGION, NOMAD_REGION; default: the server's]."),
     ("ca-cert", "FILE", "PEM file of the trusted authority, for https [VOLSTORE_CACERT, NOMAD_CACERT]."),
-    ("ca-path", "DIR", "A folder of such files; -ca-cert wins [VOLSTORE_CAPATH, NOMAD_CAPATH]."),
+    ("ca-path", "DIR", "A folder of such files; --ca-cert wins [VOLSTORE_CAPATH, NOMAD_CAPATH]."),
     ("client-cert", "FILE", "PEM file of the client certificate [VOLSTORE_CLIENT_CERT, NOMAD_CLIENT_CERT]."),
     ("client-key", "FILE", "PEM file of its key [VOLSTORE_CLIENT_KEY, NOMAD_CLIENT_KEY]."),
     ("tls-server-name", "NAME", "The name in the server's certificate [VOLSTORE_TLS_SERVER_NAME, …]."),
@@ -426,7 +426,7 @@ INSTEAD = {
     "job": _SCHEDULED,
     "node config": "the servers of a node agent are in its configuration: volstore node run -h",
     "node meta": (
-        "a node's metadata is `meta` in the configuration of its node agent; volstore node status -verbose shows it"
+        "a node's metadata is `meta` in the configuration of its node agent; volstore node status --verbose shows it"
     ),
     "system gc": "it happens by itself every minute; to have it now: volstore operator api -X PUT /v1/system/gc",
 }

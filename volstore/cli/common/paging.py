@@ -39,7 +39,7 @@ class Paging:
             return sort_by(self.sort, client.page(path, {**parameters, **asked})[0], reverse=bool(self.reverse))
         found, token = client.page(path, {**parameters, **asked, "reverse": self.reverse})
         if token:
-            complain(f"Results have been paginated. For the next page, run the command again with -page-token {token}")
+            complain(f"Results have been paginated. For the next page, run the command again with --page-token {token}")
         return found
 
     def choose(self, items: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -95,7 +95,7 @@ def choice_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def list_options(function: Callable[..., Any], *, pages: bool = True) -> Callable[..., Any]:
-    """Decorator: adds -filter, -sort, -per-page, -page-token and -reverse, and passes them as `paging`."""
+    """Decorator: adds --filter, --sort, --per-page, --page-token and --reverse, and passes them as `paging`."""
 
     @functools.wraps(function)
     def command(*args: Any, **kwargs: Any) -> Any:

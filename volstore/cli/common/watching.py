@@ -1,4 +1,4 @@
-"""`-watch`: repeats a command's output after each change, until it is interrupted.
+"""`--watch`: repeats a command's output after each change, until it is interrupted.
 
 The command runs as usual, with a client that records its reads. Then a blocking query for each of these reads waits for
 a change. Answers without an index, such as the list of servers, are read every two seconds.

@@ -41,7 +41,9 @@ for _command in (*COMMANDS, *DRAINS):
     node.add_command(_command)
 
 
-@node.command(examples=["volstore node status -allocs", "volstore node status d5000001", "volstore node status -self"])
+@node.command(
+    examples=["volstore node status --allocs", "volstore node status d5000001", "volstore node status --self"]
+)
 @click.argument("node_id", metavar="[ID]", required=False, shell_complete=complete_ids("/v1/nodes"))
 @own_node
 @click.option("--short", is_flag=True, help="Omit plugins, volumes and allocations.")

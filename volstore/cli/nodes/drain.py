@@ -36,8 +36,8 @@ def _chosen(client: SyncClient, given: str | None, own: bool) -> str:
     cls=SingleDash,
     examples=[
         "volstore node drain d5000001",
-        "volstore node drain -detach -deadline=1h -m 'new disks' d5000001",
-        "volstore node drain -disable d5000001",
+        "volstore node drain --detach --deadline=1h -m 'new disks' d5000001",
+        "volstore node drain --disable d5000001",
     ],
 )
 @click.argument("node_id", metavar="[NODE]", required=False)
@@ -137,7 +137,7 @@ def _wait_for_end(client: SyncClient, id: str) -> None:
         raise Failed(f"The drain of node {id} was called off")
 
 
-@click.command("eligibility", cls=SingleDash, examples=["volstore node eligibility -disable d5000001"])
+@click.command("eligibility", cls=SingleDash, examples=["volstore node eligibility --disable d5000001"])
 @click.argument("node_id", metavar="[NODE]", required=False)
 @own_node
 @click.option("--enable/--disable", "eligible", default=None, help="Let schedulers place on it again, or not.")

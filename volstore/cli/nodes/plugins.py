@@ -32,7 +32,7 @@ from volstore.client import HttpError, SyncClient, segment
 
 
 @click.command(
-    "dir", cls=SingleDash, examples=["volstore plugin dir /srv/volumes -socket=/run/dir/csi.sock -node-id=host-1"]
+    "dir", cls=SingleDash, examples=["volstore plugin dir /srv/volumes --socket=/run/dir/csi.sock --node-id=host-1"]
 )
 @click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
 @click.option(
@@ -102,7 +102,7 @@ def plugin() -> None:
 plugin.add_command(plugin_dir)
 
 
-@plugin.command(examples=["volstore plugin status", "volstore plugin status -verbose ebs"])
+@plugin.command(examples=["volstore plugin status", "volstore plugin status --verbose ebs"])
 @click.argument(
     "plugin_id", metavar="[ID]", required=False, shell_complete=complete_ids("/v1/plugins", prefixes=False, type="csi")
 )
@@ -260,7 +260,7 @@ def _read_plugins(ctx: click.Context, parameter: click.Parameter, given: tuple[s
     return dict(plugins)
 
 
-@click.command("plugins", cls=SingleDash, examples=["volstore node plugins -plugin=nfs=/run/nfs/csi.sock"])
+@click.command("plugins", cls=SingleDash, examples=["volstore node plugins --plugin=nfs=/run/nfs/csi.sock"])
 @click.option(
     "--plugin", "plugins", multiple=True, required=True, metavar="ID=SOCKET", callback=_read_plugins,
     help="A plugin's ID and the path of its socket; repeat for others.",

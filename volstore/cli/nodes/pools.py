@@ -87,7 +87,7 @@ def nodes(client: SyncClient, paging: Paging, name: str, form: Form) -> None:
         echo("No nodes")
 
 
-@pool.command(examples=["volstore node pool init", "volstore node pool init -json pool.json"])
+@pool.command(examples=["volstore node pool init", "volstore node pool init --json pool.json"])
 @click.argument("file", metavar="[FILE]", required=False, type=click.Path(allow_dash=True))
 @click.option("--json", "as_json", is_flag=True, help="Write JSON.")
 @click.option("--short", is_flag=True, help="Write it without comments.")

@@ -1,4 +1,4 @@
-"""`volstore import nomad`: copies volumes from a running Nomad, and follows its changes with -follow."""
+"""`volstore import nomad`: copies volumes from a running Nomad, and follows its changes with --follow."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ def _of_nomad(function: Callable[..., Any]) -> Callable[..., Any]:
 @imports.command(
     short_help="Copy volumes, nodes and claims from a running Nomad.",
     examples=[
-        "volstore import nomad -address=http://nomad:4646 -into=http://volstore:4646",
-        "volstore import nomad -address=http://nomad:4646 -into=http://volstore:4646 -secrets=volumes.hcl -follow",
+        "volstore import nomad --address=http://nomad:4646 --into=http://volstore:4646",
+        "volstore import nomad --address=http://nomad:4646 --into=http://volstore:4646 --secrets=volumes.hcl --follow",
     ],
 )
 @_of_nomad
@@ -91,7 +91,9 @@ def nomad(
     ours, given = _named("VOLSTORE_"), {"address": into}
     client = SyncClient(from_environment(ours, given, in_use(ours, given)), patience=_PATIENCE)
     if set(servers_of(source.address)) & set(servers_of(client.connection.address)):
-        raise click.UsageError(f"{source.address} can't be both: -address names Nomad, -into or VOLSTORE_ADDR volstore")
+        raise click.UsageError(
+            f"{source.address} can't be both: --address names Nomad, --into or VOLSTORE_ADDR volstore"
+        )
     assumed = {"AccessMode": access_mode, "AttachmentMode": attachment_mode}
     definitions = _definitions(files) if files else {}
     origin = Nomad(SyncClient(replace(source, namespace="")), namespace)
@@ -146,12 +148,12 @@ def _say(copy: Copy, access_mode: str, *, alive: bool) -> None:
     if done["without secrets"]:
         complain(
             f"Nomad tells no secrets: {done['without secrets']} new volume(s) have none. "
-            "-secrets FILE brings them, and mount options"
+            "--secrets FILE brings them, and mount options"
         )
     if done["assumed"]:
         complain(
             f"Nomad doesn't say how {done['assumed']} new volume(s) may be used: registered for {access_mode}; "
-            "-secrets FILE and `volume apply` say better"
+            "--secrets FILE and `volume apply` say better"
         )
     if not alive and done["nodes"]:
-        complain("Nobody tells volstore that the nodes are alive: they will soon be down, unless -follow does")
+        complain("Nobody tells volstore that the nodes are alive: they will soon be down, unless --follow does")

@@ -478,7 +478,7 @@ class Follower:
         self._copy_now(_NAMESPACES)
         if not self.namespaces:
             which = "at all" if self._nomad.namespace == "*" else f'"{self._nomad.namespace}"'
-            raise Failed(f"Error: Nomad shows no namespace {which}; with access control, -token must allow reading it")
+            raise Failed(f"Error: Nomad shows no namespace {which}; with access control, --token must allow reading it")
         for one in self._wanted()[1:]:
             self._copy_now(one)
 

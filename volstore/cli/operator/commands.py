@@ -46,7 +46,7 @@ def show(client: SyncClient, form: Form) -> None:
         )
 
 
-@history.command("set", examples=["volstore operator history set -changes 200 -days 365"])
+@history.command("set", examples=["volstore operator history set --changes 200 --days 365"])
 @click.option("--changes", type=int, metavar="N", help="Changes of each volume.")
 @click.option("--days", type=int, metavar="N", help="Days since a volume's last change.")
 @click.option("--total", type=int, metavar="N", help="Changes of all volumes together.")
@@ -112,7 +112,7 @@ def list_peers(client: SyncClient, paging: Paging, form: Form) -> None:
     table(["Node", "ID", "Address", "State", "Voter", "RaftProtocol"], rows)
 
 
-@raft.command("remove-peer", examples=["volstore operator raft remove-peer -peer-id s3"])
+@raft.command("remove-peer", examples=["volstore operator raft remove-peer --peer-id s3"])
 @click.option("--peer-id", metavar="ID", help="The member's ID or name.")
 @click.option("--peer-address", metavar="HOST:PORT", help="The member's raft address.")
 @connected
@@ -147,7 +147,7 @@ def move_peer(client: SyncClient, name: str, raft_address: str) -> None:
     echo(f"{name} is at {raft_address} now")
 
 
-@raft.command("transfer-leadership", examples=["volstore operator raft transfer-leadership -peer-id s2"])
+@raft.command("transfer-leadership", examples=["volstore operator raft transfer-leadership --peer-id s2"])
 @click.option("--peer-id", metavar="ID", help="The new leader; without it, the member with the most of the log.")
 @click.option("--peer-address", metavar="HOST:PORT", help="The new leader, by its raft address.")
 @connected
@@ -159,11 +159,11 @@ def transfer_leadership(client: SyncClient, peer_id: str | None, peer_address: s
     echo(f"{answer['Leader']} leads now")
 
 
-@operator.command(examples=["volstore operator compact -address=https://10.0.0.1:4646"])
+@operator.command(examples=["volstore operator compact --address=https://10.0.0.1:4646"])
 @click.option("--forget-past", is_flag=True, help="Also remove the data for backups of earlier moments.")
 @connected
 def compact(client: SyncClient, forget_past: bool) -> None:
-    """Write a new snapshot and log on the server at -address, and remove older data. Servers do that by themselves when
+    """Write a new snapshot and log on the server at --address, and remove older data. Servers do that themselves when
     their log has grown. Doing it now frees disk space, and leaves no data that is encrypted with an earlier key. The
     log's last entries, and kept logs and snapshots (log_retention), still have old secrets until --forget-past removes
     them. It says what had to stay for a member that lags.

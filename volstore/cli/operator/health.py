@@ -27,7 +27,7 @@ from volstore.common.text import host_and_port, printable
 from volstore.common.units import format_duration
 
 
-@click.command(cls=SingleDash, examples=["volstore operator health", "volstore operator health -watch"])
+@click.command(cls=SingleDash, examples=["volstore operator health", "volstore operator health --watch"])
 @output_options
 @reading
 def health(client: SyncClient, form: Form) -> None:

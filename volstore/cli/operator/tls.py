@@ -20,7 +20,7 @@ _FOLDER = click.option(
 def tls() -> None:
     """Create the authority of a cluster, and certificates for its servers and clients.
 
-    Guard ca-key.pem: anybody with it can join the cluster. Each server needs ca.pem (--tls-ca-file), its
+    Guard ca-key.pem: anybody with it can join the cluster. Each server needs ca.pem (--ca-cert), its
     certificate (--tls-cert-file) and its key (--tls-key-file).
     """
 

@@ -44,8 +44,8 @@ _REFUSED = "refused"
     short_help="Make volumes match their files.",
     examples=[
         "volstore volume apply db1.hcl",
-        "volstore volume apply -dry-run -prune volumes/",
-        "volstore apply -dry-run volumes/",
+        "volstore volume apply --dry-run --prune volumes/",
+        "volstore apply --dry-run volumes/",
     ],
 )
 @click.argument("paths", metavar="FILE|DIR…", nargs=-1, required=True, type=click.Path(allow_dash=True))
@@ -85,7 +85,7 @@ def apply(
     namespaces = {namespace for namespace, _ in given}
     surplus = sorted(key for key in there.keys() - given.keys() if prune and key[0] in namespaces)
     if surplus and unreadable:
-        raise Failed(f"Nothing was changed: -prune could deregister the volumes of {printable(unreadable[0])}")
+        raise Failed(f"Nothing was changed: --prune could deregister the volumes of {printable(unreadable[0])}")
     _show(changes, surplus)
     if dry_run:
         _end_dry_run(changes, surplus)
@@ -110,7 +110,7 @@ def read_volumes(files: Sequence[str], namespace: str) -> dict[Key, dict[str, An
             volume["Namespace"] = volume.get("Namespace") or namespace or "default"
             key = volume["Namespace"], volume["ID"]
             if key[0] == "*":
-                wrong.append(f"{name}: volume {key[1]} names no namespace, and -namespace='*' is none to put it in")
+                wrong.append(f"{name}: volume {key[1]} names no namespace, and --namespace='*' is none to put it in")
             if key in found:
                 wrong.append(f"{name}: volume {'/'.join(key)} is in another file, too")
             found[key] = volume
@@ -193,7 +193,7 @@ def _ask(count: int) -> None:
     try:
         sure = click.confirm(f"Deregister {count} volume(s)?", err=True)
     except click.Abort:
-        raise Failed("Nothing was changed: nobody answered, and only -yes deregisters without asking") from None
+        raise Failed("Nothing was changed: nobody answered, and only --yes deregisters without asking") from None
     if not sure:
         raise Failed("Nothing was changed")
 
@@ -239,7 +239,7 @@ _SHOWN = 10
     "export",
     cls=SingleDash,
     short_help="Write volumes as files that `apply` takes.",
-    examples=["volstore volume export db1", "volstore volume export -namespace='*' -o volumes"],
+    examples=["volstore volume export db1", "volstore volume export --namespace='*' -o volumes"],
 )
 @click.argument("volume_ids", metavar="[ID…]", nargs=-1, shell_complete=complete_volume)
 @click.option("-o", "--out", default=_STDOUT, metavar="DIR", help="A file for each, as DIR/NAMESPACE/ID.hcl. [stdout]")
@@ -255,7 +255,7 @@ def export(
     with_secrets: bool,
     backup_key_file: Path | None,
 ) -> None:
-    """Write the volumes with these IDs, or all of the namespace (`-namespace='*'`: of all namespaces).
+    """Write the volumes with these IDs, or all of the namespace (`--namespace='*'`: of all namespaces).
 
     Reads show no secrets, and mount flags as [REDACTED]. `apply` and `register` keep the present ones. For an empty
     registry, --secrets writes them into the files, which only you can read then. It reads them from a backup, so it

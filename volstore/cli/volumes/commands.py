@@ -72,8 +72,8 @@ _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 @volume.command(
     examples=[
         "volstore volume status db1",
-        "volstore volume status -filter 'Schedulable == false' -per-page 50",
-        "volstore volume status -watch",
+        "volstore volume status --filter 'Schedulable == false' --per-page 50",
+        "volstore volume status --watch",
     ]
 )
 @click.argument("volume_id", metavar="[ID]", required=False, shell_complete=complete_volume)
@@ -176,7 +176,7 @@ def _print_list(kind: str, volumes: Sequence[dict[str, Any]], *, verbose: bool, 
 
 @volume.command(
     short_help="Register the volumes of a file.",
-    examples=["volstore volume register db1.hcl", "volstore volume status -json db1 | volstore volume register -"],
+    examples=["volstore volume register db1.hcl", "volstore volume status --json db1 | volstore volume register -"],
 )
 @click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
 @click.option("--create-only", is_flag=True, help="Refuse CSI volumes that exist. Nomad's servers ignore this.")
@@ -186,14 +186,14 @@ def _print_list(kind: str, volumes: Sequence[dict[str, Any]], *, verbose: bool, 
 def register(client: SyncClient, file: str, volume_id: str, create_only: bool) -> None:
     """Register the volumes in FILE, in Nomad's HCL or JSON; `-` is stdin.
 
-    JSON may also be the API's body, the output of `volume status -json ID`, or a list of volumes; HCL may have many
+    JSON may also be the API's body, the output of `volume status --json ID`, or a list of volumes; HCL may have many
     volumes, each in a block `volume "ID" { … }`. Either all volumes of a namespace are registered, or none. As in
     Nomad, a namespace in the file takes precedence over --namespace and the variables. For an existing volume, the file
     replaces secrets and mount options, even if it has none. Other fields that it leaves out stay. While the volume is
     in use, its mount options can't change. Name, parameters, source and topologies change only in an unused volume, by
     a file with top-level access_mode and attachment_mode instead of capabilities.
 
-    A file with `keep_secrets = true` or `"Secrets": null` removes no secrets. `export` and `status -json` write these.
+    A file with `keep_secrets = true` or `"Secrets": null` removes no secrets. `export` and `status --json` write these.
     """
     from volstore.formats.hcl import volume_file  # imported here, as `volume status` needs no HCL
 
@@ -278,7 +278,7 @@ def restore(client: SyncClient, volume_id: str) -> None:
 
 @volume.command(
     short_help="Write an example volume file.",
-    examples=["volstore volume init", "volstore volume init -json db1.json", "volstore volume init -type=host"],
+    examples=["volstore volume init", "volstore volume init --json db1.json", "volstore volume init --type=host"],
 )
 @click.argument("file", metavar="[FILE]", required=False, type=click.Path(allow_dash=True))
 @click.option("--json", "as_json", is_flag=True, help="Write JSON.")

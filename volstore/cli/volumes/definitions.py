@@ -178,7 +178,7 @@ def change(given: dict[str, Any], there: dict[str, Any] | None, *, hidden: bool)
     if differences:
         return Change(key, CHANGED, body, differences)
     if unseen:
-        return Change(key, UNKNOWN, body, [f"{' and '.join(unseen)} can't be compared without -secrets"])
+        return Change(key, UNKNOWN, body, [f"{' and '.join(unseen)} can't be compared without --secrets"])
     return Change(key, SAME, body, [])
 
 

@@ -111,7 +111,7 @@ SAMPLE_JSON = """\
 """
 
 
-# The files of `volume init -type=host`: specifications that a cluster with a node agent accepts unchanged.
+# The files of `volume init --type=host`: specifications that a cluster with a node agent accepts unchanged.
 
 
 HOST_HCL = """\

@@ -124,7 +124,7 @@ def _node_down(state: State, id: str, held: Sequence[Key]) -> Problem:
     elif state.volumes_claimed_on(id):
         remedy = ", or, if that host is off for good, free what it claims with volstore volume detach"
     else:
-        remedy = ", or, if that host is gone for good, forget its host volumes with volstore volume delete -force"
+        remedy = ", or, if that host is gone for good, forget its host volumes with volstore volume delete --force"
     return Problem(NODE_DOWN, f"node {node_name(state, id)} is down and keeps {volumes}: start it again{remedy}", id)
 
 
@@ -139,7 +139,7 @@ def _of_plugin(state: State, plugin: Plugin) -> Iterator[Problem]:
         why = f"it has 0 of {_counted(plugin.controllers_expected, 'controller')} healthy"
     else:
         why = "it has no controller"
-    details = f"; see {command_line('plugin status -verbose', plugin.id)}" if plugin.present else ""
+    details = f"; see {command_line('plugin status --verbose', plugin.id)}" if plugin.present else ""
     yield Problem(PLUGIN_UNHEALTHY, f"plugin {plugin.id} can't mount anything: {why}{details}", plugin_id=plugin.id)
 
 

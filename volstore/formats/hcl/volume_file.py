@@ -37,7 +37,7 @@ from volstore.formats.hcl.fields import (
 )
 from volstore.formats.hcl.parser import HclError, Item, Items, Number, Place, Value
 
-# Reads volumes from the API's JSON: a register's body, an answer, the output of `volume status -json`, or a list of
+# Reads volumes from the API's JSON: a register's body, an answer, the output of `volume status --json`, or a list of
 # these.
 #
 # Computed fields are left out. Placeholders of hidden values are never registered as values.
@@ -151,7 +151,7 @@ def _of_an_answer(volume: dict[str, Any], computed: set[str], *, used: bool) -> 
     if {"CurrentReaders", "CurrentWriters"} & computed:
         raise FieldError(
             f"volume {identifier} is a row of a list, which lacks capabilities, parameters and context: "
-            f"take what `volume status -json ID` prints"
+            f"take what `volume status --json ID` prints"
         )
     if volume.get("RequestedCapabilities"):
         volume["RequestedCapabilities"] = _offered(volume, used=used)

@@ -390,7 +390,7 @@ class Mounting:
             elif key in self._reconciler.wanted:
                 continue
             elif not last.allocation_id:
-                yield Step("waits", f"an unknown volume is staged: {command_line('unmount -force', key.external_id)}")
+                yield Step("waits", f"an unknown volume is staged: {command_line('unmount --force', key.external_id)}")
             else:
                 yield (step := await self._claim_again(last))
                 if step.kind == "step":
@@ -414,7 +414,7 @@ class Mounting:
             async for _ in self._claiming.claim(wanted, target.allocation_id, asyncio.get_running_loop().time()):
                 pass
         except Failed as error:
-            return Step("waits", f"{name} can't be adopted: {error}; volstore unmount -force removes it here")
+            return Step("waits", f"{name} can't be adopted: {error}; volstore unmount --force removes it here")
         self._unmounts.discard(target.allocation_id)
         return Step("step", f"{name} is adopted")
 

@@ -63,7 +63,7 @@ def why(reconciler: Reconciler, one: Orphan) -> str:
     reason = reconciler.waits(one.key).get(one.item, "it is being unmounted")
     if goes(reconciler, one):
         return reason
-    return f"{reason} (volstore node adopt has it listed again, volstore unmount -force removes it)"
+    return f"{reason} (volstore node adopt has it listed again, volstore unmount --force removes it)"
 
 
 def going(reconciler: Reconciler, key: VolumeKey) -> str | None:

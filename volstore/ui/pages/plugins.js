@@ -57,7 +57,7 @@ export const plugins = listing({
   empty: [
     'No plugins yet',
     'They come with the nodes that run them: ',
-    h('code', {}, 'volstore node run -plugin=NAME=SOCKET'),
+    h('code', {}, 'volstore node run --plugin=NAME=SOCKET'),
     ' on each node.',
   ],
 })

@@ -34,12 +34,12 @@ const forJson = (value) =>
 /** @param {Volume} volume */
 export function snippets(volume) {
   const { ID: id, Namespace: namespace } = volume
-  const elsewhere = namespace === 'default' ? '' : ` -namespace=${forShell(namespace)}`
+  const elsewhere = namespace === 'default' ? '' : ` --namespace=${forShell(namespace)}`
   const address = new URL('../', document.baseURI).href.replace(/\/$/, '')
   const url = `${address}/v1/volume/csi/${encodeURIComponent(id)}?namespace=${encodeURIComponent(namespace)}`
   return section(
     'The same elsewhere',
-    snippet('volstore', `volstore volume status -address=${forShell(address)}${elsewhere} -- ${forShell(id)}`),
+    snippet('volstore', `volstore volume status --address=${forShell(address)}${elsewhere} -- ${forShell(id)}`),
     snippet('curl', `curl -H "X-Nomad-Token: $VOLSTORE_TOKEN" ${forShell(url)}`),
     snippet('Terraform', terraform(volume)),
     snippet('JSON', forJson(volume)),
