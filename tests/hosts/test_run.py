@@ -1,0 +1,53 @@
+"""The manual's container under `volstore run`, through a move, a kill and a shutdown."""
+
+from __future__ import annotations
+
+from tests.hosts.host import CHECKOUT
+from tests.hosts.lab import until
+
+UNIT = """\
+[Unit]
+After=volstore-node.service volstore-holds.service
+
+[Service]
+Type=notify
+ExecStart=/opt/volstore/bin/{command}
+KillMode=mixed
+Delegate=yes
+"""
+WRITER = """\
+trap 'echo "$1 stops" >> /data/log; exit' TERM
+echo "$1 starts" >> /data/log
+while :; do sleep 0.1; done
+"""
+
+
+def test_a_container_follows_its_volume(lab):
+    (example,) = [line for line in (CHECKOUT / "docs" / "failover.md").read_text().splitlines() if "podman run" in line]
+    lab.start_server()
+    a, b = lab.nodes("a", "b")
+    lab.register("db1")
+    (lab.shared / "db1" / "writer").write_text(WRITER)
+    log = lab.shared / "db1" / "log"
+
+    def reaches(*lines):
+        until(
+            lambda: log.exists() and log.read_text().splitlines()[-len(lines) :] == list(lines), f"the log has {lines}"
+        )
+
+    def start(host):
+        host.sh("systemctl start mydb")
+        until(lambda: host.name in [row["NodeName"] for row in lab.api("GET", "/v1/standbys")], "it is in the queue")
+
+    for host in (a, b):
+        host.engine("podman")
+        host.sh("podman volume create --driver volstore db1")
+        command = example.replace("mydb", f"bb sh /data/writer {host.name}")
+        host.write("/etc/systemd/system/mydb.service", UNIT.format(command=command))
+        start(host)
+    reaches("a starts")
+    lab.volstore("volume", "move", "db1", "b")
+    reaches("a starts", "a stops", "b starts")
+    b.shut_down()
+    reaches("b starts", "b stops", "a starts")
+    assert [(row["NodeName"], row["State"]) for row in lab.api("GET", "/v1/standbys")] == [("a", "holding")]
