@@ -200,6 +200,18 @@ def test_a_restored_queue_follows_the_present_fences():
     assert machine.restored().state.digest() == machine.state.digest()
 
 
+def test_a_holder_whose_claim_a_restore_has_lost_adopts_it_before_the_first_of_the_backup():
+    machine = fleet()
+    restore(machine, backup_of(machine))
+    for id in "abd":
+        report(machine, id)
+    report(machine, "c", "c", staged=True)
+    assert states(machine) == "a:waiting b:waiting c:called"
+    machine.done(claim("c"))
+    report(machine, "c", "c", staged=True)
+    assert states(machine) == "a:waiting b:waiting c:holding"
+
+
 def anything(machine, chance, boots):
     """One command that a node agent, a stranger or an operator might send."""
     id, state = chance.choice(NODES), machine.state

@@ -53,7 +53,7 @@ class LeaderNoted(Struct, frozen=True):
 
 class HostChanged(Struct, frozen=True):
     """The work for a node's agent changed. `volumes`: those whose reads show another attachment now.
-    `standing`: the node was fenced, drained, rebooted or removed, or that has ended."""
+    `standing`: the node was removed, or its `Host.standing` has changed."""
 
     id: str
     volumes: tuple[tuple[str, str], ...] = ()

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.csi.fleet import fleet_of
-from tests.csi.world import needs_root, until
+from tests.csi.world import PLUGIN, needs_root, until
+from volstore.client import Connection, SyncClient
 from volstore.node.host.hold_users import process
 
 pytestmark = needs_root
@@ -216,6 +217,17 @@ def test_systemd_is_told_at_once_and_the_command_runs_as_its_user(pair, service,
         assert systemd.recv(999).decode() == f"STATUS=standby: {service.volume} is on node b"
         pair[1].unmount(volume=service.volume)
         assert (run.communicate(timeout=60)[0], run.returncode) == (b"nobody 12 nobody none\n", 7)
+
+
+def test_two_hosts_create_one_volume_from_a_class(pair, service):
+    service.volume = "made"
+    SyncClient(Connection(service.fleet.servers[0].url)).put("/v1/class/fast", {"Name": "fast", "PluginID": PLUGIN})
+    command = ["sh", "-c", 'echo once >> "$VOLSTORE_PATH/file"; wc -l < "$VOLSTORE_PATH/file"']
+    runs = [
+        service.start(host, "--class=fast", "--size=1MiB", command=command, stdout=subprocess.PIPE) for host in pair
+    ]
+    assert sorted(run.communicate(timeout=60)[0] for run in runs) == [b"1\n", b"2\n"], service.errors()
+    assert service.fleet.shown("made")["Capacity"] == 1 << 20
 
 
 @pytest.mark.parametrize(

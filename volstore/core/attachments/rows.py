@@ -185,9 +185,9 @@ class Host(Frozen, frozen=True, kw_only=True):
     unexpected: tuple[UnexpectedMount, ...] = ()
 
     @property
-    def standing(self) -> tuple[str, bool, bool, bool]:
+    def standing(self) -> tuple[object, ...]:
         """What decides whether its standbys can take volumes."""
-        return self.boot_id, self.fenced, self.draining, bool(self.revoked)
+        return self.boot_id, self.fenced, self.draining, bool(self.revoked), self.unexpected
 
 
 class Loss(Frozen, frozen=True):

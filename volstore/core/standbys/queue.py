@@ -55,8 +55,11 @@ def next_up(state: State, namespace: str, volume_id: str, *, but: str = "") -> S
 
 
 def _first_live(state: State, rows: list[Standby]) -> Standby | None:
-    """One that was called keeps its turn when an earlier one comes back."""
-    in_turn = sorted(rows, key=lambda row: row.state != CALLED)
+    """One that was called keeps its turn when an earlier one comes back. One that has the volume, though a restore has
+    lost its claim, is before all."""
+    volume = state.volume(rows[0].namespace, rows[0].volume_id) if rows else None
+    unlisted = state.attachments.unlisted_on(volume.plugin_id, volume.external_id) if volume is not None else ()
+    in_turn = sorted(rows, key=lambda row: (row.node_id not in unlisted, row.state != CALLED))
     return next((row for row in in_turn if not obstacle(state, row)), None)
 
 
@@ -67,6 +70,8 @@ def jump_refusal(state: State, volume: Volume, node_id: str, mode: int) -> Refus
         return None
     if _has_claim(volume, node_id, mode) or (mode != WRITE and volume.access_mode in _WRITER_BESIDE_READERS):
         return None
+    if node_id in state.attachments.unlisted_on(volume.plugin_id, volume.external_id):
+        return None  # it adopts what it has
     if any(row.state == HOLDING for row in state.standbys.of_volume(volume.namespace, volume.id)):
         return None
     first = next_up(state, volume.namespace, volume.id)
