@@ -69,13 +69,13 @@ def test_every_status_and_list_can_be_watched_and_every_list_filtered_and_sorted
 
 async def test_lists_of_commands_cut_no_sentence(cli: Cli) -> None:
     for group in ([], ["node"], ["operator"], ["journal"], ["acl", "policy"]):
-        assert "..." not in (await cli(*group, "--help")).stdout.partition("Commands:")[2]
+        assert "..." not in (await cli(*group, "--help")).stdout.partition("Options:")[2]
 
 
 async def test_help_ends_with_an_example_and_a_wrong_command_is_told_the_right_ones(cli: Cli) -> None:
     shown = (await cli("volume", "deregister", "-h")).stdout
     assert shown.endswith("Examples:\n  volstore volume deregister db1\n")
-    refused = await cli("volume", "show")
+    refused = await cli("volume", "shove")
     assert refused.code == 2
     there = (
         "apply, claim, claim delete, claim list, create, delete, deregister, detach, expand, export, failover, "

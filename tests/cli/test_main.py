@@ -38,7 +38,7 @@ async def test_no_command_is_a_wrong_argument_and_shows_the_help(cli: Cli) -> No
     for arguments in ([], ["volume"]):
         result = await cli(*arguments)
         assert (result.code, result.stdout) == (2, "")
-        assert "Commands:" in result.stderr
+        assert "On this host:" in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -293,7 +293,8 @@ async def test_completion_without_a_server_offers_nothing_and_says_nothing() -> 
         ("node pool status default", "node pool info default"),
     ],
 )
-async def test_the_words_that_people_type_are_taken(registry, cli, typed, meant):
+async def test_the_words_that_people_type_are_taken(registries, monkeypatch, cli, typed, meant):
+    monkeypatch.setenv("VOLSTORE_ADDR", (await registries())[1])
     one, other = await cli(*typed.split()), await cli(*meant.split())
     assert (one.code, one.stdout, one.stderr) == (0, other.stdout, other.stderr)
 

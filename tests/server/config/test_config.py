@@ -212,7 +212,7 @@ def test_a_mistake_in_the_file_is_told_with_its_key_and_place(toml: str, expecte
         ({"name": ""}, "must be 1 to 64 letters"),
         ({"data_dir": ""}, "is not a path"),
         ({"log_level": "loud"}, "'loud' must be one of debug, info, warning, error"),
-        ({"log_format": "xml"}, "must be one of console, json"),
+        ({"log_format": "xml"}, "must be one of text, json"),
         ({"raft_advertise": "0.0.0.0:1"}, "'0.0.0.0:1' is not an address that others can reach"),
         ({"http_advertise": "h:0"}, "is not an address that others can reach"),
         (
