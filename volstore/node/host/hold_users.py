@@ -56,9 +56,8 @@ async def in_use(table: MountTable, base: str, targets: Collection[str]) -> set[
         if not namespace.is_home:
             used.update(_mounted_in(namespace, base, by_origin, at_home))
     if rest := set(targets) - used:
-        for files in (await processes.open_files()).values():
-            inside = (file.name for file in files if file.name.startswith(base))
-            used.update(path for name in inside for path in _upwards(name) if path in rest)
+        files = await processes.open_files()
+        used.update(filter(files.within, rest))
     return used
 
 
