@@ -65,6 +65,44 @@ def kill_agent(host):
     host.sh("systemctl kill --kill-whom=main -s KILL volstore-node")
 
 
+def test_data_follows_a_container_to_the_other_host_and_engine(lab, a, b):
+    a.sh(
+        f"docker run -d {QUIET} --name db --volume-driver volstore -v db1:/seed bb sh -c 'echo 1 > /seed/f; sleep 999'"
+    )
+    a.sh("docker cp db:/seed/file /root/copied")  # an Unmount with the running container's ID
+    b.sh("podman volume create --driver volstore db1")
+    for engine in ENGINES:
+        refused = b.container(engine, "-v", "db1:/data", "bb", "echo", "it ran")
+        assert (refused.returncode != 0, "alpha" in refused.stdout, "it ran" in refused.stdout) == (True, True, False)
+    assert [len(row["Holds"]) for row in json.loads(a.sh("volstore mounts --json"))] == [1]
+
+    a.sh("docker rm -f db")
+
+    assert run(b, "podman", "db1", "echo $(cat /data/f /data/file)") == "1 from-image"
+    assert run(b, "docker", "db1", "cat /data/f") == "1"
+    assert run(b, "docker", "fast-1", "echo 2 | tee /data/f") == "2"  # by its prefix
+    assert "fast-1" in volumes(lab)
+    assert "anonymous" in a.container("docker", "--volume-driver", "volstore", "-v", "/x", "bb", "true").stdout
+
+
+def test_compose_and_prune_delete_only_what_the_class_allows(lab, a, b):
+    a.write("/root/p/docker-compose.yml", COMPOSE)
+    a.sh("cd /root/p; docker-compose up --exit-code-from s")
+    assert volumes(lab).keys() >= {"orders", "p_work"}
+    b.sh("podman volume reload")
+
+    a.sh("cd /root/p; docker-compose down -v")
+
+    assert "p_work" not in volumes(lab)
+    assert "orders" in b.sh("podman volume ls")  # although one of its volumes is gone
+    before = volumes(lab).keys()
+    for engine in ENGINES:
+        b.sh(f"{engine} volume prune -f")
+    assert volumes(lab).keys() == before
+    assert b.sh("podman volume ls -q") == ""
+    assert run(a, "docker", "orders", "ls /data") == "f"
+
+
 def test_without_registry_and_agent_no_container_gets_another_volume(lab, a, b):
     for name in ("held", "idle"):
         lab.register(name)

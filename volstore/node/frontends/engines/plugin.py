@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import re
 from typing import Any
 
@@ -28,6 +29,8 @@ ASK_SECONDS = 2.0
 """That for asking the registry about a name that the copy lacks. Each new local volume of Docker waits for it."""
 RETRY_SECONDS = 60.0
 """Seconds for which a volume stays mounted for an engine that has stopped waiting, so that its next try succeeds."""
+DETACH_SECONDS = 0.5
+"""The pause between two tries to delete a disk that is still leaving its node."""
 DEFAULT_CLASS = "default"
 _ANONYMOUS = re.compile(r"[0-9a-f]{64}")
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
@@ -99,7 +102,7 @@ class VolumePlugin:
             namespace=self._namespace,
             volume=name,
             path="",
-            read_only=False,  # neither engine says if a container only reads
+            read_only=False,
             job="mount",
             wait=wait,
             volume_class=order.volume_class,
@@ -190,13 +193,33 @@ class VolumePlugin:
         order = self._names.ordered(body.name)
         if body.name not in self._names and not request.by_podman:
             order = Order(self._names.class_by_prefix(body.name))
-        key, directory = self._key(body), ""
-        async with contextlib.aclosing(self._holds.take(key, self._wanted(body.name, order, MOUNT_SECONDS))) as steps:
-            async for step in steps:
-                directory = step.text
+        key, wanted = self._key(body), self._wanted(body.name, order, MOUNT_SECONDS)
+        try:
+            directory = await self._take(key, wanted)
+        except Failed:
+            # Neither engine says whether a container only reads.
+            if not await self._is_for_readers(body.name):
+                raise
+            directory = await self._take(key, dataclasses.replace(wanted, read_only=True))
         if request.hung_up():
             self._holds.end(key, linger=RETRY_SECONDS)
         return directory
+
+    async def _take(self, key: HoldKey, wanted: Wanted) -> str:
+        async with contextlib.aclosing(self._holds.take(key, wanted)) as steps:
+            return [step.text async for step in steps][-1]
+
+    async def _is_for_readers(self, name: str) -> bool:
+        """Whether the volume is known to have no mode for writers."""
+        try:
+            volume = await self._read(f"/v1/volume/csi/{segment(name)}", ASK_SECONDS)
+        except (Refused, RegistryUnavailable):
+            return False
+        return all(one["AccessMode"].endswith("reader-only") for one in volume["RequestedCapabilities"] or [volume])
+
+    async def _read(self, path: str, seconds: float = CHANGE_SECONDS) -> Any:
+        parameters = {"namespace": self._namespace}
+        return (await self._registry.done("GET", path, parameters=parameters, seconds=seconds)).json
 
     async def _remove(self, request: Request) -> None:
         """The engine forgets the volume. It is deleted only if the registry says now that its class allows that."""
@@ -207,30 +230,41 @@ class VolumePlugin:
                 if await self._may_delete(name):
                     await self._delete(name)
             except RegistryUnavailable as error:
-                raise Failed(f"volume {name} may have to be deleted, but no server answers: {error}") from None
+                raise Failed(f"volume {name} may have to be deleted, and isn't yet: {error}") from None
             except Refused as error:
-                raise Failed(f"volume {name} isn't deleted: {error}") from None
+                if error.status != 404:
+                    raise Failed(f"volume {name} isn't deleted: {error}") from None
         self._names.note_removal(name, by_podman=request.by_podman)
 
     async def _may_delete(self, name: str) -> bool:
-        parameters = {"namespace": self._namespace}
+        """Raises Refused and RegistryUnavailable."""
         try:
-            disk = await self._registry.done("GET", f"/v1/volume/csi/{segment(name)}/disk", parameters=parameters)
-            if not disk.json["Class"]:
-                return False
-            volume_class = await self._registry.done("GET", f"/v1/class/{segment(disk.json['Class'])}")
+            its_class = (await self._read(f"/v1/volume/csi/{segment(name)}/disk"))["Class"]
         except Refused as error:
-            if error.status != 404:
+            if error.status != 404 or (order := self._names.ordered(name)) is None:
                 raise
-            return False
-        return bool(volume_class.json["DeleteOnRemove"])
+            its_class = order.volume_class  # it is still being made
+        return bool(its_class and (await self._read(f"/v1/class/{segment(its_class)}"))["DeleteOnRemove"])
 
     async def _delete(self, name: str) -> None:
+        """Raises Failed, Refused and RegistryUnavailable."""
         await self._holds.release_unused(self._namespace, name, CHANGE_SECONDS)
         parameters = {"namespace": self._namespace, "wait": f"{CHANGE_SECONDS:g}s"}
-        path = f"/v1/volume/csi/{segment(name)}/delete"
-        await self._registry.done("DELETE", path, parameters=parameters, seconds=CHANGE_SECONDS + ASK_SECONDS)
+        path, clock = f"/v1/volume/csi/{segment(name)}", asyncio.get_running_loop().time
+        deadline = clock() + CHANGE_SECONDS
+        while True:
+            try:
+                await self._registry.done("DELETE", f"{path}/delete", parameters=parameters, seconds=MOUNT_SECONDS)
+                break
+            except Refused as error:
+                if error.status != 409 or clock() >= deadline or _is_claimed(await self._read(path)):
+                    raise
+            await asyncio.sleep(DETACH_SECONDS)
         await self._names.catch_up(ASK_SECONDS)
+
+
+def _is_claimed(volume: dict[str, Any]) -> bool:
+    return bool(volume["ReadAllocs"] or volume["WriteAllocs"])
 
 
 def _body(request: Request) -> _Body:

@@ -1,0 +1,60 @@
+"""How much later a container starts with a volstore volume than with a local one: `python -m tests.bench.containers`.
+
+As root, on a host of tests/hosts with one server. The times include those of the driver, which is `plugin dir`.
+"""
+
+from __future__ import annotations
+
+import statistics
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.hosts import root
+from tests.hosts.lab import Lab
+
+ROUNDS = 15
+BUDGET_MS = 150
+
+
+def start_ms(host, engine: str, volume: str) -> float:
+    run = f"{engine} run -d --pull=never --network=none --stop-timeout=0 -v {volume}:/data bb sleep 999"
+    said = host.sh(f"began=$EPOCHREALTIME; {run} > /dev/null; echo $began $EPOCHREALTIME")
+    began, ended = map(float, said.splitlines()[-1].split())
+    return (ended - began) * 1000
+
+
+def measure(lab: Lab, host, engine: str) -> None:
+    host.engine(engine)
+    host.sh(f"{engine} volume create plain")
+    local, first, second = [], [], []
+    for number in range(ROUNDS):
+        name = f"{engine}{number}"
+        lab.register(name)
+        host.sh(f"{engine} volume create --driver volstore {name}")
+        for times, volume in ((local, "plain"), (first, name), (second, name)):
+            times.append(start_ms(host, engine, volume))
+        host.sh(f"{engine} rm -f $({engine} ps -q)")
+    base = statistics.median(local)
+    print(
+        f"{engine}: {base:.0f} ms with a local volume; {statistics.median(first) - base:+.0f} ms with claim and mount"
+        f" (budget {BUDGET_MS}), {statistics.median(second) - base:+.0f} ms if it is mounted; medians of {ROUNDS}"
+    )
+
+
+def main() -> None:
+    if reason := root.lacking():
+        sys.exit(reason)
+    with tempfile.TemporaryDirectory() as folder:
+        lab = Lab(root.build(), Path(folder))
+        try:
+            lab.start_server()
+            (host,) = lab.nodes("a")
+            for engine in ("docker", "podman"):
+                measure(lab, host, engine)
+        finally:
+            lab.close()
+
+
+if __name__ == "__main__":
+    main()
