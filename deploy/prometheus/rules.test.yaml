@@ -76,6 +76,7 @@ tests:
       - {series: 'volstore_host_volumes_unavailable{instance="s2"}', values: 1x19 0x10}
       - {series: 'volstore_host_down_with_volumes{instance="s1"}', values: 1x19 0x10}
       - {series: 'volstore_host_down_with_volumes{instance="s2"}', values: 1x19 0x10}
+      - {series: 'volstore_snapshot_schedules_failing{instance="s1"}', values: 1x19 0x10}
       - {series: 'volstore_plugins_unhealthy{instance="s1"}', values: 1x19 0x10}
       - {series: 'volstore_plugins_unhealthy{instance="s2"}', values: 1x19 0x10}
       - {series: 'volstore_host_teardowns_stuck{instance="s1"}', values: 1x19 0x10}
@@ -97,6 +98,7 @@ tests:
           - {labels: '{alertname="VolstoreVolumeNotMounted"}', value: 1}
           - {labels: '{alertname="VolstoreHostVolumeUnavailable"}', value: 1}
           - {labels: '{alertname="VolstoreVolumeStuck"}', value: 1}
+          - {labels: '{alertname="VolstoreSnapshotsFailing"}', value: 1}
       - expr: ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"}
         eval_time: 22m
 

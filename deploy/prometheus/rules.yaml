@@ -171,6 +171,14 @@ groups:
           summary: "{{ $value }} plugins have no healthy instance, so their volumes can't be mounted"
           action: >-
             `volstore operator health` names them, and `volstore plugin status --verbose ID` says what their nodes report
+      - alert: VolstoreSnapshotsFailing
+        expr: max(volstore_snapshot_schedules_failing) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the scheduled snapshots of {{ $value }} volumes fail or are late, or old ones can't be deleted"
+          action: >-
+            `volstore operator health` names them and the errors
       - alert: VolstoreVolumeStuck
         expr: max(volstore_host_teardowns_stuck + volstore_host_operations_failing) > 0
         for: 15m

@@ -123,7 +123,7 @@ PUT = Write(
     summary="Give a volume its own schedule of snapshots; an empty one turns them off",
     parameters=(NAMESPACE,),
     body=BODY,
-    statuses=(404,),
+    statuses=(404, 501),
     reply=_put,
 )
 DELETE = Write(

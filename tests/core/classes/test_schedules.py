@@ -5,8 +5,9 @@ from itertools import pairwise
 
 import pytest
 
+from tests.core.backups.test_restore import backup_of, restore
 from tests.core.classes.storage import Storage, create
-from tests.core.machine import SECOND
+from tests.core.machine import SECOND, fingerprint, volume
 from volstore.core.attachments.problems import of_registry, of_volume
 from volstore.core.classes.rows import Schedule
 from volstore.core.lifecycle.requests import DeleteSnapshot, DeleteVolume, TakeSnapshots, WantedSnapshot
@@ -155,6 +156,26 @@ def test_a_clock_that_stands_gives_new_snapshots_all_the_same(storage):
         storage.work()
         storage.pass_(60)
     assert taken(storage) == [0, 1, 2]
+
+
+def test_a_schedule_goes_on_after_the_restore_of_a_backup_in_which_it_waited(storage):
+    storage.faults[CUT_SNAPSHOT] = None
+    schedule(storage, minutes(10, 60))
+    storage.run()
+    backup = backup_of(storage)
+    storage.faults.clear()
+    storage.work()
+    assert restore(storage, backup).status == 200
+    storage.run(10 * 60)
+    assert (taken(storage), problems(storage)) == ([0, 10], "")
+
+
+def test_a_plugin_that_takes_no_snapshots_gets_no_schedule(storage):
+    storage.report("n2", node_plugins={"plain": fingerprint()})
+    storage.register(volume("v", plugin_id="plain"))
+    assert "does not support snapshots" in storage.do(SetSchedule("default", "v", minutes(1, 1))).text
+    storage.controller(healthy=False)
+    schedule(storage, minutes(1, 1))
 
 
 def test_one_command_runs_only_so_many(storage):

@@ -5,13 +5,17 @@ from __future__ import annotations
 import asyncio
 from typing import cast
 
+from tests.core.classes.storage import Storage
 from tests.core.machine import SECOND, Machine, grant_token
+from tests.process.agents import until
 from volstore.core.attachments.rows import AttemptResult
+from volstore.core.classes.rows import Schedule
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.commands import DECLARATIONS, Command
+from volstore.core.schedules.commands import SetSchedule
 from volstore.core.state import State
 from volstore.http.server.registry import Registry
-from volstore.server.leader.timekeeping import LogClock
+from volstore.server.leader.timekeeping import LogClock, Timekeeper
 
 
 class Behind:
@@ -73,3 +77,30 @@ def test_the_pause_after_every_kind_of_outcome_counts_from_now() -> None:
     for kind in kinds:
         fresh_time, command = DECLARATIONS[kind].fresh_time, kind("op", 1, "OK")
         assert (fresh_time(command, SECOND), fresh_time(command, SECOND + 1)) == (False, True)
+
+
+async def test_each_leader_goes_on_with_a_schedule_where_the_last_one_stopped(monkeypatch) -> None:
+    monkeypatch.setattr("volstore.server.leader.timekeeping.LOOK_EVERY", 0.001)
+    log, defects = Storage(), []
+    log.put_class()
+    log.create("db")
+    log.done(SetSchedule("default", "db", Schedule(600 * SECOND, 6000 * SECOND)))
+    began = log.state.log_time
+
+    async def lead(to_second: int) -> None:
+        def worked() -> int:
+            log.work()
+            return log.state.log_time
+
+        # Each look finds that half a minute has passed, until the leader is lost.
+        clock = LogClock(lambda: 0.0, lambda: 0)
+        monkeypatch.setattr(LogClock, "elapsed", lambda _: 30 * SECOND * (worked() < began + to_second * SECOND))
+        member = cast(Registry, Behind(log, log))
+        keeper = Timekeeper(member, clock, term=lambda: 1, node_gc_threshold=1, failed=defects.append)
+        keeper.leadership_changed()
+        await until(lambda: worked() >= began + to_second * SECOND, what="log time passes")
+        await keeper.stop()
+
+    for to_second in (450, 630, 660, 1290):
+        await lead(to_second)
+    assert ([(one.taken_at - began) // SECOND for one in log.snapshots()], defects) == ([30, 600, 1200], [])

@@ -32,6 +32,7 @@ from volstore.core.attachments.rows import STATES
 from volstore.core.events import Event, NodeChanged
 from volstore.core.failover.problems import of_failover
 from volstore.core.nodes.rows import Fingerprint, Node
+from volstore.core.schedules.problems import SCHEDULE_FAILS
 from volstore.core.state import State
 from volstore.core.wording import for_people
 from volstore.http.auth.rights import READ_VOLUME, Need
@@ -52,6 +53,11 @@ _GAUGES = (
     (HOST_VOLUME_UNAVAILABLE, "host_volumes_unavailable", "Host volumes that their nodes have lost"),
     (VOLUME_ABNORMAL, "volumes_abnormal", "Mounted volumes that their plugins find abnormal"),
     (PLUGIN_UNHEALTHY, "plugins_unhealthy", "Plugins without a healthy node instance or needed controller"),
+    (
+        SCHEDULE_FAILS,
+        "snapshot_schedules_failing",
+        "Volumes whose scheduled snapshots or their pruning fail or are late",
+    ),
 )
 
 

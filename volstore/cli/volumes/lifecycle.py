@@ -11,10 +11,10 @@ from volstore.cli.common.arguments import SingleDash, Size, complete_volume, con
 from volstore.cli.common.output import Failed, bytes_text, complain, echo, failing, fields
 from volstore.cli.common.short_ids import id_if_named
 from volstore.cli.host_volumes import create_host_volume, delete_host_volume, host_volume_id, policy_override
-from volstore.cli.volumes.operations import begin, detach_option, follow, operation_table, secret_option
+from volstore.cli.volumes.operations import begin, detach_option, follow, operation_table, secret_option, wait_for
 from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table
 from volstore.cli.volumes.views import show_volume
-from volstore.client import HttpError, OperationFailed, SyncClient, segment
+from volstore.client import ClientError, HttpError, OperationFailed, SyncClient, segment
 from volstore.common.text import command_line
 
 _SNAPSHOTS_SHOWN = 5
@@ -117,23 +117,30 @@ def _source(client: SyncClient, class_name: str, snapshot: str, clone: str) -> d
 def _create(
     client: SyncClient, volumes: list[dict[str, Any]], node: str, *, keep_secrets: bool, detach: bool, verbose: bool
 ) -> None:
-    """All operations begin before the first is waited for."""
+    """All operations begin before the first is waited for. One that fails stops no other."""
     with failing("creating volume"):
         parameters = {"node_id": id_if_named(client, node) if node else "", "keep_secrets": "true" * keep_secrets}
         answer = begin(client, "PUT", _path(volumes[0]["ID"], "/create"), parameters, {"Volumes": volumes})
-        if not follow(client, answer, detach=detach):
-            return
-        made = answer["Volumes"]
-        if answer.get("Operations"):
-            made = [client.get(_path(one["ID"]), **_namespace_of(one)) for one in volumes]
-    for one in made:
-        echo(f"Created external volume {one['ExternalID']} with ID {one['ID']}")
+    if detach and not follow(client, answer, detach=True):
+        return
+    made = {(one["Namespace"], one["ID"]): one["ExternalID"] for one in answer["Volumes"] or ()}
+    errors = []
+    for one in answer.get("Operations") or ():
+        key = one["Namespace"], one["VolumeID"]
+        try:
+            made[key] = wait_for(client, one["ID"]).external_id
+        except ClientError as error:
+            made.pop(key, None)
+            errors.append(f"Error creating volume{f' {key[1]}' if len(volumes) > 1 else ''}: {error}")
+    for (namespace, id), external_id in made.items():
+        echo(f"Created external volume {external_id} with ID {id}")
         if verbose:
-            show_volume(one, verbose=True)
-
-
-def _namespace_of(volume: dict[str, Any]) -> dict[str, str]:
-    return {"namespace": volume["Namespace"]} if volume.get("Namespace") else {}
+            with failing("querying volume"):
+                show_volume(client.get(_path(id), namespace=namespace), verbose=True)
+    for text in errors[:-1]:
+        complain(text)
+    if errors:
+        raise Failed(errors[-1])
 
 
 @click.command(cls=SingleDash, short_help="Make a volume larger.", examples=["volstore volume expand db1 --size 20GiB"])
@@ -150,7 +157,7 @@ def expand(client: SyncClient, volume_id: str, size: int, detach: bool) -> None:
         answer = begin(client, "PUT", _path(volume_id, "/expand"), {}, {"RequestedCapacityMin": size})
         if not follow(client, answer, detach=detach):
             return
-        capacity = bytes_text(client.get(_path(volume_id))["Capacity"])
+        capacity = bytes_text((_if_there(client, _path(volume_id)) or {}).get("Capacity", size))
     if answer.get("Operations"):
         echo(f'Expanded volume "{volume_id}" to {capacity}')
     else:
@@ -212,7 +219,7 @@ def show_lifecycle(client: SyncClient, volume: dict[str, Any]) -> None:
     """Print a volume's class, schedule, operations and newest snapshots, if it has any. Nomad has none of them."""
     if not client.of_volstore:
         return
-    id, where = volume["ID"], _namespace_of(volume)
+    id, where = volume["ID"], {"namespace": volume["Namespace"]}
     with failing("querying volume"):
         disk = _if_there(client, _path(id, "/disk"), **where)
         if disk is None:

@@ -72,15 +72,16 @@ def follow(client: SyncClient, answer: Mapping[str, Any], *, detach: bool) -> bo
         if detach:
             echo(one["ID"])
         else:
-            _wait(client, one["ID"])
+            wait_for(client, one["ID"])
     return not (detach and begun)
 
 
-def _wait(client: SyncClient, operation_id: str) -> None:
+def wait_for(client: SyncClient, operation_id: str) -> Operation:
+    """The operation, once it is done. Its steps are shown meanwhile. Raises ClientError, Failed."""
     goes_on = f"The operation goes on: {command_line('volume operation wait', operation_id)}"
     try:
         with _steps() as show, SyncClient(client.connection, patience=_PATIENCE) as patient:
-            patient.wait(operation_id, progress=show)
+            return patient.wait(operation_id, progress=show)
     except KeyboardInterrupt:
         complain(goes_on)
         raise
@@ -178,8 +179,8 @@ def status(client: SyncClient, operation_id: str, form: Form) -> None:
         found = client.get(_path(operation_id))
     if form.prints(found):
         return
-    names = ("ID", "Kind", "State", "Step", "Namespace", "Volume ID", "Plugin ID", "CSI Name", "External ID")
-    names += ("Snapshot ID", "Executor", "Attempt", "Code", "Error")
+    names = ["ID", "Kind", "State", "Step", "Namespace", "Volume ID", "Plugin ID", "CSI Name", "External ID"]
+    names += ["Snapshot ID", "Executor", "Attempt", "Code", "Error"]
     shown = [(name, found.get(name.replace(" ", ""))) for name in names]
     fields([*shown, ("Begun", ago(found.get("CreateTime"), time.time()))])
 
@@ -191,7 +192,7 @@ def wait(client: SyncClient, operation_id: str) -> None:
     """Wait for an operation's end. The exit code is 1 unless it succeeds."""
     with failing("in operation"):
         client.get(_path(operation_id))  # a server that can't be reached is an error at once
-        _wait(client, operation_id)
+        wait_for(client, operation_id)
     echo(f"Operation {operation_id} is done")
 
 

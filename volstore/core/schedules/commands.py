@@ -7,6 +7,8 @@ from volstore.core.classes.rows import Schedule
 from volstore.core.classes.rules import schedule_fault
 from volstore.core.commands import Command, Declaration, in_namespace, management_only
 from volstore.core.history.changes import REQUEST
+from volstore.core.lifecycle.placement import plugin_refusal
+from volstore.core.nodes.executors import SNAPSHOT
 from volstore.core.rules import Refusal, short
 from volstore.core.schedules import following, running
 from volstore.core.schedules.rows import OFF
@@ -33,6 +35,10 @@ def _set_schedule(state: State, command: SetSchedule) -> Refusal | None:
         return None
     if schedule != OFF and (fault := schedule_fault(schedule)):
         return Refusal(400, f"validation: {fault}")
+    lacks = f"validation: plugin {volume.plugin_id} does not support snapshots"
+    refusal = plugin_refusal(state, volume.plugin_id, (SNAPSHOT,), lacks)
+    if schedule != OFF and refusal is not None and refusal.status == 501:  # a controller that is down may come back
+        return refusal
     following.give(state, volume, schedule)
     return None
 
