@@ -1,5 +1,7 @@
 """fstab, mount(8) and mount units under a real systemd, through boots and shutdowns."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from tests.hosts.lab import until
@@ -59,6 +61,21 @@ def test_mount_umount_and_units_do_what_people_expect(module_lab, hosts):
     assert a.sh("volstore mounts; ls -A /srv/db") == "Nothing is mounted\n"
     b.sh("systemctl stop srv-db.mount")
     until(lambda: not claimants(module_lab), "the claim is released")
+
+
+def test_two_hosts_that_use_a_new_volume_at_once_get_one_that_its_user_can_write(module_lab, hosts):
+    a, b = hosts
+    modes = [{"AccessMode": "multi-node-multi-writer", "AttachmentMode": "file-system"}]
+    fields = {"PluginID": "dir", "Capabilities": modes, "Owner": "daemon", "Mode": "0750"}
+    module_lab.api("PUT", "/v1/class/fast", {"Name": "fast", **fields})
+    assert "class not found" in a.run("mount -t volstore -o class=slow new /srv/copy").stdout
+
+    with ThreadPoolExecutor() as pool:
+        permanent = pool.submit(b.sh, "volstore mount new /srv/new --class fast")
+        a.sh("mount -t volstore -o class=fast new /srv/copy")
+        permanent.result()
+    a.sh("setpriv --reuid daemon touch /srv/copy/file; umount /srv/copy")
+    assert b.sh("stat -c '%U %a' /srv/new; ls /srv/new; volstore unmount new") == "daemon 750\nfile\n"
 
 
 def test_a_mount_that_is_stopped_while_it_waits_leaves_nothing(module_lab, hosts):

@@ -51,6 +51,7 @@ def test_holds_share_one_claim_that_outlasts_the_agent_and_ends_after_the_last(f
         (second / "more").write_text("lost")
     assert len(fleet.calls("NodePublishVolume")) == 1
     assert "in use here by volstore run" in a.run("unmount", "db1")[2]
+    assert "use umount" in a.run("unmount", str(second))[2]
 
     code, _, said = mount(b, b.user / "db")
     assert code == 32

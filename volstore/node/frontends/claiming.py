@@ -168,6 +168,9 @@ _FINAL = re.compile(
 )
 """Conflicts that no other claim's end resolves: the volume lacks the mode, is out of this node's reach, or needs a
 fence device that this node lacks."""
+_CREATE_WAIT = "2s"
+"""Each member is asked in turn when the time is over, and a caller must hear why it waits."""
+_GOES_ON = re.compile(r"operation (\S+) goes on .*to wait for it(.*)")
 _SHUT = re.compile(r"node .* is (drained|fenced)")
 _TAKEN = re.compile(r"volume max claim reached|cannot change attachment mode")
 _LEAVES = re.compile(r"\bup\) (is unmounting it|is about to release it)|is still being detached from")
@@ -262,7 +265,12 @@ class Claiming:
         except Refused as error:
             if not wanted.volume_class or error.status != 404:
                 raise
-        await self.ask_to_create(wanted, detach=False)
+        try:
+            await self.ask_to_create(wanted, detach=False)
+        except RegistryUnavailable as error:
+            if (going := _GOES_ON.search(str(error))) is None:
+                raise
+            raise Refused(409, f"it is being created by operation {going[1]}{going[2]}") from None
         return await self._claim(wanted, allocation_id, resume=resume)
 
     async def create(self, wanted: Wanted) -> None:
@@ -278,7 +286,7 @@ class Claiming:
         """Raises Refused and RegistryUnavailable."""
         volume = {"ID": wanted.volume, "Class": wanted.volume_class, "RequestedCapacityMin": wanted.size}
         parameters = {"namespace": wanted.namespace, "node_id": self._registry.identity.id, "if_missing": "true"}
-        parameters |= {"detach": "true"} if detach else {}
+        parameters |= {"detach": "true"} if detach else {"wait": _CREATE_WAIT}
         path = f"/v1/volume/csi/{segment(wanted.volume)}/create"
         await self._registry.done("PUT", path, {"Volumes": [volume]}, parameters=parameters)
 

@@ -107,6 +107,9 @@ class Control:
                 await self._tell(self._standbys.stand_by(_wanted(asked), _peer(writer)), reader, writer)
             case "release-holds":
                 await self._tell(self._holds.release_all(float(asked.get("Wait", 25))), reader, writer)
+            case "unmount" if (key := self._holds.at(str(asked["What"]))) is not None:
+                remedy = "use umount" if key.kind == FSTAB else "stop that"
+                await _say(writer, {"Failed": f"volume {key.volume} is held by {self._holds.get(key)}: {remedy}"})
             case "unmount":
                 steps = self._mounting.unmount(
                     str(asked["What"]),

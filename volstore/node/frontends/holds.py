@@ -39,6 +39,8 @@ SEARCH_SECONDS = 10.0
 """Seconds between two searches for those users."""
 LOOK_SECONDS = 1.0
 """Seconds between two looks at holds' paths and processes, and between two tries to unmount a busy path."""
+_SECONDS_A_HOLD = 0.001
+"""A look covers all holds. So looks are further apart while there are many."""
 _FENCED = "this node was fenced"
 
 log = structlog.get_logger()
@@ -378,7 +380,7 @@ class Holds:
             async for step in self._mounting.gone(found, deadline):
                 yield step
         except Failed:
-            if not self._is_used(found.claim.allocation_id):  # otherwise a new hold has taken the release back
+            if not self._claims.is_taken(found.claim.allocation_id):  # otherwise a new hold has taken the release back
                 raise
 
     def _drop(self, hold: Hold, linger: float) -> None:
@@ -499,6 +501,7 @@ class Holds:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(due, LOOK_SECONDS if waits else UNUSED_SECONDS)):
                     await self._changed.wait()
+            await asyncio.sleep(len(holds) * _SECONDS_A_HOLD)
 
     def _is_locked(self, path: str) -> bool:
         lock = self._locks.get(path)
