@@ -91,3 +91,20 @@ def test_a_node_that_has_grown_collects_old_objects_once(monkeypatch: pytest.Mon
     garbage = old_garbage()
     steps.step()
     assert garbage() is not None
+
+
+async def test_a_replaced_table_is_freed_over_several_turns_and_never_changed(monkeypatch):
+    class Row:
+        pass
+
+    monkeypatch.setattr(gc_policy, "FREED_AT_ONCE", 10)
+    table = {number: Row() for number in range(50)}
+    alive, read = weakref.WeakSet(table.values()), {"still": "read"}
+    gc_policy.free_in_slices([table, read])
+    del table
+    counts = set()
+    async with asyncio.timeout(30):
+        while alive:
+            counts.add(len(alive))
+            await asyncio.sleep(0)
+    assert ({50, 40, 30, 20, 10} <= counts, read) == (True, {"still": "read"})

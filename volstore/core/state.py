@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from hashlib import blake2b
+from typing import Any
 
 from volstore.core.acl.tables import Access
 from volstore.core.attachments.tables import Attachments
@@ -456,6 +457,11 @@ class State:
             self.digest(),
             self.level,
         )
+
+    def containers(self) -> list[dict[Any, Any]]:
+        """The dictionaries that hold most of its memory, for freeing that in slices. Don't change them."""
+        tables = self._tables()
+        return [*(table.frames for table in tables), *(table.rows for table in tables if isinstance(table, Table))]
 
     @classmethod
     def restored(cls, chunks: Iterable[bytes]) -> State:

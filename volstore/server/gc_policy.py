@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import sys
+from typing import Any
 
 EVERY = 0.25
 """Seconds between two collections of young objects."""
@@ -23,6 +24,9 @@ OLD_AFTER = 1_000_000
 """Their growth, added up over collections, after which the old ones may be collected."""
 GROWTH = 1.25
 """They are, if the process has so many times the blocks of memory that it had after the last such collection."""
+FREED_AT_ONCE = 10_000
+"""Keys and rows of a replaced state that are freed in one turn of the loop."""
+_PAUSE = 0.001
 _NEVER = 1 << 30
 
 
@@ -56,6 +60,25 @@ class Collector:
 
 def _young_collections() -> int:
     return int(gc.get_stats()[0]["collections"])
+
+
+def free_in_slices(tables: list[dict[Any, Any]]) -> None:
+    """Keep the tables' contents alive, and let go of them bit by bit: freeing a whole state at once would hold up the
+    loop. The tables stay as they are, since running reads may still use them."""
+    kept: list[object] = []
+
+    def step() -> None:
+        if tables:
+            table = tables.pop()
+            kept.extend(table)
+            kept.extend(table.values())
+        else:
+            del kept[-FREED_AT_ONCE:]
+        if tables or kept:
+            loop.call_later(_PAUSE, step)
+
+    loop = asyncio.get_running_loop()
+    loop.call_later(_PAUSE, step)
 
 
 def start() -> None:

@@ -53,7 +53,7 @@ from volstore.http.auth.audit import AuditLog
 from volstore.http.server.registry import ClusterView, Contact, Heard
 from volstore.http.server.request_metrics import Histogram, sample_delays
 from volstore.http.watch.waiters import Watch
-from volstore.server import logs
+from volstore.server import gc_policy, logs
 from volstore.server.cluster_admin import LogAdmin, cluster_view
 from volstore.server.config.config import AgentConfig
 from volstore.server.config.keys import KeysError, backup_keyring, backup_keys, data_keyring, data_keys
@@ -135,21 +135,24 @@ def _newest_snapshot(disk: RealDisk) -> int:
 
 class WatchedFsm:
     """A `cluster.api.StateMachine`. `applied` is called with the events of each command; `clock` follows log time, and
-    `events` buffers the changes."""
+    `events` buffers the changes. `replaced` gets the state that a snapshot or a backup replaces."""
 
     def __init__(self, watch: Watch, clock: LogClock, events: EventBuffer) -> None:
         self.fsm = Fsm()
         self.clock = clock
         self.applies = Histogram()
         self.applied: Callable[[Iterable[Event]], None] = lambda events: None
+        self.replaced: Callable[[State], None] = lambda state: None
         self._watch = watch
         self._events = events
 
     def apply(self, command: bytes) -> bytes:
-        started, restored_at = time.perf_counter(), self.fsm.state.restored_at
+        started, before, restored_at = time.perf_counter(), self.fsm.state, self.fsm.state.restored_at
         outcome = self.fsm.apply(command)
         self.applies.observe(time.perf_counter() - started)
         state = self.fsm.state
+        if state is not before:
+            self.replaced(before)
         if state.log_time != self.clock.base or state.timers.measured is not self.clock.measured:
             self.clock.follow(state)
         events = self.fsm.take_events()
@@ -168,6 +171,7 @@ class WatchedFsm:
         adopt = self.fsm.load(chunks)
 
         def adopt_and_wake() -> None:
+            self.replaced(self.fsm.state)
             adopt()
             self.clock.follow(self.fsm.state)
             self._events.install(self.fsm.state.index)
@@ -209,6 +213,7 @@ class RunningServer:
         self.usage = Board(os.urandom(8))
         self.events = EventBuffer(config.event_buffer_indexes, config.event_buffer_bytes)
         self._machine = WatchedFsm(self.watch, self._clock, self.events)
+        self._machine.replaced = lambda state: gc_policy.free_in_slices(state.containers())
         self._disk = disk = RealDisk(config.data_dir)
         syncs, log = Histogram(), CountedLog(structlog.get_logger("cluster"))
         self._network = TcpNetwork(log, tls.raft if tls else None)
