@@ -114,6 +114,7 @@ async def run(settings: NodeSettings) -> None:
             "NodePool": settings.node_pool,
             "Meta": dict(settings.meta),
             "Attributes": {
+                "volstore.roots": "true",
                 **facts,
                 **host_volumes.attributes(),
                 **refresh.attributes(),

@@ -40,7 +40,6 @@ REFUSED = {
     64: "can't have a comma",
     79: "missing SnapshotID",
     91: "volume in use: db",
-    95: "volume not found: db",
     114: "volume in use: st",
     174: "no healthy controllers",
     175: "no healthy controllers",
@@ -48,8 +47,9 @@ REFUSED = {
 """Refused before any call, with these words."""
 FAILING = {30: "(done: volume m5)", 67: 'invalid starting token "zzz"', 84: 'invalid starting token "zzz"'}
 """Refused after a call, with these words."""
-SUCCEEDING = {35, 48, 55, 62, 65, 66, 82, 83, 86}
-"""Their answers differ, as an earlier fault of Nomad is missing. 86 shows the registered volumes, as releases did."""
+SUCCEEDING = {35, 48, 55, 62, 65, 66, 82, 83, 86, 95}
+"""Their answers differ, as an earlier fault of Nomad is missing. 86 shows the registered volumes, as releases did.
+95 repeats a delete."""
 
 
 class Walk:

@@ -243,6 +243,9 @@ class World(Fleet):
         assert b"hush" not in msgspec.json.encode(list(lifecycle.operations)), "an ended operation keeps secrets"
         leaked = {(one.of_snapshot, one.csi_name) for one in lifecycle.leaked()}
         self.seen["leaked"] += len(leaked)
+        # The delete of such a row looks for its name, too.
+        leaked |= {(False, row.csi_name) for row in lifecycle.disks if row.may_return}
+        leaked |= {(True, row.csi_name) for row in lifecycle.snapshots if row.may_return}
         for host, driver in self.drivers.items():
             for disk in driver.disks.values():
                 row = lifecycle.disks.get(("p", disk.id))

@@ -564,6 +564,7 @@ UNFENCE = Write(
 CANCEL = Write(
     route="DELETE /v1/operation/{id}",
     name="cancelOperation",
+    denial='a management token; for a volume\'s own operation, csi-write-volume there and plugin { policy = "read" }',
     summary="Cancel an operation on a volume, dismiss a leaked one, or treat a detach that doesn't succeed as done",
     statuses=(404,),
     reply=_cancel,

@@ -31,6 +31,7 @@ from volstore.core.attachments.problems import (
 from volstore.core.attachments.rows import STATES
 from volstore.core.events import Event, NodeChanged
 from volstore.core.failover.problems import of_failover
+from volstore.core.lifecycle.problems import STORAGE_LEAKED
 from volstore.core.nodes.rows import Fingerprint, Node
 from volstore.core.schedules.problems import SCHEDULE_FAILS
 from volstore.core.state import State
@@ -47,6 +48,7 @@ MOST_SHOWN = 20
 _MOST = 10_000
 """The most instances remembered. Beyond it, the one lost longest ago is forgotten."""
 _GAUGES = (
+    (STORAGE_LEAKED, "storage_leaked", "Disks and snapshots that a plugin may have, and that nothing lists"),
     (MOUNT_BROKEN, "host_mounts_broken", "Mounted volumes that don't work, as with a dead file system"),
     (MOUNT_MISSING, "host_mounts_missing", "Volumes that a node that is up has claimed but not mounted"),
     (NODE_DOWN, "host_down_with_volumes", "Nodes that are down, keep volumes and aren't fenced"),

@@ -55,7 +55,7 @@ async def register(call: Call, whole: RegisterVolumesV4) -> tuple[int, Warnings]
 
     async def prepare(call: Call, command: RegisterAndExpand) -> RegisterAndExpand:
         await unless(lambda state, it: rewriting_refusal(state, it) or merge_refusal(state, command))(call, command)
-        warnings.extend(await _validate(call, command))
+        warnings.extend(await validate(call, command))
         return command
 
     done = await commit(call, RegisterAndExpand(*astuple(whole)), prepare)
@@ -107,7 +107,7 @@ class _Validated(Struct):
     message: str = ""
 
 
-async def _validate(call: Call, command: RegisterVolumesV4) -> Warnings:
+async def validate(call: Call, command: RegisterVolumesV4) -> Warnings:
     """Raises ApiError if a driver says no. A controller may know only its own host's disks, so one in each topology is
     asked. Whatever leaves the question open is a warning."""
     state, warnings = call.service.registry.state, []

@@ -495,8 +495,11 @@ def restore_volume(admin: ClusterAdmin) -> Admin:
         row, index = await _last_row(admin, call.service.registry.state, namespace, id)
         if call.caller.restricted:
             _check_caller(call, row)
+        command = _registering(row)
+        if registering.asks_plugins(call.service.registry.state, command):  # its disk may have been deleted
+            call.remarks.extend(text for _, text in await registering.validate(call, command))
         try:
-            done = await commit(further(call), _registering(row))
+            done = await commit(further(call), command)
         except Refused as refused:
             if refused.status == _EXISTS:
                 raise _exists(id) from None

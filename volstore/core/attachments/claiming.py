@@ -12,7 +12,7 @@ from volstore.core.attachments.rows import ATTACHED, ATTACHING, DETACHING, Attac
 from volstore.core.attachments.unanswered_attach import comes_back
 from volstore.core.claims.rows import WRITE, Allocation
 from volstore.core.failover.rules import BEING_FENCED, mount_refusal
-from volstore.core.lifecycle.guards import use_refusal
+from volstore.core.lifecycle.guards import root_refusal, use_refusal
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Topology, Volume
@@ -32,7 +32,7 @@ def check_take(
     """The refusal of a claim because of other nodes that have the volume, or because of its own node. `resume`: it may
     be one that is being unmounted."""
     attachments = state.attachments
-    if refusal := use_refusal(state, volume):
+    if refusal := use_refusal(state, volume) or root_refusal(state, volume, allocation.node_id):
         return refusal
     if why := mount_refusal(state, volume, allocation.node_id):
         return Refusal(409, why)

@@ -55,6 +55,7 @@ def begin(state: State, of: VolumeOperation, found: str = "", *, resumes: bool =
         partner=of.id if resumes else "",
         with_source=False,
         looked_at=state.log_time,
+        modify_time=of.modify_time,
     )
     return operations.begin(state, _removing(one, found) if found else one)
 

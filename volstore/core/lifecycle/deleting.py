@@ -59,6 +59,8 @@ def begin(state: State, volume: Volume, secrets: dict[str, str]) -> str | Refusa
     )
     if refusal := refusal or operations.crowd_refusal(state, volume.namespace):
         return refusal
+    if disk is not None and disk.late_until > state.log_time:
+        lifecycle.put_disk(replace(disk, may_return=True))
     earlier = lifecycle.barring(volume.plugin_id, volume.external_id, state.log_time)
     one = VolumeOperation(
         kind=DELETE,
@@ -82,7 +84,7 @@ def succeeded(state: State, one: VolumeOperation) -> None:
     assert volume is not None, "a volume can't be deregistered while it is being deleted"
     if (disk := state.lifecycle.disk_of(volume)) is not None:
         state.lifecycle.remove_disk(disk)
-        if disk.late_until > state.log_time:
+        if disk.may_return:
             _watch(state, one, volume, disk)
     state.remove_volume(volume.namespace, volume.id)
     release_plugin(state, volume.plugin_id)

@@ -4,9 +4,13 @@ earlier levels keep their effect."""
 from __future__ import annotations
 
 from volstore.core.lifecycle.rows import DELETE, DELETE_VOLUME, LEAKED, VolumeOperation
+from volstore.core.nodes.rows import reported
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
+
+KNOWS_ROOTS = "volstore.roots"
+"""The attribute of a node whose agent hands out a disk's subdirectory."""
 
 
 def barred(state: State, plugin_id: str, external_id: str) -> VolumeOperation | None:
@@ -27,6 +31,16 @@ def use_refusal(state: State, volume: Volume) -> Refusal | None:
     """The refusal of a claim, a snapshot, a clone or an expansion."""
     one = barred(state, volume.plugin_id, volume.external_id) if state.lifecycle.operations.rows else None
     return None if one is None else Refusal(409, f"volume {volume.id} can't be used now: {bar_words(one)}")
+
+
+def root_refusal(state: State, volume: Volume, node_id: str) -> Refusal | None:
+    """An older node agent would mount the top of the file system, where the volume's files aren't."""
+    disk, node = state.lifecycle.disk_of(volume), state.node(node_id)
+    if disk is None or disk.root is None or not disk.root.subdirectory or node is None:
+        return None
+    if state.attachments.host(node_id) is None or KNOWS_ROOTS in reported(node).attributes:
+        return None
+    return Refusal(409, f"volume {volume.id} keeps its files in a subdirectory: upgrade the agent of node {node_id}")
 
 
 def register_refusal(state: State, given: Volume) -> Refusal | None:

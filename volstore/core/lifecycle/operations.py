@@ -59,7 +59,8 @@ def begin(state: State, one: VolumeOperation) -> str:
     while state.lifecycle.operations.get(id := f"{OPERATION_PREFIX}{state.index}-{number}") is not None:
         number += 1
     caller = one.caller or state.recorder.caller
-    store(state, replace(one, id=id, caller=caller, create_index=state.index, create_time=state.stamp))
+    date = state.stamp or one.modify_time  # a move of log time has no date
+    store(state, replace(one, id=id, caller=caller, create_index=state.index, create_time=date))
     return id
 
 

@@ -31,7 +31,7 @@ def _of(operations: Iterable[VolumeOperation], disks: Iterable[Disk]) -> Iterato
     for one in operations:
         about = one.plugin_id, one.namespace, one.volume_id
         if one.state == LEAKED:
-            remedy = f"remove it at the provider, then run {command_line('node cancel', one.id)}"
+            remedy = f"remove it at the provider, then run {command_line('volume operation cancel', one.id)}"
             yield STORAGE_LEAKED, f"volume {one.volume_id}: {one.error}; {remedy}", "", *about
         elif not one.ended and one.failures >= FAILURES and one.code != "ABORTED":
             text = f"operation {one.id} ({one.kind} of volume {one.volume_id}) failed {one.failures} times: {one.error}"

@@ -16,7 +16,7 @@ from volstore.core.classes.use import node_may_delete
 from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
 from volstore.core.lifecycle import creating, deleting, expanding, operations, outcomes, placement, snapshots
-from volstore.core.lifecycle.rows import CLEAN_UP, LEAKED, QUEUED, VolumeOperation
+from volstore.core.lifecycle.rows import CANCELLED, CLEAN_UP, CREATE, DELETE, DONE, LEAKED, QUEUED, VolumeOperation
 from volstore.core.nodes.executors import EXPAND, advertises
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, quoted, short
@@ -332,7 +332,7 @@ def _delete(state: State, command: DeleteVolume) -> Refusal | None:
         return outcomes.cancel(state, making.id) or _begun([making.id])
     volume = state.volume(command.namespace, command.id)
     if volume is None:
-        return Refusal(404, f"volume not found: {short(command.id)}")
+        return _deleted_already(state, command) or Refusal(404, f"volume not found: {short(command.id)}")
     id = deleting.begin(state, volume, command.secrets)
     if isinstance(id, Refusal):
         return id
@@ -342,6 +342,13 @@ def _delete(state: State, command: DeleteVolume) -> Refusal | None:
 
 def _may_delete(state: State, rights: Rights, command: DeleteVolume) -> bool:
     return may_write(rights, command.namespace) or node_may_delete(state, rights, command.namespace, command.id)
+
+
+def _deleted_already(state: State, command: DeleteVolume) -> Refusal | None:
+    """A repeated request joins its operation also after the end: Terraform would repeat a refusal for minutes."""
+    ended = [one for one in state.lifecycle.about(command.namespace, command.id) if one.kind in (CREATE, DELETE)]
+    is_done = ended and (ended[-1].kind, ended[-1].state) in ((DELETE, DONE), (CREATE, CANCELLED))
+    return _begun([ended[-1].id]) if is_done else None
 
 
 Declaration(

@@ -42,8 +42,8 @@ class Disk(Frozen, frozen=True, kw_only=True):
 
     `csi_name`: the name under which the driver made it; "" if it was only registered. `home`: the node whose controller
     made it, if the disk may lie on that host. `asked`: the least and most bytes of its create. `late_until`: log time
-    until which an unanswered create may make it again. `expand_to`: the size to which its file system must still grow,
-    and `expanded_on`: the nodes that have done that.
+    until which an unanswered create may make it again. `may_return`: a delete began before then, so a clean-up follows.
+    `expand_to`: the size to which its file system must still grow, and `expanded_on`: the nodes that have done that.
     """
 
     plugin_id: str
@@ -59,13 +59,14 @@ class Disk(Frozen, frozen=True, kw_only=True):
     expand_to: int = 0
     expanded_on: tuple[str, ...] = ()
     expand_error: str = ""
+    may_return: bool = False
 
 
 class VolumeSnapshot(Frozen, frozen=True, kw_only=True):
     """A snapshot that was taken here. `id` is the driver's, and `external_id` its source's.
 
     `created`: the driver's date, seconds since 1970. `taken_at`: log time. `secrets` are those of its source, for the
-    time when that is gone. `place`, `home`, `subdirectory` and `late_until` are as of its source's disk.
+    time when that is gone. `place`, `home` and `subdirectory` are its source's. The last two fields are as in Disk.
     """
 
     plugin_id: str
@@ -85,9 +86,10 @@ class VolumeSnapshot(Frozen, frozen=True, kw_only=True):
     place: tuple[Topology, ...] = ()
     home: str = ""
     subdirectory: str = ""
-    late_until: int = 0
     create_index: int = 0
     modify_index: int = 0
+    late_until: int = 0
+    may_return: bool = False
 
     def __repr__(self) -> str:
         return f"VolumeSnapshot({self.plugin_id}, {self.id})"

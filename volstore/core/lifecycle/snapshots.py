@@ -187,10 +187,14 @@ def drop(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NOTHING) -
     if refusal := refusal or operations.crowd_refusal(state, row.namespace):
         return refusal
     taking = lifecycle.taking(plugin_id, row.namespace, row.name)
-    if taking is not None and taking.state == ASSIGNED:  # the delete is on the same disk, so it waits for this call
+    is_asked = taking is not None and taking.state == ASSIGNED
+    if taking is not None and is_asked:  # the delete is on the same disk, so it waits for this call
         operations.store(state, replace(taking, cancelled=True))
     elif taking is not None:
         abandon(state, taking, CANCELLED, cancellation(taking))
+    stored = lifecycle.snapshot(plugin_id, row.id)
+    if stored is not None and (stored.late_until > state.log_time or is_asked):
+        lifecycle.put_snapshot(replace(stored, may_return=True, modify_index=state.index))
     source = _source(state, row.namespace, row.volume_id, plugin_id, row.external_id)
     one = VolumeOperation(
         kind=DELETE_SNAPSHOT,
@@ -215,7 +219,7 @@ def drop(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NOTHING) -
 def dropped(state: State, one: VolumeOperation) -> None:
     if (row := state.lifecycle.snapshot(one.plugin_id, one.snapshot_id)) is not None:
         state.lifecycle.remove_snapshot(row, state.index)
-        if row.late_until > state.log_time:  # an unanswered attempt may take it again
+        if row.may_return:
             again = replace(one, call=CUT_SNAPSHOT, parameters=row.parameters, late_until=row.late_until)
             clean_ups.begin(state, again)
     operations.end(state, one, DONE)

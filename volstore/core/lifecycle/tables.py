@@ -143,7 +143,7 @@ class Lifecycle:
         self._snapshots: _Index[VolumeSnapshot] = _Index(_snapshot_keys, attrgetter("create_index", "key"))
         self._ready: dict[str, SortedList[tuple[int, str]]] = {}
         self._timers: SortedList[tuple[int, str]] = SortedList()
-        self._ended: SortedList[tuple[int, str]] = SortedList()
+        self._ended: SortedList[tuple[int, int, str]] = SortedList()
 
     # Operations.
 
@@ -215,7 +215,7 @@ class Lifecycle:
 
     def oldest_beyond(self, most: int) -> VolumeOperation | None:
         """The operation that ended first, if more than `most` have ended."""
-        return self.operations.rows[self._ended[0][1]] if len(self._ended) > most else None
+        return self.operations.rows[self._ended[0][2]] if len(self._ended) > most else None
 
     def store(self, operation: VolumeOperation) -> None:
         self._follow(self.operations.store(operation), operation)
@@ -235,7 +235,7 @@ class Lifecycle:
             if _due(one):
                 change(self._timers, (_due(one), one.id))
             if one.forget_at:
-                change(self._ended, (one.forget_at, one.id))
+                change(self._ended, (one.forget_at, one.modify_index, one.id))
             if one.state == QUEUED and not one.not_before:
                 change(self._ready.setdefault(one.plugin_id, SortedList()), (one.create_index, one.id))
                 if not self._ready[one.plugin_id]:

@@ -1,0 +1,153 @@
+"""The routes of operations beyond Nomad's recorded walk: waiting, rights, secrets, and what Terraform needs."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from dataclasses import replace
+
+import pytest
+
+from tests.api.lifecycle.agent import Agent
+from tests.http.conftest import SETTINGS, serve
+from tests.http.guarded import NODE_SECRET, client
+from tests.process.agents import until
+from volstore.core.namespaces.commands import PutNamespaceV2
+
+WRITER = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
+WRITES = 'plugin { policy = "read" }\nnamespace "other" { policy = "write" }\n'
+
+
+@pytest.fixture
+async def agent():
+    async for api in serve(replace(SETTINGS, acl_enabled=True, deadline=10)):
+        async with Agent(api).running() as running:
+            await running.runs("p")
+            api.registry.apply(PutNamespaceV2("other"))
+            yield running
+
+
+def body(id="v", **fields):
+    plain = {"ID": id, "Name": id, "PluginID": "p", "RequestedCapabilities": [WRITER], "Secrets": {"key": "hush"}}
+    return {"Volumes": [plain | fields]}
+
+
+async def create(agent, id="v", query="", **fields):
+    status, answer = await agent.admin("PUT", f"/v1/volume/csi/{id}/create?{query}", body(id, **fields))
+    assert status == 200, answer
+    return answer
+
+
+async def test_an_operation_outlives_its_request_and_shows_its_step(agent):
+    agent.open.clear()
+    detached = await create(agent, query="detach=true")
+    (one,) = detached["Operations"]
+    assert (detached["Volumes"], one["Step"]) == ([], "creating the disk, by node n1")
+    status, text = await agent.admin("PUT", "/v1/volume/csi/v/create?wait=1ms", body())
+    assert (status, f"operation {one['ID']} goes on" in text) == (503, True)
+    assert (await agent.admin("GET", "/v1/operations"))[1]["VolumeOperations"] == [one]
+    lease = await agent.own("PUT", f"/v1/operation/{one['ID']}/lease", {"Attempt": 1})
+    assert lease["LeaseNs"] == 90 * 10**9
+    ended = asyncio.create_task(agent.admin("GET", f"/v1/operation/{one['ID']}?index={lease['Index']}"))
+    await until(lambda: len(agent.api.registry.watch))
+    agent.open.set()
+    assert (await ended)[1]["State"] == "done"
+    assert (await agent.admin("GET", "/v1/volume/csi/v/disk"))[1]["CSIName"] == "v"
+
+
+async def test_a_delete_during_a_create_leaves_no_disk(agent):
+    agent.open.clear()
+    (one,) = (await create(agent, query="detach=true"))["Operations"]
+    deleting = asyncio.create_task(agent.admin("DELETE", "/v1/volume/csi/v/delete"))
+    await until(lambda: agent.api.registry.state.lifecycle.operations.get(one["ID"]).cancelled)
+    assert (await agent.admin("PUT", f"/v1/operation/{one['ID']}/lease", {"Attempt": 1}, NODE_SECRET))[0] == 409
+    agent.open.set()
+    assert await deleting == (200, "")
+    assert [method for method, _ in agent.drivers["p"].calls] == ["CreateVolume", "DeleteVolume"]
+
+
+async def test_terraform_reads_back_what_it_sent_and_its_update_expands(agent):
+    request = {"Required": [{"Segments": {"rack": "r1"}}], "Preferred": []}
+    sent = {**WRITER, "ExternalID": "", "MountOptions": {}, "RequestedTopologies": request}
+    await create(agent, **sent, RequestedCapacityMin=10)
+    assert (await create(agent, **sent, RequestedCapacityMin=20))["Warnings"] == ""
+    _, read = await agent.admin("GET", "/v1/volume/csi/v")
+    assert (read["RequestedTopologies"], read["RequestedCapabilities"], read["Capacity"]) == (request, [WRITER], 20)
+
+
+async def test_an_expansion_alone_keeps_the_secrets(agent):
+    await create(agent)
+    status, answer = await agent.admin("PUT", "/v1/volume/csi/v/expand", {"RequestedCapacityMin": 30})
+    assert (status, answer["Volumes"][0]["Capacity"]) == (200, 30)
+    assert agent.api.registry.state.volume("default", "v").secrets == {"key": "hush"}
+
+
+async def test_a_register_without_a_controller_succeeds_and_expands_later(agent):
+    await create(agent, RequestedCapacityMin=10)
+    await agent.runs("p", healthy=False)
+    status, answer = await agent.admin("PUT", "/v1/volume/csi/v", body(RequestedCapacityMin=20))
+    assert status == 200
+    assert "it isn't checked: no healthy controllers" in answer["Warnings"]
+    assert "as soon as a controller is up" in answer["Warnings"]
+    await agent.runs("p")
+    await until(lambda: agent.api.registry.state.volume("default", "v").capacity == 20)
+
+
+async def test_another_namespace_neither_sees_copies_nor_deletes(agent):
+    disk = (await create(agent))["Volumes"][0]["ExternalID"]
+    _, taken = await agent.admin("PUT", "/v1/volumes/snapshot", {"Snapshots": [{"SourceVolumeID": "v", "Name": "s"}]})
+    snapshot, operation = taken["Snapshots"][0]["ID"], taken["Operations"][0]["ID"]
+    stranger = client(agent.api, 1, WRITES)
+    for method, path, sent in (
+        ("PUT", "/v1/volume/csi/c/create?", body("c", CloneID=disk)),
+        ("PUT", "/v1/volume/csi/c/create?", body("c", SnapshotID=snapshot)),
+        ("DELETE", f"/v1/volumes/snapshot?plugin_id=p&snapshot_id={snapshot}&", None),
+        ("GET", f"/v1/operation/{operation}?", None),
+        ("DELETE", f"/v1/operation/{operation}?", None),
+    ):
+        assert (await agent.admin(method, f"{path}namespace=other", sent, stranger))[0] == 403, path
+    for path, name in (("volumes/snapshot", "Snapshots"), ("volumes/external", "Volumes")):
+        assert (await agent.admin("GET", f"/v1/{path}?plugin_id=p&namespace=other", None, stranger))[1][name] == []
+    for path in ("snapshots", "volumes/operations"):
+        assert await agent.admin("GET", f"/v1/{path}?namespace=*", None, stranger) == (200, [])
+    guest = client(agent.api, 2, WRITES + 'namespace "default" { capabilities = ["csi-mount-volume"] }')
+    assert (await agent.admin("PUT", "/v1/volume/csi/c/create?namespace=other", body("c", CloneID=disk), guest))[
+        0
+    ] == 200
+
+
+async def test_the_history_names_who_asked_and_nothing_shows_secrets(agent):
+    secret = client(agent.api, 1, WRITES)
+    shown = [await agent.admin("PUT", "/v1/volume/csi/v/create?namespace=other", body(), secret)]
+    wanted = {"Snapshots": [{"SourceVolumeID": "v", "Name": "s", "Secrets": {"more": "hush"}}]}
+    shown.append(await agent.admin("PUT", "/v1/volumes/snapshot?namespace=other", wanted, secret))
+    for path in ("snapshots", "volumes/operations", "volume/csi/v/disk", "volume/csi/v/history"):
+        shown.append(await agent.admin("GET", f"/v1/{path}?namespace=other"))
+    assert {status for status, _ in shown} == {200}
+    assert "hush" not in json.dumps(shown)
+    assert "accessor-of-00000001" in json.dumps(shown[-1])
+
+
+async def test_a_node_creates_only_from_a_class(agent):
+    assert (await agent.admin("PUT", "/v1/volume/csi/v/create?if_missing=true", body(), NODE_SECRET))[0] == 403
+    asked = {"Volumes": [{"ID": "v", "Class": "none"}]}
+    assert (await agent.admin("PUT", "/v1/volume/csi/v/create?if_missing=true", asked, NODE_SECRET))[0] == 404
+    path = "/v1/volume/csi/v/create?if_missing=true&namespace=other"
+    assert (await agent.admin("PUT", path, asked, NODE_SECRET))[0] == 403
+
+
+@pytest.mark.parametrize(
+    ("query", "sent", "text"),
+    [
+        ("", {"Volumes": body()["Volumes"] * 2}, "is given twice"),
+        ("", {"Volumes": body()["Volumes"] * 101}, "at most 100"),
+        ("", body(Class=7), "Class"),
+        ("", body("w"), "the path names"),
+        ("wait=soon", body(), "wait"),
+        ("node_id=nobody", body(), "is no node's ID"),
+    ],
+)
+async def test_bad_input_begins_nothing(agent, query, sent, text):
+    status, answer = await agent.admin("PUT", f"/v1/volume/csi/v/create?{query}", sent)
+    assert (status, text in answer) == (400, True), answer
+    assert not agent.api.registry.state.lifecycle.operations
