@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import signal
+import subprocess
+import sys
+import urllib.request
 
 import pytest
 
 from tests.csi.driver import SECRET
-from tests.csi.fleet import fleet_of
+from tests.csi.fleet import Fleet
 from tests.csi.world import needs_root, until
-from volstore.node.host.host import read_boot_id
+from tests.process.agents import agents
 
 pytestmark = needs_root
 
@@ -27,9 +31,12 @@ TIMES = ("--min-heartbeat-ttl", "3s", "--heartbeat-grace", "4s")
 
 
 @pytest.fixture
-def fleet(tmp_path):
-    """h1 has the automatic volume db1, and h2 waits for it."""
-    with fleet_of(tmp_path, 3, TIMES, attaches=True) as made:
+def waiting(tmp_path):
+    """h1 has the automatic volume db1, and a `volstore run` on h2 waits for it."""
+    with agents(tmp_path, 3, *TIMES) as servers, contextlib.closing(Fleet(servers, attaches=True)) as made:
+        for server in servers:
+            server.flags = [*server.flags, "--audit-file", str(tmp_path / f"{server.name}.audit")]
+        made.serve()
         programs = made.root / "programs"
         programs.mkdir(mode=0o755)
         (programs / "fence_script").write_text(PROGRAM)
@@ -48,10 +55,15 @@ def fleet(tmp_path):
             options = {"plug": str(made.root / f"{host.name}.power"), "password": SECRET}
             made.ask("PUT", f"/v1/node/{host.id}/fence-device", {"Program": "fence_script", "Options": options})
         one.mount()
-        standby = {"VolumeID": "db1", "BootID": read_boot_id(), "RunID": "r"}
-        until(lambda: made.ask("PUT", f"/v1/node/{two.id}/standby", standby) or made.ask("GET", "/v1/standbys"), "")
-        until(lambda: results(made, one) == ["on", "on"], "both other hosts have checked its device")
-        yield made
+        path = two.user / "db1"
+        run = [sys.executable, "-m", "volstore", "run", f"--socket={two.socket}", "db1", path, "--"]
+        with subprocess.Popen([*run, "cp", path / "data", tmp_path / "read by h2"]) as standby:
+            try:
+                until(lambda: made.ask("GET", "/v1/standbys"), "h2 waits")
+                until(lambda: results(made, one) == ["on", "on"], "both other hosts have checked its device")
+                yield made, standby
+            finally:
+                standby.kill()
 
 
 def results(fleet, host):
@@ -62,7 +74,8 @@ def fence(fleet):
     return next(iter(fleet.ask("GET", "/v1/fences") or ()), {})
 
 
-def test_a_host_that_dies_with_the_leader_is_fenced_once_its_device_works(fleet):
+def test_a_host_that_dies_with_the_leader_is_fenced_once_its_device_works(waiting, tmp_path):
+    fleet, standby = waiting
     one, two, _ = fleet.hosts
     (fleet.root / "h1.power.broken").touch()
     address = fleet.ask("GET", "/v1/status/leader")
@@ -70,7 +83,7 @@ def test_a_host_that_dies_with_the_leader_is_fenced_once_its_device_works(fleet)
     one.kill_agent()
     one.kill_driver()
     leader.send(signal.SIGSTOP)  # its connections stay open, and nothing answers
-    fleet.servers.remove(leader)
+    fleet.servers = [server for server in fleet.servers if server is not leader]
     try:
         until(lambda: fence(fleet).get("Error"), "an attempt has failed")
         assert "off exited with 1: login with *** failed" in fence(fleet)["Error"]
@@ -80,11 +93,18 @@ def test_a_host_that_dies_with_the_leader_is_fenced_once_its_device_works(fleet)
         (fleet.root / "h1.power.broken").unlink()
         until(lambda: fence(fleet).get("State") == "off", two.text)
         assert (fleet.root / "h1.power.asked").read_text().split()[-2:] == ["off", "status"]
-        assert (two.mount() / "data").read_text() == "precious"
+        assert (standby.wait(100), (tmp_path / "read by h2").read_text()) == (0, "precious")
     finally:
         leader.kill()
     assert [row["NodeName"] for row in fleet.ask("GET", "/v1/fences")] == ["h1"]
     assert "its status was off" in fence(fleet)["Proof"]
     assert "confirmed that the host is off" in json.dumps(fleet.ask("GET", "/v1/volume/csi/db1/history"))
+    audit = "".join(file.read_text() for file in tmp_path.glob("*.audit"))
+    assert [word in audit for word in ("fenceBegun", "fenceConfirmed", "its status was off", SECRET)] == [1, 1, 1, 0]
+    types = []
+    with urllib.request.urlopen(f"{fleet.servers[0].url}/v1/event/stream?topic=Fence&index=1", timeout=30) as stream:
+        while "FenceConfirmed" not in types:
+            types += [event["Type"] for event in json.loads(stream.readline()).get("Events", ())]
+    assert (types[:2], types[-2:]) == (["FenceBegun", "FenceFailed"], ["FenceBegun", "FenceConfirmed"])
     assert not [host.name for host in fleet.hosts if SECRET in host.text()]
     assert not [server.name for server in fleet.servers if SECRET in server.output()]

@@ -381,6 +381,8 @@ class VolumeFailoverView(View):
     """`Failover`: what holds for the volume, automatic or manual. `Own`: its own setting; "" if its class decides."""
 
     failover: str
+    id: str
+    namespace: str
     own: str
 
 
@@ -394,7 +396,7 @@ SETTINGS = Resource[VolumeFailover](
     id=attrgetter("id"),
     namespace=attrgetter("namespace"),
     right=Right(READ_VOLUME),
-    view=lambda state, row: VolumeFailoverView(row.failover, row.failover),
+    view=lambda state, row: VolumeFailoverView(row.failover, row.volume_id, row.namespace, row.failover),
     schema=schema_of(VolumeFailoverView, "structs.VolumeFailover"),
     missing_id=_MISSING_VOLUME,
     not_found="volume not found",
@@ -411,7 +413,7 @@ def _read_setting(call: Call) -> Query:
         volume = state.volume(*key)
         if volume is None:
             raise NotFound(SETTINGS.not_found)
-        return VolumeFailoverView(failover_of(state, volume), own_failover(state, volume))
+        return VolumeFailoverView(failover_of(state, volume), volume.id, volume.namespace, own_failover(state, volume))
 
     return immediate(view)
 
@@ -421,6 +423,15 @@ async def _set(call: Call) -> Reply:
     return (await commit(call, command)).reply()
 
 
+LIST_SETTINGS = Read(
+    route="GET /v1/volumes/failover",
+    name="listVolumeFailover",
+    need=SETTINGS.right,
+    summary="List the volumes that have a setting of failover of their own",
+    answer=list[VolumeFailoverView],
+    parameters=(NAMESPACE, *LISTING, *BLOCKING),
+    ask=SETTINGS.list_where,
+)
 READ_SETTING = Read(
     route="GET /v1/volume/csi/{id}/failover",
     name="readVolumeFailover",

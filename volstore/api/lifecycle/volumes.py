@@ -98,13 +98,14 @@ def _create_command(call: Call) -> CreateVolumes:
             read = [(replace(volume, id=path_id), class_name)]
         elif volume.id not in ("", path_id):
             raise path_disagrees("volume", path_id, volume.id)
-    volumes, empty = placed([volume for volume, _ in read], call.query.namespace)
+    volumes, empty, failover = placed([volume for volume, _ in read], call.query.namespace)
     query = call.query
     return CreateVolumes(
         volumes,
         keep_secrets=query.flag("keep_secrets"),
         if_exists=412 if call.only_if_absent else 0,
         empty=empty,
+        failover=failover,
         classes={(volume.namespace, volume.id): name for volume, (_, name) in zip(volumes, read, strict=True) if name},
         if_missing=query.flag("if_missing"),
         node_id=query.text("node_id"),

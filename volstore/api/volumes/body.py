@@ -20,6 +20,7 @@ from volstore.api.common.schemas import (
     TOPOLOGY_REQUEST,
 )
 from volstore.api.volumes.views import AttachedVolumeView, ClaimedVolumeView, VolumeItem
+from volstore.core.classes.rows import FAILOVERS
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import reads_as_init_writes
@@ -41,11 +42,12 @@ from volstore.http.json.schema import (
 from volstore.http.json.typed import Typed
 
 
-class WithEmpty(Volume, frozen=True):
-    """A volume that was given with empty lists or maps, which mean something else than absent ones. `empty`: their
-    names, as in RegisterVolumesV4."""
+class WithMore(Volume, frozen=True):
+    """A volume that was given with what its row doesn't hold, as in RegisterVolumesV4. `empty`: the names of empty
+    lists and maps, which mean something else than absent ones. `failover`: "" if it wasn't given."""
 
     empty: tuple[str, ...] = ()
+    failover: str = ""
 
 
 _MAY_BE_EMPTY = {
@@ -80,8 +82,20 @@ class _VolumeSchema(Object[Volume]):
         empty = tuple(sorted(_empty_in(value))) if isinstance(value, dict) else ()
         if not volume.access_mode:  # only a volume with top-level modes loses fields so
             empty = tuple(name for name in empty if name in KEPT_EMPTY)
-        fields: tuple[Any, ...] = (*structs.astuple(volume), empty) if empty else ()
-        return WithEmpty(*fields) if empty else volume
+        failover = _failover_in(value) if isinstance(value, dict) else ""
+        fields: tuple[Any, ...] = (*structs.astuple(volume), empty, failover) if empty or failover else ()
+        return WithMore(*fields) if fields else volume
+
+    def schema(self) -> dict[str, Any]:
+        whole = Object.schema(self)
+        return {**whole, "properties": {**whole["properties"], "Failover": NAME.schema()}}
+
+
+def _failover_in(value: dict[str, Any]) -> str:
+    given = next((member for name, member in value.items() if name.lower() == "failover"), None)
+    if given not in (None, "", *FAILOVERS):
+        raise SchemaError(f"expected one of: {', '.join(FAILOVERS)}").inside("Failover")
+    return given or ""
 
 
 _BESIDE = ("PolicyOverride", *REQUESTS)
@@ -117,6 +131,7 @@ VOLUME = _VolumeSchema(
             for field in structs.fields(view)
         ),
         *_BESIDE,
+        "Failover",  # `read` takes it
     ),
 )
 _VOLUMES = ListOf(VOLUME)

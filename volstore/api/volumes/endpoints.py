@@ -20,7 +20,7 @@ from volstore.api.host_volumes.endpoints import list_host_volumes
 from volstore.api.lifecycle import registering
 from volstore.api.operator.cluster_admin import ClusterAdmin
 from volstore.api.volumes import body as volume_body
-from volstore.api.volumes.body import REGISTER, WithEmpty, read_volumes
+from volstore.api.volumes.body import REGISTER, WithMore, read_volumes
 from volstore.api.volumes.lists import VOLUME, ChangesView, Page, VolumeLists
 from volstore.api.volumes.views import (
     AttachedVolumeView,
@@ -210,19 +210,22 @@ def _put_volumes(call: Call) -> RegisterVolumesV4:
     volumes = read_volumes(call.body) if call.batch is None else call.batch
     if len(volumes) == 1 and call.ids:
         volumes = (_named_by_path(volumes[0], call.ids[0]),)
-    volumes, empty = placed(volumes, call.query.namespace)
+    volumes, empty, failover = placed(volumes, call.query.namespace)
     if_exists = 412 if call.only_if_absent else 409 if call.service.settings.strict_register else 0
-    return RegisterVolumesV4(volumes, call.query.flag("keep_secrets"), if_exists, empty)
+    return RegisterVolumesV4(volumes, call.query.flag("keep_secrets"), if_exists, empty, failover)
 
 
-def placed(given: Sequence[Volume], namespace: str) -> tuple[tuple[Volume, ...], dict[Key, tuple[str, ...]]]:
-    """The volumes of a body, and the names of what each gave as empty. Each is in the namespace that it names, as in
-    Nomad since 1.3, otherwise in the request's."""
+def placed(
+    given: Sequence[Volume], namespace: str
+) -> tuple[tuple[Volume, ...], dict[Key, tuple[str, ...]], dict[Key, str]]:
+    """The volumes of a body, the names of what each gave as empty, and their failover. Each is in the namespace that it
+    names, as in Nomad since 1.3, otherwise in the request's."""
     volumes = tuple([volume if volume.namespace else replace(volume, namespace=namespace) for volume in given])
-    empty = {(volume.namespace, volume.id): volume.empty for volume in volumes if isinstance(volume, WithEmpty)}
-    if empty:
+    more = {(volume.namespace, volume.id): volume for volume in volumes if isinstance(volume, WithMore)}
+    if more:
         volumes = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in volumes])
-    return volumes, empty
+    empty = {key: volume.empty for key, volume in more.items() if volume.empty}
+    return volumes, empty, {key: volume.failover for key, volume in more.items() if volume.failover}
 
 
 async def _register_in_pieces(call: Call, command: RegisterVolumesV4, answer: _Registered) -> Reply:
@@ -234,7 +237,8 @@ async def _register_in_pieces(call: Call, command: RegisterVolumesV4, answer: _R
             await next_slice()
             keys = [(volume.namespace, volume.id) for volume in volumes]
             empty = {key: command.empty[key] for key in keys if key in command.empty}
-            commands.append(piece := replace(command, volumes=tuple(volumes), empty=empty))
+            failover = {key: command.failover[key] for key in keys if key in command.failover}
+            commands.append(piece := replace(command, volumes=tuple(volumes), empty=empty, failover=failover))
             if twice := seen.intersection(keys):
                 raise ApiError(400, f"validation: volume id {quoted(min(twice)[1])} is given twice")
             seen.update(keys)

@@ -25,10 +25,9 @@ from volstore.cli.volumes.definitions import (
     Change,
     Key,
     change,
+    definitions_of_backup,
     listed,
-    of_row,
     read_definitions,
-    rows_of_backup,
 )
 from volstore.client import ClientError, SyncClient
 from volstore.common.text import printable
@@ -76,10 +75,7 @@ def apply(
     files, unreadable = files_in(paths)
     given = read_volumes(files, client.connection.namespace)
     with failing("reading volumes"):
-        if compare_secrets:
-            there = {key: of_row(row) for key, row in rows_of_backup(client, backup_key_file).items()}
-        else:
-            there = _as_read(client, given.keys())
+        there = definitions_of_backup(client, backup_key_file) if compare_secrets else _as_read(client, given.keys())
 
     changes = [change(one, there.get(key), hidden=not compare_secrets) for key, one in given.items()]
     namespaces = {namespace for namespace, _ in given}
@@ -293,8 +289,8 @@ def _read_wanted(client: SyncClient, wanted: set[str]) -> list[dict[str, Any]]:
 def _with_secrets(client: SyncClient, key_file: Path | None, wanted: set[str]) -> list[dict[str, Any]]:
     namespace = _namespace(client)
     return [
-        of_row(row)
-        for key, row in sorted(rows_of_backup(client, key_file).items())
+        volume
+        for key, volume in sorted(definitions_of_backup(client, key_file).items())
         if namespace in ("*", key[0]) and (not wanted or key[1] in wanted)
     ]
 

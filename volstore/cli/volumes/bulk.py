@@ -105,5 +105,6 @@ def _not_taken(wanted: Change, row: dict[str, object] | None) -> str:
     """Fields of an existing volume that stay the same without a refusal, for example its topologies."""
     if wanted.kind != CHANGED or row is None:
         return ""
-    left = change(wanted.body, row, hidden=True)
+    shown = {name: value for name, value in wanted.body.items() if name != "Failover"}  # no answer has it
+    left = change(shown, row, hidden=True)
     return f"it exists, and stays: {', '.join(left.differences)}; deregister it first" if left.kind == CHANGED else ""

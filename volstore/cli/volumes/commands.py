@@ -29,7 +29,7 @@ from volstore.cli.history import history, show_latest
 from volstore.cli.host_volumes import COMMANDS as HOST_VOLUME_COMMANDS
 from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_override, register_host_volume
 from volstore.cli.volumes.apply import apply, export
-from volstore.cli.volumes.failover import failover
+from volstore.cli.volumes.failover import failover, show_failover
 from volstore.cli.volumes.lifecycle import create, delete, expand, show_lifecycle
 from volstore.cli.volumes.operations import operation
 from volstore.cli.volumes.samples import HOST_HCL, HOST_JSON, SAMPLE_HCL, SAMPLE_JSON
@@ -137,6 +137,7 @@ def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bo
                 show_volume(shown, short=short, verbose=verbose)
                 if not short:
                     show_usage(client, shown)
+                    show_failover(client, shown)
                     show_standbys(client, shown)
                     show_lifecycle(client, shown)
                 show_problems(client, shown)

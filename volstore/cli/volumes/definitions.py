@@ -55,7 +55,7 @@ def read_definitions(client: SyncClient, keys: Collection[Key]) -> dict[Key, dic
         if count >= _MANY and client.of_volstore:
             found |= _whole_namespace(client, namespace)
     found |= each([key for key in keys if key not in found], lambda key: read_volume(client, key))
-    return {key: definition(volume) for key in keys if (volume := found[key]) is not None}
+    return _with_failover(client, {key: definition(volume) for key in keys if (volume := found[key]) is not None})
 
 
 def _whole_namespace(client: SyncClient, namespace: str) -> dict[Key, dict[str, Any]]:
@@ -66,6 +66,19 @@ def _whole_namespace(client: SyncClient, namespace: str) -> dict[Key, dict[str, 
         if error.status not in (HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED):
             raise
         return {}
+
+
+def _with_failover(client: SyncClient, volumes: dict[Key, dict[str, Any]]) -> dict[Key, dict[str, Any]]:
+    """The definitions with their own settings of failover, which a volume's read doesn't have. Raises ClientError."""
+    own = {}
+    for namespace in sorted({namespace for namespace, _ in volumes}) if client.of_volstore else ():
+        try:
+            rows = listed(client, "/v1/volumes/failover", namespace=namespace)
+            own.update({(namespace, row["ID"]): {"Failover": row["Own"]} for row in rows})
+        except HttpError as error:
+            if error.status != HTTPStatus.NOT_FOUND:  # an older server
+                raise
+    return {key: volume | own.get(key, {}) for key, volume in volumes.items()}
 
 
 def read_volume(client: SyncClient, key: Key) -> dict[str, Any] | None:
@@ -79,15 +92,19 @@ def read_volume(client: SyncClient, key: Key) -> dict[str, Any] | None:
     return found
 
 
-def rows_of_backup(client: SyncClient, key_file: Path | None) -> dict[Key, Volume]:
+def definitions_of_backup(client: SyncClient, key_file: Path | None) -> dict[Key, dict[str, Any]]:
     """All volumes with the fields that reads hide, from a backup. `key_file` decrypts it if necessary. Raises
     Failed."""
     from volstore.cli.backups import NOW, read_state
 
     try:
-        return {(row.namespace, row.id): row for row in read_state(client, NOW, key_file).newest_volumes()}
+        state = read_state(client, NOW, key_file)
     except Failed as error:
         raise Failed(f"{error.message}; only a backup shows secrets") from None
+    found = {(row.namespace, row.id): of_row(row) for row in state.newest_volumes()}
+    for setting in state.failover.volumes:
+        found[setting.namespace, setting.volume_id]["Failover"] = setting.failover
+    return found
 
 
 def of_row(row: Volume) -> dict[str, Any]:

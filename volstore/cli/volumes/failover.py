@@ -2,11 +2,32 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from volstore.cli.common.arguments import SingleDash, complete_volume, connected, output_options
 from volstore.cli.common.output import Form, echo, failing
-from volstore.client import SyncClient, segment
+from volstore.client import HttpError, SyncClient, segment
+
+
+def show_failover(client: SyncClient, volume: dict[str, Any]) -> None:
+    """Say so if a volume's failover is automatic."""
+    if not client.of_volstore:
+        return
+    with failing("querying failover"):
+        try:
+            found = client.get(_path(volume["ID"]), namespace=volume["Namespace"])
+        except HttpError as error:
+            if error.status in (404, 405):
+                return  # an older server, in the middle of an upgrade
+            raise
+    if found["Failover"] == "automatic":
+        echo("\nFailover is automatic" + ("" if found["Own"] else ", by its class"))
+
+
+def _path(id: str) -> str:
+    return f"/v1/volume/csi/{segment(id)}/failover"
 
 
 @click.command(cls=SingleDash, examples=["volstore volume failover db1 automatic", "volstore volume failover db1"])
@@ -22,7 +43,7 @@ def failover(client: SyncClient, id: str, word: str | None, form: Form) -> None:
     automatic: when its host is down and a standby waits, the host is powered off. manual: it waits for `node fence`.
     class: as its class says, and manual without one.
     """
-    path = f"/v1/volume/csi/{segment(id)}/failover"
+    path = _path(id)
     if word is not None:
         with failing("setting failover"):
             client.put(path, {"Failover": "" if word == "class" else word})

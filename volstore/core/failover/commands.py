@@ -9,12 +9,13 @@ from volstore.common.fence_devices import device_error
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, is_node_of_all
 from volstore.core.attachments.fences import LONGEST_REASON
 from volstore.core.backups.restored import unchecked
-from volstore.core.classes.rows import AUTOMATIC, FAILOVERS
+from volstore.core.classes.rows import FAILOVERS
 from volstore.core.commands import Command, Declaration, in_namespace, management_only
 from volstore.core.failover import fencing
-from volstore.core.failover.rows import FAILED, OFF, ON, RESULTS, Check, FenceDevice, Pause, VolumeFailover
-from volstore.core.failover.rules import can_execute, failover_of, own_failover
-from volstore.core.history.changes import FAILOVER_AUTOMATIC, FAILOVER_MANUAL, POWERED_OFF, REQUEST
+from volstore.core.failover.rows import FAILED, OFF, ON, RESULTS, Check, FenceDevice, Pause
+from volstore.core.failover.rules import can_execute
+from volstore.core.failover.settings import set_failover
+from volstore.core.history.changes import POWERED_OFF, REQUEST
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 
@@ -329,37 +330,19 @@ class SetFailover(Command, frozen=True, tag="set-volume-failover"):
     failover: str
 
 
-def failover_refusal(failover: str) -> Refusal | None:
-    if failover in ("", *FAILOVERS):
-        return None
-    return Refusal(400, f"validation: unknown failover {quoted(failover)}, one of: {', '.join(FAILOVERS)}")
-
-
-def set_failover(state: State, command: SetFailover) -> Refusal | None:
-    if refusal := failover_refusal(command.failover):
-        return refusal
+def _set_failover(state: State, command: SetFailover) -> Refusal | None:
+    if command.failover not in ("", *FAILOVERS):
+        return Refusal(400, f"validation: unknown failover {quoted(command.failover)}, one of: {', '.join(FAILOVERS)}")
     volume = state.volume(command.namespace, command.id)
     if volume is None:
         return Refusal(404, f"volume not found: {short(command.id)}")
-    if command.failover == own_failover(state, volume):
-        return None
-    before = failover_of(state, volume)
-    if command.failover:
-        state.failover.volumes.store(
-            VolumeFailover(
-                namespace=volume.namespace, volume_id=volume.id, failover=command.failover, modify_index=state.index
-            )
-        )
-    else:
-        state.failover.remove_setting(volume.namespace, volume.id, state.index)
-    if (now := failover_of(state, volume)) != before:
-        state.recorder.setting(state, volume, FAILOVER_AUTOMATIC if now == AUTOMATIC else FAILOVER_MANUAL)
+    set_failover(state, volume, command.failover)
     return None
 
 
 Declaration(
     SetFailover,
-    apply=set_failover,
+    apply=_set_failover,
     level=9,
     may=lambda state, rights, command: rights.acl.allows(WRITE_VOLUME, command.namespace),
     cause=REQUEST,

@@ -6,6 +6,7 @@ from volstore.common.fence_devices import ATTRIBUTE
 from volstore.common.text import command_line
 from volstore.core.backups.restored import cause
 from volstore.core.classes.rows import AUTOMATIC, MANUAL
+from volstore.core.classes.use import class_of
 from volstore.core.failover.rows import setting_id
 from volstore.core.nodes.rows import ReportedNode
 from volstore.core.state import State
@@ -22,7 +23,10 @@ def own_failover(state: State, volume: Volume) -> str:
 
 def failover_of(state: State, volume: Volume) -> str:
     """The volume's own setting, otherwise its class's."""
-    return own_failover(state, volume) or MANUAL
+    if own := own_failover(state, volume):
+        return own
+    of_class = class_of(state, volume)
+    return MANUAL if of_class is None else of_class.failover
 
 
 def is_automatic(state: State, volume: Volume) -> bool:

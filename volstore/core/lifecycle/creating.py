@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from volstore.core.attachments.claiming import reaches
 from volstore.core.classes.use import filled
+from volstore.core.failover.settings import set_failover
 from volstore.core.lifecycle import clean_ups, guards, operations, placement, texts
 from volstore.core.lifecycle.operations import unique_name
 from volstore.core.lifecycle.rows import (
@@ -232,7 +233,8 @@ def _register(state: State, one: VolumeOperation, given: Volume, result: CallRes
         context=result.context,
         topologies=result.topologies,
     )
-    put_volume(state, given, RegisterVolumesV4((), empty={(given.namespace, given.id): one.empty}))
+    volume = put_volume(state, given, RegisterVolumesV4((), empty={(given.namespace, given.id): one.empty}))
+    set_failover(state, volume, one.failover)
     is_local = bool(result.topologies) and reaches(one.executor_at, result.topologies)
     made = Disk(
         plugin_id=one.plugin_id,

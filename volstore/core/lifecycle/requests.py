@@ -88,7 +88,7 @@ def _create(state: State, command: CreateVolumes) -> Refusal | None:
             known.append(plan)
         elif plan is not None:
             new.append(plan)
-    update = RegisterVolumesV4(tuple(known), command.keep_secrets, command.if_exists, command.empty)
+    update = RegisterVolumesV4(tuple(known), command.keep_secrets, command.if_exists, command.empty, command.failover)
     growing = [given for given in known if _asks_for_more(state, given)]
     if refusal := _together_refusal(state, new) or (_update_refusal(state, update, growing) if known else None):
         return refusal
@@ -108,8 +108,9 @@ def _plan_new(state: State, command: CreateVolumes, given: Volume) -> VolumeOper
     one = creating.planned(state, given, command.classes.get(key, ""), command.empty.get(key, ()), command.node_id)
     if isinstance(one, Refusal):
         return one
+    one = replace(one, failover=command.failover.get(key, ""))
     if running is not None and (running.volume, running.class_name) == (one.volume, one.class_name):
-        return replace(running, secrets=one.secrets or running.secrets)
+        return replace(running, secrets=one.secrets or running.secrets, failover=one.failover or running.failover)
     # One that only meets errors gives way: the user is correcting it.
     if running is not None and not (running.state == QUEUED and running.refusals):
         text = f"operation {running.id} creates it in another way: wait for it, or cancel it"
@@ -242,7 +243,7 @@ def _may_create(state: State, rights: Rights, command: CreateVolumes) -> bool:
         return False
     return all(
         (given.namespace, given.id) in command.classes
-        and not (given.snapshot_id or given.clone_id)
+        and not (given.snapshot_id or given.clone_id or command.failover)
         and state.access.acl_of_node(node_id).allows(MOUNT, given.namespace)
         for given in command.volumes
     )

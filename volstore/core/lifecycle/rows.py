@@ -176,6 +176,8 @@ class VolumeOperation(Frozen, frozen=True, kw_only=True):
     modify_time: int = 0
     create_index: int = 0
     modify_index: int = 0
+    failover: str = ""
+    """The own setting of the volume that a create makes; "" for none."""
 
     def __repr__(self) -> str:
         return f"VolumeOperation({self.id}, {self.kind}, {self.namespace}/{self.volume_id}, {self.state})"

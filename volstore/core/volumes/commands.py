@@ -23,6 +23,7 @@ from volstore.core.attachments import claiming
 from volstore.core.claims.access_modes import own_modes
 from volstore.core.claims.holders import claims, holders, is_alive
 from volstore.core.commands import Command, Declaration, in_namespace
+from volstore.core.failover.settings import set_failover
 from volstore.core.history.changes import REQUEST
 from volstore.core.lifecycle import guards
 from volstore.core.nodes.plugins import release_plugin
@@ -83,12 +84,14 @@ class RegisterVolumesV4(RegisterVolumesV2, frozen=True, tag="put-volumes"):
     shows them, and while it is unused it takes every field that is given.
 
     `if_exists`: the status that refuses an existing ID; 0: the volume is updated. `empty`: the names of the maps and
-    lists that were given as empty ones, by namespace and ID.
+    lists that were given as empty ones, by namespace and ID. `failover`: the volumes' own settings; a volume that
+    isn't in it keeps the one that it has.
     """
 
     keep_secrets: bool = False
     if_exists: int = 0
     empty: dict[Key, tuple[str, ...]] = field(default_factory=dict)
+    failover: dict[Key, str] = field(default_factory=dict)
 
 
 def merge_volumes(state: State, command: RegisterVolumesV2) -> Refusal | None:
@@ -101,6 +104,10 @@ def merge_volumes(state: State, command: RegisterVolumesV2) -> Refusal | None:
         state.add_volumes(rows)
     else:
         rows = [put_volume(state, given, command) for given in volumes]
+    if isinstance(command, RegisterVolumesV4) and command.failover:
+        for row in rows:
+            if failover := command.failover.get((row.namespace, row.id)):
+                set_failover(state, row, failover)
     for row in rows if state.attachments.rows.rows else ():
         for attachment in state.attachments.of_volume(row.plugin_id, row.external_id):
             state.attachments.touch(attachment.node_id, state.index)  # its secrets may have changed
@@ -179,7 +186,7 @@ def _volume_names(command: RegisterVolumesV2 | RegisterVolumesV3) -> list[str]:
 
 
 def _register_at_level_8(command: RegisterVolumesV4) -> Command | None:
-    if command.if_exists:
+    if command.if_exists or command.failover:
         return None
     return RegisterVolumesV3(command.volumes) if command.keep_secrets else RegisterVolumesV2(command.volumes)
 

@@ -46,7 +46,7 @@ from volstore.formats.hcl.parser import HclError, Item, Items, Number, Place, Va
 _SETTABLE = (
     "ID", "Name", "Namespace", "ExternalID", "PluginID", "AccessMode", "AttachmentMode", "Topologies", "MountOptions",
     "Secrets", "Parameters", "Context", "RequestedCapabilities", "RequestedCapacityMin", "RequestedCapacityMax",
-    "Capacity", "CloneID", "SnapshotID", "RequestedTopologies",
+    "Capacity", "CloneID", "SnapshotID", "RequestedTopologies", "Failover",
 )  # fmt: skip
 _COMPUTED = (
     "Allocations", "ReadAllocs", "WriteAllocs", "ReadClaims", "WriteClaims", "PastClaims", "Schedulable", "Provider",
@@ -392,6 +392,7 @@ VOLUME: Schema = {
     "capacity_max": ("RequestedCapacityMax", size),
     "clone_id": ("CloneID", text),
     "snapshot_id": ("SnapshotID", text),
+    "failover": ("Failover", text),
     "mount_options": ("MountOptions", _mount_options),
     "secrets": ("Secrets", text_map),
     _KEEP: (_KEEP, switch),
@@ -418,7 +419,7 @@ Body = list[tuple[str, Any]]
 
 _FIELDS = (
     ("id", "ID"), ("name", "Name"), ("namespace", "Namespace"), ("external_id", "ExternalID"),
-    ("plugin_id", "PluginID"), ("snapshot_id", "SnapshotID"), ("clone_id", "CloneID"),
+    ("plugin_id", "PluginID"), ("snapshot_id", "SnapshotID"), ("clone_id", "CloneID"), ("failover", "Failover"),
 )  # fmt: skip
 _SIZES = (("capacity", "Capacity"), ("capacity_min", "RequestedCapacityMin"), ("capacity_max", "RequestedCapacityMax"))
 _MAPS = (("parameters", "Parameters"), ("context", "Context"), ("secrets", "Secrets"))
