@@ -199,7 +199,7 @@ def _podman_files() -> list[Path]:
 
 
 def podman_settings(files: Iterable[Path]) -> Iterator[Finding]:
-    seconds, set_in, address = 5, _OUR_PODMAN_FILE, None
+    seconds, set_in, address = 5, _OUR_PODMAN_FILE, ""
     for file in files:
         try:
             settings = parse_toml(read_text(file), file)
@@ -207,12 +207,12 @@ def podman_settings(files: Iterable[Path]) -> Iterator[Finding]:
             yield Finding(PROBLEM, "podman", str(error), "mend that file")
             return
         match settings:
-            case {"engine": {"volume_plugin_timeout": int(seconds)}}:
-                set_in = str(file)
+            case {"engine": {"volume_plugin_timeout": int(number)}}:
+                seconds, set_in = number, str(file)
         match settings:
-            case {"engine": {"volume_plugins": {"volstore": str(address)}}}:
-                pass
-    if address is None:
+            case {"engine": {"volume_plugins": {"volstore": str(path)}}}:
+                address = path
+    if not address:
         remedy = f'write volstore = "{ENGINE_SOCKET}" under [engine.volume_plugins] in {_OUR_PODMAN_FILE}'
         yield Finding(WARNING, "podman", "it doesn't know the volume plugin", remedy)
     elif not Path(address).is_socket():

@@ -13,6 +13,7 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.fleet import fleet_of
 from tests.csi.world import PLUGIN, needs_root, until
+from volstore.node.host.state_dir import load_identity
 
 pytestmark = needs_root
 
@@ -305,3 +306,9 @@ def test_with_access_control_a_nodes_own_policy_is_enough(tmp_path):
         docker.unmount("db2")
         assert docker.remove("db1") == docker.remove("db2") == {}
         assert listed(fleet) == ["db1"]
+
+        fleet.ask("PUT", "/v1/namespace/other", {"Name": "other"})
+        assert fleet.ask("GET", "/v1/volumes", type="csi", namespace="other") == []
+        fleet.identity["token"] = load_identity(host.root / "state").secret
+        assert listed(fleet) == ["db1"]
+        assert [fleet.ask("GET", "/v1/volumes", type="csi", namespace=name) for name in ("other", "*")] == [None, None]
