@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.csi.fleet import SERVER_FLAGS, Fleet
-from tests.csi.world import needs_root, until
+from tests.csi.world import PLUGIN, needs_root, until
 from tests.process.test_tls import authority, secured
+from volstore.client import Connection, HttpError, SyncClient
 
 pytestmark = needs_root
 
@@ -30,6 +33,8 @@ def test_with_tls_and_access_control_a_node_needs_a_token_once_and_a_policy_to_m
             host.start_driver()
             host.start_agent("--ca-file", str(ca), "--token-file", str(file))
             host.ready()
+            executes = f"csi.{PLUGIN}.controller_calls"
+            assert executes not in fleet.node(host.id)["Attributes"]  # it would get the volumes' secrets
             name, controls = f"node-{host.id}", 'plugin { policy = "write" }'
             fleet.ask("PUT", f"/v1/acl/policy/{name}", {"Name": name, "Rules": controls})
             file.unlink()
@@ -43,6 +48,14 @@ def test_with_tls_and_access_control_a_node_needs_a_token_once_and_a_policy_to_m
             rules = f'namespace "default" {{ capabilities = ["csi-mount-volume"] }}\n{controls}'
             fleet.ask("PUT", f"/v1/acl/policy/{name}", {"Name": name, "Rules": rules})
             assert (host.mount() / "data").read_text() == "precious"
+            assert executes in fleet.node(host.id)["Attributes"]
+            until(lambda: fleet.ask("GET", "/v1/volumes/usage")["Measured"], host.text)
+            metrics = str(fleet.ask("GET", "/v1/metrics"))
+            assert ("volume.used_bytes" in metrics, "db1" in metrics) == (True, False)
+            joiner = SyncClient(Connection(servers[0].url, token=token["SecretID"], cacert=str(ca)))
+            for method, path in (("PUT", f"/v1/node/{host.id}/usage"), ("GET", "/v1/volumes/usage")):
+                with pytest.raises(HttpError, match="Permission denied"):
+                    joiner.request(method, path, {}, {} if method == "PUT" else None)
             host.unmount()
             assert not host.holds()
             assert "allocations_not_listed" not in host.text()
