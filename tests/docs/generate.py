@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import click
 from prometheus_client.core import Metric
 
-from tests.core.attachments.test_attachments import fleet, take
+from tests.core.attachments.test_attachments import fleet
 from volstore.api.attachments import health, usage
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.metrics import Figures, families
 from volstore.cli import volstore
 from volstore.common.settings import Setting
-from volstore.core.usage.board import Board, Usage
+from volstore.core.usage.board import Board
 from volstore.http.limits.capacity import Admission, Outgoing
 from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.registry import ServerView
@@ -137,15 +136,12 @@ def _metrics() -> list[Metric]:
         admission=admission,
         outgoing=Outgoing(Scheduler().send),
     )
-    found = [*_of_usage(), *families(leader, state, 0, figures), *health.families(state, health.Flapping())]
+    found = [
+        *usage.families(Board(b""), state, named=True),
+        *families(leader, state, 0, figures),
+        *health.families(state, health.Flapping()),
+    ]
     return sorted(found, key=lambda metric: metric.name)
-
-
-def _of_usage() -> list[Metric]:
-    machine, board = fleet(), Board(b"")
-    take(machine, "a1")
-    board.tell(("p", "ext-v", "n1"), Usage(), time.monotonic())
-    return list(usage.families(board, machine.state, named=True))
 
 
 def _metric_row(metric: Metric) -> tuple[str, ...]:

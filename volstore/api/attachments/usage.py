@@ -303,8 +303,8 @@ def families(board: Board, state: State, *, named: bool) -> Iterator[Metric]:
     """The fullest volumes have series of their own if they may be `named`. The others are summed, without a name."""
     found = _all(board, state)
     fullest = {one.volume for one in heapq.nlargest(MOST_IN_METRICS if named else 0, found, key=_fullness)}
-    for name, help in _GAUGES.items() if found else ():
-        series = Counter[Key]()
+    for name, help in _GAUGES.items():
+        series = Counter[Key]({} if found else {("", ""): 0})
         for one in found:
             series[one.volume if one.volume in fullest else ("", "")] += getattr(one.measured.usage, name)
         yield gauges(f"volume_{name}", help, ("namespace", "volume"), sorted(series.items()))
