@@ -28,6 +28,7 @@ _REASONS = {
     413: "The body is too large",
     429: "A limit of this server; nothing was done",
     501: "Not supported",
+    502: "The plugin answered with an error",
     503: "No leader before the deadline",
 }
 _FRESHNESS = {
