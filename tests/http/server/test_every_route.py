@@ -33,7 +33,11 @@ OPERATIONS = [one for one in ALL_OPERATIONS if not one[0].path.startswith("/v1/a
 HOST_VOLUME = "11111111-0000-4000-8000-000000000000"
 BODIES: dict[str, Any] = {
     "registerVolumes": {"Volumes": [volume("v")]},
-    "createVolume": {"Volumes": [volume("v")]},
+    "createVolume": volume(
+        "v",
+        RequestedCapacityMin=1,
+        RequestedCapabilities=[{"AccessMode": "multi-node-multi-writer", "AttachmentMode": "file-system"}],
+    ),
     "expandVolume": {"RequestedCapacityMin": 1},
     "createSnapshot": {"Snapshots": [{"SourceVolumeID": "v", "Name": "s"}]},
     "renewLease": {"Attempt": 1},
@@ -81,8 +85,12 @@ REFUSED = {
     "reportOutcome": 409,
     "cancelOperation": 404,
     "deleteGroupClaim": 404,
+    "readVolumeOperation": 404,
+    "renewLease": 409,
+    **dict.fromkeys(("createVolume", "expandVolume", "deleteVolume"), 501),
+    **dict.fromkeys(("createSnapshot", "listSnapshots", "deleteSnapshot"), 501),
 }
-"""There is no operation that these could be of."""
+"""There is no operation that these could be of, and the plugin has no controller."""
 
 
 async def prepare(api: Api) -> None:
@@ -109,6 +117,8 @@ def path_of(route: Route, endpoint: Endpoint) -> str:
         "listVolumes": "?type=csi",
         "listPlugins": "?type=csi",
         "listExternalVolumes": "?plugin_id=plugin-id1",
+        "listSnapshots": "?plugin_id=plugin-id1",
+        "deleteSnapshot": "?plugin_id=plugin-id1&snapshot_id=s",
         "detachVolume": "?node=gone",
         "leaveQueue": "?volume_id=v&run_id=r",
         "readNodeMeta": "?node_id=v",
@@ -131,7 +141,8 @@ async def test_every_operation_answers_as_documented(api: Api, route: Route, met
             assert response.status == REFUSED[endpoint.name]
             assert response.status in statuses(endpoint)
             return
-        assert response.status == (501 if 501 in statuses(endpoint) else 200), text
+        is_unsupported = 501 in statuses(endpoint) and endpoint.name != "listExternalVolumes"
+        assert response.status == (501 if is_unsupported else 200), text
         fresh = [name in response.headers for name in FRESHNESS]
         if isinstance(endpoint, Write) and route.path.startswith(INDEX_ONLY):
             assert fresh == [True, False, False]
