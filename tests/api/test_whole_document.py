@@ -12,6 +12,7 @@ from tests.http.cluster_admin import OneNode
 from tests.http.conftest import Api
 from tests.http.guarded import MANAGEMENT, make_token, with_token
 from tests.http.registry import InProcessRegistry
+from volstore.api.joining import joining_routes
 from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.routes import api_server
@@ -26,7 +27,7 @@ FROM_NEWER_MEMBERS = ("addRaftPeer",)
 async def whole() -> AsyncIterator[Api]:
     """A server with all routes of an agent, and a management token."""
     registry = InProcessRegistry()
-    more = (*operator_routes(OneNode()), metrics_route(lambda: ()))
+    more = (*operator_routes(OneNode()), *joining_routes(lambda: None, bytes), metrics_route(lambda: ()))
     server = api_server(registry, HttpSettings(deadline=0.3, acl_enabled=True), more)
     address = await server.start("127.0.0.1", 0)
     async with aiohttp.ClientSession() as session:

@@ -49,11 +49,11 @@ def _end(process: int) -> None:
 
 
 def _surroundings(service: dict[str, str], files: list[str]) -> dict[str, Any]:
-    """The user, the variables (from `files`) and the umask of a unit's processes. Its state directory is made, too."""
+    """The user, the variables (from `files`) and the umask of a unit's processes. Its state directories are made, too."""
     user = pwd.getpwnam(service["User"])
-    state = Path("/var/lib", service["StateDirectory"])
-    state.mkdir(mode=int(service["StateDirectoryMode"], 8), parents=True, exist_ok=True)
-    os.chown(state, user.pw_uid, user.pw_gid)
+    for state in (Path("/var/lib", name) for name in service["StateDirectory"].split()):
+        state.mkdir(mode=int(service["StateDirectoryMode"], 8), parents=True, exist_ok=True)
+        os.chown(state, user.pw_uid, user.pw_gid)
     environment = {"PATH": os.environ["PATH"]}
     for variables in map(Path, files):
         if variables.exists():

@@ -120,9 +120,10 @@ def test_a_server_gets_no_root_from_a_node_agent_on_its_machine() -> None:
 def test_no_unit_owns_what_another_users_unit_keeps() -> None:
     """systemd gives a state directory, with all that is in it, to the unit's user: mounted volumes, too."""
     units = [(DEPLOY / "systemd" / f"{name}.service").read_text() for name in ("volstore", "volstore-node")]
-    server, node = (Path(re.findall(r"^StateDirectory=(.+)$", unit, re.MULTILINE)[0]) for unit in units)
-    assert not server.is_relative_to(node)
-    assert not node.is_relative_to(server)
+    servers, (node,) = (re.findall(r"^StateDirectory=(.+)$", unit, re.MULTILINE)[0].split() for unit in units)
+    for server in servers:
+        assert not Path(server).is_relative_to(node)
+        assert not Path(node).is_relative_to(server)
 
 
 @pytest.mark.parametrize(("name", "path"), [(name, path) for name, paths in PATHS.items() for path in paths])
