@@ -49,7 +49,7 @@ def _end(process: int) -> None:
 
 
 def _surroundings(service: dict[str, str], files: list[str]) -> dict[str, Any]:
-    """The user, the variables (from `files`) and the umask of a unit's processes. Its state directories are made, too."""
+    """The user, the variables (from `files`) and the umask of a unit's processes. It makes its state directories."""
     user = pwd.getpwnam(service["User"])
     for state in (Path("/var/lib", name) for name in service["StateDirectory"].split()):
         state.mkdir(mode=int(service["StateDirectoryMode"], 8), parents=True, exist_ok=True)

@@ -96,6 +96,12 @@ def test_a_new_server_ends_the_token_of_an_earlier_one_with_its_name(machine):
     assert access.acl(access.token_of(hashed("second"), 0)).management
 
 
+def test_a_server_keeps_a_management_token_that_it_has_and_no_other_becomes_one(machine):
+    assert refusal(do_as(machine, AS_SERVER, JoinServer("s1", "of s1", hashed("secret of manage")))) == OK
+    assert do_as(machine, AS_SERVER, JoinServer("s1", "of s1", hashed("secret of read"))).status == 409
+    assert machine.state.access.token("of s1") is None
+
+
 @pytest.mark.parametrize(("role", "ttl"), [("root", SECOND), ("node", 0)])
 def test_a_token_has_a_role_and_an_end(machine, role, ttl):
     assert machine.do(PutJoinToken("id", hashed("new"), role, ttl)).status == 400

@@ -103,8 +103,8 @@ class JoinServer(Command, frozen=True, tag="join-server"):
 
 
 def _join_server(state: State, command: JoinServer) -> Refusal | None:
-    old = state.access.tokens.get(command.accessor_id)
-    if old is not None and old.secret_hash == command.secret_hash:
+    old, own = state.access.tokens.get(command.accessor_id), state.access.token_of(command.secret_hash, state.log_time)
+    if own is not None and own.type == MANAGEMENT_TYPE:  # a repeat, or the first server after the loss of its data
         return None
     if state.access.knows_secret(command.secret_hash):
         return SECRET_IN_USE
