@@ -129,8 +129,8 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
 
     async def make_token(call: Call) -> Reply:
         must_be_on(call)
-        present()
         body = _read(call, _TOKEN)
+        present()
         if body["TTL"] > LONGEST_TTL:
             raise InvalidBody("TTL: at most 100 years")
         done = await commit(call, PutJoinToken(str(uuid.uuid4()), draw(call), body["Role"], body["TTL"]))
@@ -144,7 +144,7 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
 
     async def join_server(call: Call) -> Reply:
         must_be_on(call)
-        signing, body = present(), _read(call, _SERVER)
+        body, signing = _read(call, _SERVER), present()
         name = _name(body)
         await call.barrier()
         if any(server.name == name for server in call.service.registry.cluster().servers):
@@ -160,7 +160,7 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
 
     async def join_node(call: Call) -> Reply:
         must_be_on(call)
-        signing, body = present(), _read(call, _NODE)
+        body, signing = _read(call, _NODE), present()
         name, id = _name(body), body["NodeID"]
         await call.barrier()
         others = (node for node in call.service.registry.state.nodes() if node.id != id)
@@ -184,7 +184,7 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
 
     async def refresh(call: Call) -> Reply:
         must_be_on(call)
-        signing, old = present(), read_json(call.body, _REFRESH).get("Certificate")
+        old, signing = read_json(call.body, _REFRESH).get("Certificate"), present()
         if not call.caller.node_id:
             raise ApiError(400, "only a node has something to refresh: ask with its secret")
         certificate = fault = ""
