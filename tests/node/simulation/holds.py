@@ -192,7 +192,8 @@ class HoldRules(Rules):
 
 def story(seed: int, seconds: float) -> tuple[str, int]:
     """The rule that was broken, or "", and how many users got their volume."""
-    with mock.patch("sys.unraisablehook", _quietly):  # of killed agents, which the world keeps
+    # The world keeps killed agents. Their clean-up fails, and would make an event loop if there were none.
+    with mock.patch("sys.unraisablehook", _quietly), asyncio.Runner():
         world = HoldsWorld(seed)
         result = world.run(seconds), world.started
         del world
