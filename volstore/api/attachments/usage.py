@@ -40,7 +40,7 @@ _REUSED = 100
 _Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 
 
-class _Figures(View, kw_only=True):
+class _Figures(View, kw_only=True, forbid_unknown_fields=True):
     available_bytes: _Count = 0
     available_inodes: _Count = 0
     total_bytes: _Count = 0
@@ -52,7 +52,7 @@ class _Figures(View, kw_only=True):
 # The nodes' reports.
 
 
-class MeasureBody(View):
+class MeasureBody(View, forbid_unknown_fields=True):
     """`Condition`: why the plugin finds the volume abnormal; "" if it is normal, null if it doesn't say."""
 
     plugin_id: str
@@ -61,7 +61,7 @@ class MeasureBody(View):
     condition: str | None = None
 
 
-class MeasuresBody(View):
+class MeasuresBody(View, forbid_unknown_fields=True):
     """Some of the volumes that are mounted on a node."""
 
     volumes: list[MeasureBody] = []  # noqa: RUF012  # msgspec copies it
