@@ -458,7 +458,7 @@ class State:
             self.level,
         )
 
-    def containers(self) -> list[dict[Any, Any]]:
+    def containers(self) -> list[Mapping[Any, object]]:
         """The dictionaries that hold most of its memory, for freeing that in slices. Don't change them."""
         tables = self._tables()
         return [*(table.frames for table in tables), *(table.rows for table in tables if isinstance(table, Table))]

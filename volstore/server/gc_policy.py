@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import sys
+from collections.abc import Mapping
 from typing import Any
 
 EVERY = 0.25
@@ -62,7 +63,7 @@ def _young_collections() -> int:
     return int(gc.get_stats()[0]["collections"])
 
 
-def free_in_slices(tables: list[dict[Any, Any]]) -> None:
+def free_in_slices(tables: list[Mapping[Any, object]]) -> None:
     """Keep the tables' contents alive, and let go of them bit by bit: freeing a whole state at once would hold up the
     loop. The tables stay as they are, since running reads may still use them."""
     kept: list[object] = []
