@@ -25,6 +25,7 @@ HONEST = (
 
 # Deviations that the cli- files don't declare, as only their requests matter.
 OF_COMMANDS = {
+    ("GET", "/v1/volumes/snapshot?per_page=30"): 404,  # "no such plugin", as today's Nomad says
     ("GET", "/v1/volume/csi/volu"): 404,  # the full ID is required
     ("GET", "/v1/nodes?prefix=n1"): 200,  # a prefix that is none of an ID's finds nothing
 }

@@ -126,14 +126,15 @@ def _with_source(state: State, one: VolumeOperation, given: Volume) -> VolumeOpe
     return replace(one, place=place or one.place, home=home, root=root if root != Root() else None)
 
 
+def plugin_refusal(state: State, plugin_id: str, needs: tuple[str, ...], how: str = "") -> Refusal | None:
+    unsupported = f"plugin does not support creating volumes{how}"
+    return placement.plugin_refusal(state, plugin_id, needs, unsupported, no_controller="plugin has no controller")
+
+
 def start_refusal(state: State, one: VolumeOperation) -> Refusal | None:
     """The refusal of a planned create that joins no other."""
-    unsupported = "plugin does not support creating volumes"
-    if one.copies:
-        unsupported += " from a snapshot" if one.volume is not None and one.volume.snapshot_id else " as clones"
-    refusal = placement.plugin_refusal(
-        state, one.plugin_id, placement.abilities(one), unsupported, no_controller="plugin has no controller"
-    )
+    how = "" if not one.copies else " as clones" if one.volume and one.volume.clone_id else " from a snapshot"
+    refusal = plugin_refusal(state, one.plugin_id, placement.abilities(one), how)
     if refusal is not None or one.class_name:
         return refusal
     disk = state.lifecycle.disk_named(one.plugin_id, one.name)

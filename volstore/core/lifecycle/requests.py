@@ -17,7 +17,7 @@ from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namesp
 from volstore.core.history.changes import REQUEST
 from volstore.core.lifecycle import creating, deleting, expanding, operations, outcomes, placement, snapshots
 from volstore.core.lifecycle.rows import CANCELLED, CLEAN_UP, CREATE, DELETE, DONE, LEAKED, QUEUED, VolumeOperation
-from volstore.core.nodes.executors import EXPAND, advertises
+from volstore.core.nodes.executors import CREATE_DELETE, EXPAND, advertises
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
@@ -124,6 +124,9 @@ def _plan_known(state: State, command: CreateVolumes, existing: Volume, given: V
     if command.if_missing:
         return None
     if class_name is None:
+        unable = creating.plugin_refusal(state, existing.plugin_id, (CREATE_DELETE,))
+        if unable is not None and unable.status == 501:  # a controller that is only down isn't needed here
+            return unable
         return creating.missing_refusal(given) or replace(given, capacity=0)
     disk = state.lifecycle.disk_of(existing)
     sources = ((given.snapshot_id, existing.snapshot_id), (given.clone_id, existing.clone_id))
