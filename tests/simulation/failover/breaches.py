@@ -30,6 +30,7 @@ def _own_turn(state, node_id):
 
 _BY_FORCE = fences, "fence", lambda *given, _fence=fences.fence, **named: _fence(*given, **{**named, "force": True})
 _ALL_ARE_HEARD = _returning(Heartbeats, "has_outlived", True)
+_NONE_IS_OVERDUE = _returning(Heartbeats, "is_overdue", False)
 _NO_BRAKE = _returning(planning, "too_many_silent", "")
 
 BREACHES = {
@@ -42,8 +43,8 @@ BREACHES = {
     "manual volumes count": ("no automatic volume", _returning(rules, "is_automatic", True)),
     "nobody needs to wait": ("no standby", _returning(fencing, "next_up", True)),
     "several at a time": ("two at a time", (fencing, "_turn", _own_turn)),
-    "no brake": ("many are silent", _returning(planning.FencePlanner, "_is_braked", False)),
-    "only hosts that are down count as silent": ("many are silent", _ALL_ARE_HEARD),
+    "no brake": ("many are silent", _returning(planning.FencePlanner, "_is_braked", False), _NO_BRAKE),
+    "only hosts that are down count as silent": ("many are silent", _ALL_ARE_HEARD, _NONE_IS_OVERDUE),
     "the pause is ignored": ("paused", _returning(fencing, "paused", "")),
     "down in the state is enough": ("healthy", _returning(Heartbeats, "is_lost", True), _ALL_ARE_HEARD),
     "a paused leader trusts its timers": ("healthy", (Heartbeats, "was_paused", False), _ALL_ARE_HEARD, _NO_BRAKE),

@@ -74,6 +74,8 @@ class Rules:
             case ReportNodeV2():
                 self._back[command.node.id] = state.index
             case ReportFence() if (fence := state.failover.fences.get(command.id)).state == "off":
+                back = self._back.get(fence.node_id, 0) > self._attempts[fence.node_id]
+                self._demand(not back, f"late answer: it counts although {fence.node_id} has come back")
                 self._off[fence.node_id] = state.attachments.host(fence.node_id).boot_id
             case ReviewFence() if (fence := state.failover.fences.get(command.id)).ended:
                 self._ended(self.world.hosts[fence.node_id])
@@ -85,9 +87,6 @@ class Rules:
         proven = isinstance(command, ReportFence) and command.result == "off"
         self._demand(said or proven or isinstance(command, FenceNodeV3), f"no proof: {volume} left {host.name}")
         self._demand(volume not in host.mounted, f"no proof: {volume} left {host.name}, which can write it")
-        if proven:
-            back = self._back.get(host.name, 0) > self._attempts[host.name]
-            self._demand(not back, f"late answer: it freed {volume} after {host.name} had come back")
 
     def _begun(self, host):
         world, state = self.world, self.world.state
@@ -101,6 +100,8 @@ class Rules:
         self._demand(waiting, f"no standby: {host.name} is fenced")
         healthy = host.healthy and world.now - host.troubled_at > RECOVERS_IN
         self._demand(not healthy, f"healthy: {host.name} is fenced")
+        if self._heard[host.name] > world.now - 0.5:
+            return  # after the leader's decision, so nothing tells when it fell silent
         counted = [name for name in world.hosts if not state.attachments.host(name).fenced]
         since = max(self._heard[host.name] + BEATS, world.now - 21)
         silent = [name for name in counted if self._heard[name] <= since]

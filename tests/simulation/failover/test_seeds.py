@@ -6,16 +6,16 @@ import pytest
 
 from tests.core.machine import node, put_node
 from tests.simulation.failover.breaches import BREACHES, made
-from tests.simulation.failover.hosts import FAILS, WORKS
+from tests.simulation.failover.hosts import FAILS, LATE, WORKS
 from tests.simulation.failover.rules import Broken
-from tests.simulation.failover.world import World
+from tests.simulation.failover.world import MOODS, World
 from volstore.core.failover.commands import DeleteFenceDevice
 from volstore.server.leader.heartbeats import HeartbeatSettings
 
 FOUND_BY = {
     "a failed program frees": 3,
     "off needs no status": 7,
-    "a late answer counts": 15,
+    "nobody needs to wait": 7,
     "a host gets work during its fence": 8,
     "a fence ends while a program may run": 3,
     "manual volumes count": 4,
@@ -27,7 +27,7 @@ FOUND_BY = {
 """Where to begin, to save time. A change of the product may move a find to a later seed."""
 
 
-@pytest.mark.parametrize("seed", [0, 3, 4, 7, 8, 15])
+@pytest.mark.parametrize("seed", [0, 3, 4, 7, 8])
 def test_all_rules_hold(seed):
     assert World(seed).run().state.failover.fences
 
@@ -38,7 +38,7 @@ def test_a_breach_is_found(name):
     with made(name):
         for seed in range(first, first + 80):
             try:
-                World(seed).run()
+                World(seed, moods=(LATE,) if name == "a late answer counts" else MOODS).run()
             except Broken as broken:
                 if str(broken).startswith(BREACHES[name][0]):
                     return
@@ -95,8 +95,17 @@ def test_hosts_that_died_together_hold_the_brake_before_all_are_down():
         world.pass_(60)
         assert not world.state.failover.fences
         world.hosts["h3"].link(True)
-        world.pass_(10)
+        world.pass_(20)
         assert fenced(world) == ["h1"]
+
+
+def test_the_last_host_to_be_heard_after_an_outage_is_not_fenced():
+    with story(hosts=4, servers=1) as world:
+        for name, seconds in (("h1", 35), ("h2", 30), ("h3", 30)):
+            world.hosts[name].link(False)
+            world.later(seconds, world.hosts[name].link, True)
+        world.pass_(60)
+        assert not world.state.failover.fences
 
 
 def test_fenced_hosts_that_stay_off_do_not_hold_the_brake():

@@ -19,13 +19,16 @@ from volstore.core.nodes.commands import SetNodeStatus
 
 SETTLING, FAULTY, QUIET = 15.0, 400.0, 150.0
 """Seconds before, with and after the faults."""
+MOODS = (WORKS, WORKS, WORKS, FAILS, HANGS, LATE, LATE, IDLE)
+"""What fence devices do, by how often."""
 
 
 class World:
     """Hosts h0, h1, …, of which the first `servers` are servers too. Each volume has a service on three hosts; the
     last volume is manual. `show` gets a line for everything that happens."""
 
-    def __init__(self, seed, *, hosts=None, servers=None, attaches=None, show=None):
+    def __init__(self, seed, *, hosts=None, servers=None, attaches=None, moods=MOODS, show=None):
+        self._moods = moods
         self.random, self.scheduler, self._show = random.Random(seed), Scheduler(), show
         self.broken = None
         self._loop = NodeLoop(self.scheduler, failed=self.crashed)
@@ -158,7 +161,7 @@ class World:
         kind = draw.choice(("one", "one", "one", "two", "many", "leader", "quorum", "server", "pause", "word"))
         self.say(f"fault: {kind}, for {seconds:.0f} s")
         for host in hosts:
-            host.device = draw.choice((WORKS, WORKS, WORKS, FAILS, HANGS, LATE, LATE, IDLE))
+            host.device = draw.choice(self._moods)
         if kind in ("one", "two", "many"):
             for host in draw.sample(hosts, {"one": 1, "two": 2, "many": 3}[kind]):
                 self.later(draw.uniform(0, 0.2), self._strike, host, seconds)

@@ -8,6 +8,7 @@ import click
 
 from volstore.cli.common.arguments import Group, connected, output_options, reading
 from volstore.cli.common.output import Form, echo, failing, fields, table
+from volstore.cli.common.paging import Paging, choice_options
 from volstore.client import SyncClient
 
 _PATH = "/v1/operator/failover"
@@ -38,12 +39,13 @@ def resume(client: SyncClient) -> None:
 
 
 @failover.command(examples=["volstore operator failover status"])
+@choice_options
 @output_options
 @reading
-def status(client: SyncClient, form: Form) -> None:
+def status(client: SyncClient, paging: Paging, form: Form) -> None:
     """Show whether failover is paused or braked, and the last fences with their proofs."""
     with failing("querying failover"):
-        found = {**client.get(_PATH), "Fences": client.get("/v1/fences")}
+        found = {**client.get(_PATH), "Fences": paging.choose(client.get("/v1/fences"))}
     if form.prints(found):
         return
     state = f"paused: {found['Reason']}" if found["Paused"] else "active"

@@ -17,7 +17,7 @@ from volstore.core.failover.rows import FAILED, FenceDevice
 from volstore.core.failover.rules import can_execute, counted_hosts, too_many_silent
 from volstore.core.nodes.rows import Node
 from volstore.core.state import State
-from volstore.server.leader.heartbeats import Heartbeats
+from volstore.server.leader.heartbeats import FINDING_A_LEADER, Heartbeats
 
 CHECKERS = 2
 """The nodes that check each device."""
@@ -30,6 +30,8 @@ class FencePlanner:
 
     def __init__(self, heartbeats: Heartbeats) -> None:
         self._heartbeats = heartbeats
+        self._calm_at = 0.0
+        """When an outage of many hosts counts as over, by the heartbeats' clock."""
         self._checkers_fit = 0
         """The index at which every device had the checkers that it can have."""
 
@@ -47,8 +49,11 @@ class FencePlanner:
             fence = state.failover.fence_of(node.id)
             return 0 if fence is None else fence.attempt_index
 
-        nodes = (state.node(id) for id in state.failover.devices.rows)
-        for node in sorted((node for node in nodes if node is not None and node.status == "down"), key=tried):
+        nodes, hosts = map(state.node, state.failover.devices.rows), state.attachments.hosts.rows
+        down = [node for node in nodes if node and node.status == "down" and not hosts[node.id].fenced]
+        if not down or self._is_after_outage(state):
+            return
+        for node in sorted(down, key=tried):
             fence = state.failover.fence_of(node.id)
             if not self._heartbeats.is_lost(node.id) or fencing.obstacle(state, node.id):
                 continue
@@ -57,6 +62,13 @@ class FencePlanner:
             if not self._is_braked(state, node.id) and (executors := self._executors(state, node.id)):
                 turn = 0 if fence is None else fence.attempt % len(executors)
                 yield BeginFence(node.id, node.modify_index, executors[turn])
+
+    def _is_after_outage(self, state: State) -> bool:
+        """When a network is back, its hosts are heard one by one. The last one must not be fenced for being last."""
+        hosts, now = counted_hosts(state), self._heartbeats.now()
+        if too_many_silent(sum(map(self._heartbeats.is_overdue, hosts)), len(hosts)):
+            self._calm_at = now + FINDING_A_LEADER
+        return now < self._calm_at
 
     def _is_braked(self, state: State, lost: str) -> bool:
         """Hosts that died with this one may not be down yet. Such a host must not get the detach, which it would keep

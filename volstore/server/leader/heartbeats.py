@@ -172,12 +172,17 @@ class Heartbeats:
         expected = self._expected.get(node_id)
         return expected is not None and expected.lost <= self._clock() and not self.was_paused
 
+    def is_overdue(self, node_id: str) -> bool:
+        """Whether the node has missed a heartbeat, or hasn't sent this leader one yet."""
+        expected = self._expected.get(node_id)
+        return expected is None or not expected.heard or expected.due < self._clock()
+
     def has_outlived(self, node_id: str, lost: str) -> bool:
         """Whether the node was heard after the node `lost` had missed a heartbeat, and hasn't missed one itself."""
-        expected = self._expected.get(node_id)
-        if expected is None or not expected.heard:
-            return False
-        return self._expected[lost].due <= expected.since and self._clock() <= expected.due
+        return not self.is_overdue(node_id) and self._expected[lost].due <= self._expected[node_id].since
+
+    def now(self) -> float:
+        return self._clock()
 
     def postpone(self, node_id: str, seconds: float) -> None:
         """Restart the timer of a node that could not be marked down."""
