@@ -55,3 +55,28 @@ async def test_a_driver_that_stops_gracefully_still_answers_its_call(tmp_path: P
 
 def test_a_drivers_lines_are_joined_and_other_control_characters_escaped() -> None:
     assert shown("mount failed:\r\n\twrong fs\ttype\n\n\x1b[31m\n") == "mount failed: wrong fs type \\x1b[31m"
+
+
+@pytest.mark.parametrize("code", ["DEADLINE_EXCEEDED", "UNAVAILABLE"])
+async def test_a_call_without_an_answer_leaves_its_task_uncancelled(tmp_path: Path, code: str) -> None:
+    """Otherwise the task's next time limit ends it, and with it the watch over a plugin."""
+    served = []
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        served.append(asyncio.current_task())
+        connection = H2Connection(H2Configuration(client_side=False))
+        connection.initiate_connection()
+        while data := await reader.read(4096):
+            if code == "UNAVAILABLE" and any(isinstance(one, StreamEnded) for one in connection.receive_data(data)):
+                break
+        writer.close()
+        await writer.wait_closed()
+
+    async with await asyncio.start_unix_server(serve, tmp_path / "csi.sock"):
+        driver = Driver(str(tmp_path / "csi.sock"))
+        for _ in range(3):
+            with pytest.raises(CallFailed, match=f"{code}|NOT_SENT"):
+                await driver.call("Probe", {}, timeout_seconds=30 if code == "UNAVAILABLE" else 0.05)
+        driver.close()
+        await asyncio.gather(*served)
+    assert asyncio.current_task().cancelling() == 0

@@ -236,7 +236,9 @@ class Driver:
                 method: UnaryUnaryMethod[Any, Any] = UnaryUnaryMethod(
                     channel, messages.path(name), cast(Any, call.request), cast(Any, call.response)
                 )
-                answer = await method(dict(request), timeout=timeout_seconds)
+                # The library ends a call by cancelling its task, and never takes that back. In the caller's task, a
+                # later `asyncio.timeout` would then raise CancelledError.
+                answer = await asyncio.create_task(method(dict(request), timeout=timeout_seconds))
         except GRPCError as error:
             code = error.status.name if isinstance(error.status, Status) else str(error.status)
             # A server also sends these when the deadline has passed, whether its driver has ended the call or not.
