@@ -32,6 +32,7 @@ from volstore.core.failover.commands import (
 )
 from volstore.core.failover.problems import of_failover
 from volstore.core.failover.rules import is_automatic, paused
+from volstore.core.history.changes import undone
 from volstore.core.history.reading import changes_of
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue
@@ -109,7 +110,9 @@ def test_a_confirmed_off_frees_the_volume_and_a_new_empty_boot_lifts_the_fence()
     assert (holder(machine), problems(machine)) == ("a", "")
     answer(machine)
     assert (holder(machine), machine.state.standbys.get(*KEY, "b").state) == ("", "called")
-    assert "confirmed that the host is off" in change_words(changes_of(machine.state, *KEY)[-1])
+    last = changes_of(machine.state, *KEY)[-1]
+    assert change_words(last).endswith(f"(node a was fenced by {fence(machine).id}: {fence(machine).proof})")
+    assert list(undone(machine.volume("v"), last).write_claims) == ["a"]
     machine.done(SetNodeStatus("a", "ready"))
     report(machine, "a")
     assert review(machine) == "off"
@@ -294,6 +297,15 @@ def test_health_names_the_brake_twins_and_a_lone_controller():
     machine.done(SetNodeStatus("a", "ready"))
     machine.done(SetNodeStatus("b", "down"))
     assert "no other node could detach" in problems(machine)
+
+
+def test_health_warns_when_an_idle_host_that_is_down_would_hold_the_brake():
+    machine = fleet()
+    machine.done(SetNodeStatus("c", "down"))
+    assert "with it, 2 of 3 hosts are silent" in problems(machine)
+    assert "volstore node fence -- c" in problems(machine)
+    machine.done(FenceNodeV3("c", True, "it is off"))
+    assert problems(machine) == ""
 
 
 def test_a_restore_pauses_failover_and_keeps_the_present_fences():

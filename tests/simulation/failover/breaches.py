@@ -23,11 +23,6 @@ async def _without_status(self, device, seconds):
     return await self._run(device, "off", {0: OFF}, min(60, seconds))
 
 
-def _own_turn(state, node_id):
-    fence = state.failover.fence_of(node_id)
-    return "it runs" if fence is not None and fence.state != "waiting" else ""
-
-
 _BY_FORCE = fences, "fence", lambda *given, _fence=fences.fence, **named: _fence(*given, **{**named, "force": True})
 _ALL_ARE_HEARD = _returning(Heartbeats, "has_outlived", True)
 _NONE_IS_OVERDUE = _returning(Heartbeats, "is_overdue", False)
@@ -42,7 +37,7 @@ BREACHES = {
     "a fence is lifted without a new boot": ("lifted early", _returning(fencing, "_is_clean", True)),
     "manual volumes count": ("no automatic volume", _returning(rules, "is_automatic", True)),
     "nobody needs to wait": ("no standby", _returning(fencing, "next_up", True)),
-    "several at a time": ("two at a time", (fencing, "_turn", _own_turn)),
+    "several at a time": ("two at a time", _returning(fencing, "others_turn", "")),
     "no brake": ("many are silent", _returning(planning.FencePlanner, "_is_braked", False), _NO_BRAKE),
     "only hosts that are down count as silent": ("many are silent", _ALL_ARE_HEARD, _NONE_IS_OVERDUE),
     "the pause is ignored": ("paused", _returning(fencing, "paused", "")),

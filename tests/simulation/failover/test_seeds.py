@@ -6,7 +6,7 @@ import pytest
 
 from tests.core.machine import node, put_node
 from tests.simulation.failover.breaches import BREACHES, made
-from tests.simulation.failover.hosts import FAILS, LATE, WORKS
+from tests.simulation.failover.hosts import FAILS, HANGS, LATE, WORKS
 from tests.simulation.failover.rules import Broken
 from tests.simulation.failover.world import MOODS, World
 from volstore.core.failover.commands import DeleteFenceDevice
@@ -126,6 +126,15 @@ def test_a_broken_device_holds_up_no_other_fence():
         world.hosts["h1"].device = WORKS
         world.pass_(35)
         assert sorted(fenced(world)) == ["h1", "h4"]
+
+
+def test_a_device_that_hangs_takes_turns_with_another_fence():
+    with story(hosts=7, servers=1) as world:
+        world.hosts["h1"].device = HANGS
+        for name, seconds in (("h1", 20), ("h4", 110)):
+            world.hosts[name].power_off()
+            world.pass_(seconds)
+        assert fenced(world) == ["h4"]
 
 
 def test_only_nodes_with_an_agent_get_shorter_times():

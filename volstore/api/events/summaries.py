@@ -28,6 +28,7 @@ from volstore.core.history.changes import (
     PLUGIN_BACK,
     PLUGIN_LOST,
     POWERED_OFF,
+    PROOF,
     RESTORED,
     SWEPT,
     TOKEN,
@@ -179,10 +180,13 @@ def change_words(change: Change) -> str:
     said = [claim_words(moved.allocation_id, moved.old, moved.new) for moved in change.claims[:SHOWN]]
     if len(change.claims) > SHOWN:
         said.append(f"{len(change.claims) - SHOWN} claims more")
-    moved = [one for one in change.fields if not (said and one.name in ("access_mode", "attachment_mode"))]
+    untold = (PROOF, "access_mode", "attachment_mode") if said else (PROOF,)
+    moved = [one for one in change.fields if one.name not in untold]
     if moved:
         said.append("updated: " + ", ".join(map(_field_words, moved)))
     text = "; ".join(said) or "updated"
+    if change.fields and change.fields[-1].name == PROOF and (proof := values(change.fields[-1])):
+        return f"{text} ({proof[1]})"
     return f"{text} ({CAUSES[change.cause]})" if change.cause in CAUSES else text
 
 

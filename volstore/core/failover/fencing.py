@@ -32,6 +32,12 @@ def is_wanted(state: State, node_id: str) -> bool:
 
 def obstacle(state: State, node_id: str) -> str:
     """Why no attempt may begin for this node, as far as the state can tell; "" if one may."""
+    return own_obstacle(state, node_id) or others_turn(state, node_id)
+
+
+def own_obstacle(state: State, node_id: str) -> str:
+    """As `obstacle`, without the fences of other nodes. An attempt whose executor is lost may be repeated: "off" twice
+    is "off"."""
     node, host = state.node(node_id), state.attachments.host(node_id)
     device = state.failover.devices.get(node_id)
     if node is None or host is None or node.status != "down" or host.fenced:
@@ -44,19 +50,19 @@ def obstacle(state: State, node_id: str) -> str:
         return "its fence device has called it off while it ran"
     if why := paused(state):
         return f"failover is paused ({why})"
-    return _turn(state, node_id)
+    fence = state.failover.fence_of(node_id)
+    if fence is not None and fence.state == OFF:
+        return "its last fence hasn't ended"
+    if fence is not None and fence.state == RUNNING and can_execute(state, fence.executor):
+        return f"node {fence.executor} runs its fence program"
+    return ""
 
 
-def _turn(state: State, node_id: str) -> str:
-    """One host is switched off at a time. An attempt whose executor is lost may be repeated: "off" twice is "off"."""
+def others_turn(state: State, node_id: str) -> str:
+    """One host is switched off at a time."""
     for fence in state.failover.present():
-        if fence.node_id != node_id:
-            if fence.under_way and fence.open_until:
-                return f"the fence of node {fence.node_id} comes first"
-        elif fence.state == OFF:
-            return "its last fence hasn't ended"
-        elif fence.state == RUNNING and can_execute(state, fence.executor):
-            return f"node {fence.executor} runs its fence program"
+        if fence.node_id != node_id and fence.under_way and fence.open_until:
+            return f"the fence of node {fence.node_id} comes first"
     return ""
 
 
@@ -129,11 +135,12 @@ def take_result(state: State, id: str, attempt: int, result: str, message: str, 
 
 def _confirm(state: State, fence: Fence) -> None:
     host = state.attachments.hosts.rows[fence.node_id]
+    by = node_name(state, fence.executor)
+    proof = f"{fence.program} on node {by} switched it off, and its status was off (attempt {fence.attempt})"
+    state.recorder.prove(state, f"node {node_name(state, host.id)} was fenced by {fence.id}: {proof}")
     fences.fence(state, host.id, on=True, reason=_reason(fence), force=False)
     unlisted.revoke(state, host.id)
     operations.end_attempts(state, host.id, powered_off=True)
-    by = node_name(state, fence.executor)
-    proof = f"{fence.program} on node {by} switched it off, and its status was off (attempt {fence.attempt})"
     _put(state, replace(fence, state=OFF, lease_until=0, boot_id=host.boot_id, proof=proof, off_at=state.stamp))
 
 

@@ -29,6 +29,7 @@ def of_failover(state: State) -> Iterator[Problem]:
             yield Problem(FAILOVER_BLOCKED, for_people(state, text) + fence_advice(state, id, "; "), id)
         elif volumes and (why := _would_fail(state, id, volumes)):
             yield Problem(FENCE_DEVICE, for_people(state, f"node {id} {why}"), id)
+    yield from _brake_ahead(state)
     first: dict[object, str] = {}
     for device in state.failover.devices:
         twin = first.setdefault((device.program, frozenset(device.options.items())), device.node_id)
@@ -42,6 +43,16 @@ def brake(state: State) -> str:
     """The brake as the state shows it. The leader also counts silent hosts that aren't down yet."""
     hosts = counted_hosts(state)
     return too_many_silent(sum(_is_down(state, id) for id in hosts), len(hosts))
+
+
+def _brake_ahead(state: State) -> Iterator[Problem]:
+    """Hosts that no standby waits for are never fenced, so they count as silent for as long as they are off."""
+    hosts = counted_hosts(state)
+    idle = sorted(id for id in hosts if _is_down(state, id) and not fencing.is_wanted(state, id))
+    why = too_many_silent(len(idle) + 1, len(hosts))
+    if why and any(not _is_down(state, id) and automatic_on(state, id) for id in hosts):
+        text = f"the next node that fails wouldn't be fenced: with it, {why}. Node {idle[0]} is down"
+        yield Problem(FENCE_DEVICE, for_people(state, text) + fence_advice(state, idle[0], "; "), idle[0])
 
 
 def _is_down(state: State, node_id: str) -> bool:

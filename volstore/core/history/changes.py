@@ -49,6 +49,8 @@ ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 
 CONDITION = "condition"
 """The name of a field in changes that the volume's row doesn't have: why its plugin finds it abnormal."""
+PROOF = "proof"
+"""Another such field: how it is known that the host of the ended claims is off."""
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """Fields that aren't recorded: they follow from the others."""
@@ -113,6 +115,7 @@ class Context(Frozen, frozen=True):
     at: int
     cause: int
     who: Who | None
+    proof: str = ""
 
 
 def addition(context: Context) -> bytes:
@@ -132,6 +135,8 @@ def difference(context: Context, old: Volume, new: Volume | None, claimants: Col
     claims, more = _claims_moved(old, new, claimants)
     if not fields and not claims:
         return None
+    if context.proof:
+        fields += (FieldMoved(PROOF, msgspec.Raw(_encode("")), msgspec.Raw(_encode(context.proof))),)
     if more:
         encoded = _encode(Change(index, date, at, cause, who, False, fields, claims, cut=True))
     else:
@@ -202,7 +207,7 @@ def undone(row: Volume | None, change: Change) -> Volume | None:
     before: dict[str, Any] = {
         moved.name: _reader(moved.name)(moved.old)
         for moved in change.fields
-        if moved.name not in ("secrets", CONDITION)
+        if moved.name not in ("secrets", CONDITION, PROOF)
     }
     for place, name in enumerate(_CLAIMS):
         claims = dict(getattr(row, name))
@@ -224,7 +229,7 @@ def values(moved: FieldMoved) -> tuple[Any, Any] | None:
 
 @cache
 def _reader(name: str) -> Any:
-    if name == CONDITION:
+    if name in (CONDITION, PROOF):
         return msgspec.msgpack.Decoder(str).decode
     field = next(field for field in msgspec.structs.fields(DatedVolume) if field.name == name)
     return msgspec.msgpack.Decoder(field.type).decode

@@ -75,6 +75,10 @@ class Recorder:
         self._cause = cause
         self._context = None
 
+    def prove(self, state: Present, proof: str) -> None:
+        """The present command's further changes of volumes get this proof."""
+        self._context = replace(self._context_of(state), proof=proof)
+
     @property
     def caller(self) -> Caller | None:
         """Of the present command."""

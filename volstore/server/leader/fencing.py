@@ -55,11 +55,13 @@ class FencePlanner:
             return
         for node in sorted(down, key=tried):
             fence = state.failover.fence_of(node.id)
-            if not self._heartbeats.is_lost(node.id) or fencing.obstacle(state, node.id):
+            if not self._heartbeats.is_lost(node.id) or fencing.own_obstacle(state, node.id):
                 continue
             if fence is not None and log_now < fence.not_before:
                 continue
             if not self._is_braked(state, node.id) and (executors := self._executors(state, node.id)):
+                if fencing.others_turn(state, node.id):
+                    return  # each repeat of a program that hangs would prolong that turn
                 turn = 0 if fence is None else fence.attempt % len(executors)
                 yield BeginFence(node.id, node.modify_index, executors[turn])
 
