@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +17,10 @@ from tests.csi.world import needs_root, until
 from tests.node.frontends.test_requests import allocations, steps
 from tests.node.test_fleet import nothing_left, one_host, two_hosts
 from volstore.linux import syscalls
+from volstore.node.frontends.claiming import Allocations, Claiming, Wanted
+from volstore.node.host.state_dir import load_identity
+from volstore.node.registry import Registry
+from volstore.node.work import RegistryUnavailable
 
 pytestmark = needs_root
 
@@ -149,3 +155,35 @@ def test_a_drain_takes_the_volume_from_holds_as_they_let_go(fleet: Fleet) -> Non
         assert (path / "data").read_text() == "precious"
     until(lambda: listed(host) == [], host.text)
     assert host.target_mounts() == []
+
+
+def test_a_try_to_release_that_arrives_late_leaves_the_next_claim_alone(fleet: Fleet) -> None:
+    host = one_host(fleet)
+    late = []
+
+    class Slow(Registry):
+        async def done(self, *request: Any, **options: Any) -> Any:
+            if not late:
+                late.append(partial(super().done, *request, **options))
+                raise RegistryUnavailable("no answer in time")
+            return await super().done(*request, **options)
+
+    async def play() -> None:
+        identity = load_identity(host.root / "state")
+        async with Slow((fleet.servers[0].url,), identity, tls=None, token_file=None) as registry:
+            claiming = Claiming(registry, Allocations(registry, host.name, "boot"), lambda: "")
+            wanted = Wanted(namespace="default", volume="db1", path="", read_only=False, job="mount")
+            assert mount(host, host.user / "db")[0] == 0
+            (id,) = fleet.shown("db1")["WriteAllocs"]
+            await claiming.release(wanted, id, force=False)
+            until(lambda: not fleet.shown("db1")["WriteAllocs"] and not host.target_mounts(), host.text)
+            assert mount(host, host.user / "db")[0] == 0
+            assert list(fleet.shown("db1")["WriteAllocs"]) == [id]
+            before = fleet.shown("db1")
+
+            await late[0]()
+
+            assert fleet.shown("db1") == before
+
+    asyncio.run(play())
+    assert umount(host, host.user / "db")[0] == 0

@@ -308,7 +308,8 @@ class Claiming:
 
     async def release(self, wanted: Wanted, allocation_id: str, *, force: bool) -> int:
         """Returns the registry's index, 0 if there was nothing to release. Raises Failed."""
-        return await self._again(lambda: self._release(wanted, allocation_id, force=force))
+        key = str(uuid.uuid4())  # a try that arrives late must not release the allocation's next claim
+        return await self._again(lambda: self._release(wanted, allocation_id, key, force=force))
 
     async def complete(self, wanted: Wanted, allocation_id: str) -> None:
         """End the allocation. Raises Failed."""
@@ -318,17 +319,18 @@ class Claiming:
         """As `Allocations.running`. Raises Failed."""
         return await self._again(self.allocations.running)
 
-    async def _release(self, wanted: Wanted, allocation_id: str, *, force: bool) -> int:
+    async def _release(self, wanted: Wanted, allocation_id: str, key: str, *, force: bool) -> int:
+        body = {"AllocationID": allocation_id, "Mode": "release", "Force": force}
         try:
-            return await self._put(wanted, {"AllocationID": allocation_id, "Mode": "release", "Force": force})
+            return await self._put(wanted, body, idempotency_token=key)
         except Refused as error:
             if error.status != 404:
                 raise
             return 0
 
-    async def _put(self, wanted: Wanted, body: dict[str, Any]) -> int:
+    async def _put(self, wanted: Wanted, body: dict[str, Any], **parameters: str) -> int:
         path = f"/v1/volume/csi/{segment(wanted.volume)}/claim"
-        answer = await self._registry.done("PUT", path, body, parameters={"namespace": wanted.namespace})
+        answer = await self._registry.done("PUT", path, body, parameters={"namespace": wanted.namespace, **parameters})
         return answer.number("X-Nomad-Index") or 0
 
     async def _again(self, do: Callable[[], Awaitable[T]]) -> T:
