@@ -180,7 +180,11 @@ def test_a_path_needs_a_driver_that_mounts_something(fleet: Fleet) -> None:
 
 
 def test_a_wait_names_the_controllers_call_that_holds_it_up(fleet: Fleet) -> None:
-    host = one_host(fleet)
+    host = fleet.host("h1")
+    host.start_driver()
+    host.start_agent("--controller-calls", f"{PLUGIN}=1")
+    host.ready()
+    fleet.volume()
     fleet.volume("db2")
     fleet.faults(Fault(call="ControllerPublishVolume", kind="hang"))
     host.popen("mount", "db1", "-")
