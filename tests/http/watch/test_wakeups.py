@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from dataclasses import dataclass
 
 from hypothesis import given, settings
@@ -15,6 +16,7 @@ from volstore.api.claims import allocations
 from volstore.api.nodes import endpoints as nodes
 from volstore.api.nodes import plugins
 from volstore.api.volumes import endpoints as volumes
+from volstore.api.volumes.names import NAMES
 from volstore.api.volumes.views import VolumeRenderer
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsV4
 from volstore.core.claims.commands import DetachVolume
@@ -161,6 +163,46 @@ async def _play(steps: list[Command | Restore]) -> None:
             task.cancel()
         await asyncio.gather(*waiting, return_exceptions=True)
         assert len(registry.watch) == 0
+
+
+@given(st.lists(STEPS, min_size=1, max_size=12))
+@settings(max_examples=60, deadline=None)
+def test_a_copy_of_the_names_follows_and_is_woken_only_by_volumes_that_come_or_go(
+    steps: list[Command | Restore],
+) -> None:
+    asyncio.run(_follow_names(steps))
+
+
+async def _follow_names(steps: list[Command | Restore]) -> None:
+    registry = InProcessRegistry()
+    service = Service(registry, HttpSettings(), Caches())
+    service.scheduler.work = NoTurns(lambda waiting: 0)
+    pipeline = Pipeline(lambda: 0.0, WaitersOfCallers(0))
+
+    async def ask(index: int, wait: str) -> tuple[set[str], set[str], bool]:
+        reply = await pipeline.run(NAMES, Call(service, Parameters(f"index={index}&wait={wait}"), ()))
+        news = json.loads(_body(reply)[1])
+        return set(news["Added"]), set(news["Removed"]), news["Whole"]
+
+    for command in BEGINNING:
+        registry.apply(command)
+    first, began = {"a1", "b1"}, registry.state.index
+    copy = first
+    for step in steps:
+        waiting = asyncio.create_task(ask(registry.state.index, "10m"))
+        await _settle()
+        registry.restore() if isinstance(step, Restore) else registry.apply(step)
+        await _settle()
+        now = {volume.id for volume in registry.state.newest_volumes()}
+        assert await ask(0, "10m") == (now, set(), True)
+        assert waiting.done() == (now != copy), step
+        if waiting.done():
+            assert waiting.result() == (now - copy, copy - now, False)
+        waiting.cancel()
+        await asyncio.gather(waiting, return_exceptions=True)
+        copy = now
+    added, removed, _ = await ask(began, "1ms")
+    assert (first - removed) | added == copy
 
 
 def _body(reply: Reply) -> tuple[int, bytes]:

@@ -250,6 +250,23 @@ def test_a_volume_exists_while_it_is_made_and_stays_for_an_engine_that_hung_up(f
     assert len(fleet.calls("NodePublishVolume")) == 1
 
 
+def test_a_volume_that_another_host_creates_is_not_denied(fleet):
+    host = node(fleet)
+    put_class(fleet, "fast")
+    put_class(fleet, "slow")
+    docker = Engine(host)
+    assert not docker.has("db1")
+    fleet.faults(Fault(call="CreateVolume", kind="delay", seconds=2))
+    volume = {"ID": "db1", "Class": "slow", "RequestedCapacityMin": 1 << 20}
+    assert fleet.ask("PUT", "/v1/volume/csi/db1/create", {"Volumes": [volume]}, detach="true")
+
+    assert docker.has("db1")
+
+    docker.mount("db1")
+    assert fleet.shown("db1")["RequestedCapacityMin"] == 1 << 20
+    assert len(fleet.calls("CreateVolume")) == 1
+
+
 def test_remove_deletes_only_what_a_class_allows_and_nobody_uses(fleet):
     host, other = node(fleet), node(fleet, "h2")
     docker, podman = Engine(host), Engine(other, "podman")
@@ -311,4 +328,5 @@ def test_with_access_control_a_nodes_own_policy_is_enough(tmp_path):
         assert fleet.ask("GET", "/v1/volumes", type="csi", namespace="other") == []
         fleet.identity["token"] = load_identity(host.root / "state").secret
         assert listed(fleet) == ["db1"]
-        assert [fleet.ask("GET", "/v1/volumes", type="csi", namespace=name) for name in ("other", "*")] == [None, None]
+        for path, kind in (("/v1/volumes", "csi"), ("/v1/volumes/names", "host")):
+            assert [fleet.ask("GET", path, type=kind, namespace=name) for name in ("other", "*")] == [None, None]

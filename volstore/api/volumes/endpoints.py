@@ -348,20 +348,26 @@ def may_register(call: Call, state: State, rights: Rights) -> bool:
 
 
 def _may_list(call: Call, state: State, rights: Rights) -> bool:
-    """For host volumes, each row is checked by itself. A node may list one namespace in which it may mount."""
-    if call.query.text("type") == "host" or _LISTS(call, state, rights):
+    """For host volumes, each row is checked by itself."""
+    return call.query.text("type") == "host" or may_list(call, state, rights)
+
+
+def may_list(call: Call, state: State, rights: Rights) -> bool:
+    """A node may list one namespace in which it may mount."""
+    if _LISTS(call, state, rights):
         return True
     node_id, namespace = state.access.node_of(rights.node_secret_hash), call.query.namespace
     return bool(node_id) and namespace != EVERY and state.access.acl_of_node(node_id).allows(MOUNT, namespace)
 
 
 _LISTS = Need(LIST_VOLUMES)
+LIST_DENIAL = "csi-list-volume or csi-read-volume or csi-mount-volume or list-jobs in {namespace}"
 
 LIST = Read(
     route="GET /v1/volumes",
     name="listVolumes",
     need=_may_list,
-    denial="csi-list-volume or csi-read-volume or csi-mount-volume or list-jobs in {namespace}",
+    denial=LIST_DENIAL,
     summary="List volumes",
     answer=list[VolumeItem] | ChangesView,
     parameters=(

@@ -43,6 +43,11 @@ def work_of(node_id: str) -> RowTopic:
     return RowTopic("work", node_id)
 
 
+def names_in(namespace: str) -> RowTopic:
+    """The topic of the IDs of a namespace's volumes."""
+    return RowTopic("names", namespace)
+
+
 class _VolumeLists:
     """An index of waited-for lists of volumes: finds the lists that show a given volume."""
 
@@ -140,6 +145,8 @@ class VolumeWatch(Watch):
         match event:
             case VolumeChanged() if volume := event.new or event.old:
                 yield VolumeTopic(volume.namespace, volume.id)
+                if event.old is None or event.new is None:
+                    yield names_in(volume.namespace)
                 for row in (event.old, event.new):
                     if row is not None:
                         yield from self._volume_lists.showing(row)

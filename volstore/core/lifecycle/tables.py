@@ -163,6 +163,9 @@ class Lifecycle:
     def unfinished_in(self, namespace: str) -> int:
         return self._operations.count("namespace", namespace)
 
+    def all_unfinished_in(self, namespace: str) -> list[VolumeOperation]:
+        return self._operations("namespace", namespace)
+
     def creating(self, namespace: str, volume_id: str) -> VolumeOperation | None:
         return next((one for one in self.unfinished_of(namespace, volume_id) if one.kind == CREATE), None)
 

@@ -16,11 +16,10 @@ from volstore.common.private_files import replace_private
 from volstore.node.registry import ANSWER_SECONDS, POLL_SECONDS, Refused, Registry
 from volstore.node.work import RegistryUnavailable
 
-PAUSE_SECONDS = 1.0
-"""The least time between two polls. Each claim in the namespace ends one."""
+PAUSE_SECONDS = 5.0
+"""The least time between two polls. Each new volume in the namespace ends one, on every node."""
 REFUSED_SECONDS = 30.0
 """That after a refusal, which only a person can cure."""
-PAGE = 1000
 
 log = structlog.get_logger()
 
@@ -57,7 +56,7 @@ class Names:
         self._file = state_dir / f"names-{namespace}.json"
         self._copy = self._load()
         self._index = self._classes_index = 0
-        self._listing = asyncio.Lock()
+        self._creating: dict[str, str] = {}
         self.refusal = ""
         """Why the registry refuses to list the volumes, if it does."""
 
@@ -95,6 +94,10 @@ class Names:
 
     def ordered(self, name: str) -> Order | None:
         return self._copy.ordered.get(name)
+
+    def being_created(self, name: str) -> Order | None:
+        """What any caller has ordered, as of the registry's last answer."""
+        return Order(self._creating[name]) if name in self._creating else None
 
     def class_by_prefix(self, name: str) -> str:
         return next((one.name for one in self.classes if one.prefix and name.startswith(one.prefix)), "")
@@ -155,40 +158,20 @@ class Names:
 
     async def _read_volumes(self, wait: bool) -> None:
         await self._registry.known.wait()
+        since = self._index
         try:
-            if since := self._index:
-                await self._read_changes(since, wait)
-            async with self._listing:
-                if not self._index:
-                    await self._read_all()
+            answer = await self._get("/v1/volumes/names", **(_blocking(since, wait) if since else {}))
         except Refused as error:
             self.refusal = str(error)
             raise
-        self.refusal = ""
-
-    async def _read_changes(self, since: int, wait: bool) -> None:
-        try:
-            answer = await self._get("/v1/volumes", type="csi", changes="true", **_blocking(since, wait))
-        except Refused as error:
-            if error.status != 410:
-                raise
-            self._index = 0
-            return
-        if since <= self._index < _index_of(answer):  # otherwise another request was faster
-            self._index, changes = _index_of(answer), _decoded(answer, _Changes)
-            removed, changed = {one.id for one in changes.removed}, {one.id for one in changes.changed}
-            volumes = self._copy.volumes or set()
-            if not volumes.isdisjoint(removed) or not changed <= volumes:
-                self._store((volumes - removed) | changed)
-
-    async def _read_all(self) -> None:
-        volumes, index, token = set[str](), 0, ""
-        while token or not index:
-            answer = await self._get("/v1/volumes", type="csi", per_page=str(PAGE), next_token=token)
-            volumes.update(one.id for one in _decoded(answer, list[_Volume]))
-            index, token = index or _index_of(answer), answer.headers.get("X-Nomad-NextToken", "")
-        self._index = index
-        self._store(volumes)
+        self.refusal, index, news = "", _index_of(answer), _decoded(answer, _News)
+        if self._index != since and index < self._index:
+            return  # another request was faster
+        self._index, self._creating = index, news.creating
+        if news.whole:
+            self._store(news.added)
+        elif news.added or news.removed:
+            self._store(((self._copy.volumes or set()) - news.removed) | news.added)
 
     def _store(self, volumes: set[str]) -> None:
         self._copy.volumes = volumes
@@ -208,13 +191,11 @@ class Names:
         return await self._registry.done("GET", path, parameters=parameters, seconds=seconds)
 
 
-class _Volume(msgspec.Struct):
-    id: str = msgspec.field(name="ID")
-
-
-class _Changes(msgspec.Struct, rename="pascal"):
-    changed: list[_Volume]
-    removed: list[_Volume]
+class _News(msgspec.Struct, rename="pascal"):
+    added: set[str]
+    creating: dict[str, str]
+    removed: set[str]
+    whole: bool
 
 
 T = TypeVar("T")

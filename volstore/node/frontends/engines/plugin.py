@@ -147,7 +147,7 @@ class VolumePlugin:
         await names.catch_up(ASK_SECONDS)
         if not names.is_known:
             raise NoAnswer
-        return is_known()
+        return is_known() or names.being_created(name) is not None
 
     async def _create(self, request: Request) -> None:
         body = _body(request)
@@ -190,8 +190,8 @@ class VolumePlugin:
 
     async def _mount(self, request: Request) -> str:
         body = _body(request)
-        order = self._names.ordered(body.name)
-        if body.name not in self._names and not request.by_podman:
+        order = self._names.ordered(body.name) or self._names.being_created(body.name)
+        if order is None and body.name not in self._names and not request.by_podman:
             order = Order(self._names.class_by_prefix(body.name))
         key, wanted = self._key(body), self._wanted(body.name, order, MOUNT_SECONDS)
         try:

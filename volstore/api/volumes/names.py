@@ -1,0 +1,89 @@
+"""The IDs of a namespace's volumes, for the copy that each node's volume plugin keeps.
+
+Every node follows them, so claims and plugins wake nobody here, and an answer costs only as much as has changed.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import takewhile
+
+from volstore.api.common.paging import RENDERED, rendered
+from volstore.api.common.resource import Watched
+from volstore.api.common.views import View, encode
+from volstore.api.volumes.endpoints import LIST_DENIAL, may_list
+from volstore.api.volumes.lists import Page, rows_of_one_moment
+from volstore.api.volumes.watch import names_in
+from volstore.core.lifecycle.rows import CREATE
+from volstore.core.state import State
+from volstore.core.store import tombstones
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.http.auth.rights import EVERY
+from volstore.http.json.parameters import BLOCKING, NAMESPACE
+from volstore.http.json.replies import Json, Reply
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import Query, Read
+
+MOST_NEW = 4096
+"""Registrations, of all namespaces, that are read at once. After more, the answer is the whole list."""
+
+
+class NamesView(View):
+    """`Added` and `Removed`: the changes after `index`. If `Whole`, `Added` has all IDs instead. `Creating`: all
+    volumes that are being created, with their classes; these end no wait."""
+
+    added: list[str]
+    creating: dict[str, str]
+    removed: list[str]
+    whole: bool
+
+
+def _changes(state: State, namespace: str, since: int) -> tuple[list[str], list[str]] | None:
+    """The added and the removed IDs; None if they aren't known."""
+    if not max(1, state.tombstones.floor, state.unbroken_since) <= since <= state.index:
+        return None
+    added = []
+    for number, volume in enumerate(takewhile(lambda one: one.create_index > since, state.newest_volumes())):
+        if number == MOST_NEW:
+            return None
+        if volume.namespace == namespace:
+            added.append(volume.id)
+    gone = (one for one in state.tombstones.since(since) if one.kind == tombstones.VOLUME)
+    left = {one.id for one in gone if one.namespace == namespace}  # also those that only left a node
+    return sorted(added), sorted(id for id in left if state.volume(namespace, id) is None)
+
+
+def _moved(namespace: str, state: State, since: int) -> bool:
+    return _changes(state, namespace, since) != ([], [])
+
+
+async def _answer(namespace: str, since: int, state: State) -> Reply:
+    unfinished = state.lifecycle.all_unfinished_in(namespace)
+    creating = {one.volume_id: one.class_name for one in unfinished if one.kind == CREATE}
+    if (changes := _changes(state, namespace, since)) is not None:
+        added, removed = changes
+        return Reply(json=Json(encode(NamesView(added=added, creating=creating, removed=removed, whole=False))))
+    volumes, _, _ = await rows_of_one_moment(state, Page(VolumeQuery(namespace=namespace)))
+    portions = ([one.id for one in volumes[at : at + RENDERED]] for at in range(0, len(volumes), RENDERED))
+    around = b'{"Added":', b',"Creating":%b,"Removed":[],"Whole":true}' % encode(creating)
+    return Reply(json=Json(await rendered(portions, around)))
+
+
+def _ask(call: Call) -> Query:
+    namespace = call.query.namespace
+    if namespace == EVERY:
+        raise ApiError(400, "validation: names are of one namespace")
+    return Watched(names_in(namespace), partial(_moved, namespace), partial(_answer, namespace, call.query.index))
+
+
+NAMES = Read(
+    route="GET /v1/volumes/names",
+    name="listVolumeNames",
+    need=may_list,
+    denial=LIST_DENIAL,
+    summary="List the IDs of a namespace's CSI volumes, or those that came and went after `index`",
+    answer=NamesView,
+    parameters=(NAMESPACE, *BLOCKING),
+    ask=_ask,
+)
