@@ -231,8 +231,7 @@ def _rows(claim: dict[str, Any]) -> Iterator[dict[str, Any]]:
     if permanent or not holds:
         yield claim | {"Held By": "permanent" if permanent else "nobody"}
     for hold in holds:
-        name = f"container {hold['ID'][:12]}" if hold["Kind"] == "container" else hold["Kind"]
-        yield claim | hold | {"Held By": name, "Error": hold["Error"] or claim["Error"]}
+        yield claim | hold | {"Held By": hold["Kind"], "Error": hold["Error"] or claim["Error"]}
 
 
 def _show(said: Iterator[dict[str, Any]]) -> None:
