@@ -54,11 +54,12 @@ test: $(READY)
 	$(BIN)/python -m pytest -n auto $(ARGS)
 
 # Hosts with a real systemd, dockerd and podman, in namespaces; as root on Debian. The first run builds their root file
-# system (1 GB) in ~/.cache/volstore-lab, or in the folder that LAB_CACHE names.
+# system (1 GB) in ~/.cache/volstore-lab, or in the folder that LAB_CACHE names. The files run side by side, as each
+# mostly waits.
 test-hosts: export PYTHONDONTWRITEBYTECODE =
 test-hosts: $(READY)
 	$(BIN)/python -m tests.hosts.root
-	$(BIN)/python -m pytest -n 3 --dist loadfile tests/hosts $(ARGS)
+	$(BIN)/python -m pytest -n $(words $(wildcard tests/hosts/test_*.py)) --dist loadfile tests/hosts $(ARGS)
 
 # For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
 # `make check AREA=node`. Without it: lint and types of everything, and the tests of registry, formats and API.

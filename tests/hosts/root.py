@@ -67,7 +67,7 @@ def lacking() -> str:
         return "there is no root"
     if SUITE is None:
         return f"there is no Debian with Python {sys.version_info.major}.{sys.version_info.minor}"
-    missing = [name for name in ("apt-get", "ip", "curl", "nsenter", "unshare") if not shutil.which(name)]
+    missing = [name for name in ("apt-get", "ip", "curl", "wget", "nsenter", "unshare") if not shutil.which(name)]
     return f"there is no {missing[0]}" if missing else ""
 
 
