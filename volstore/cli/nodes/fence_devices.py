@@ -44,7 +44,10 @@ def set_device(client: SyncClient, node: str, program: str, options: tuple[str, 
     if options_file is not None:
         text, source = read_file(options_file)
         lines = ((number, line.strip()) for number, line in enumerate(text.split("\n"), 1))
-        given += [(f"{source}, line {number}", line) for number, line in lines if line and not line.startswith("#")]
+        filed = [(f"{source}, line {number}", line) for number, line in lines if line and not line.startswith("#")]
+        if not filed:  # as after a failed export: the device would lose its password
+            raise Failed(f"Error reading the options: {source} has none")
+        given += filed
     body = {"Program": program, "Options": _options(given)}
     with failing("setting fence device"):
         client.put(_path(client, node), body)
