@@ -238,8 +238,10 @@ async def test_a_node_places_allocations_where_its_own_policy_lets_it_mount(api:
         assert (await put(api, f"/v1/allocation/{changes.get('ID', 'c')}", {**made, "ID": "", **changes}, **NODE))[
             0
         ] == 403
-    # It grants nothing else.
-    assert (await api.get("/v1/volumes?type=csi&namespace=prod", **NODE))[0] == 403
+    # Container engines need the names of the volumes there. It grants nothing else.
+    assert (await api.get("/v1/volumes?type=csi&namespace=prod", **NODE))[0] == 200
+    assert (await api.get("/v1/volumes?type=csi&namespace=test", **NODE))[0] == 403
+    assert (await api.get("/v1/volumes/history?namespace=prod", **NODE))[0] == 403
 
 
 # Everything else.

@@ -72,4 +72,4 @@ def test_a_shell_passes_on_the_ids_of_an_offered_command_unchanged(id):
     line = command_line("volume detach", id, "n1", namespace=id)
     script = f'volstore() {{ printf "%s\\n" "$@"; }}; {line}'
     words = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=True).stdout.splitlines()
-    assert words == ["volume", "detach", f"-namespace={id}", "--", id, "n1"]
+    assert words == ["volume", "detach", f"--namespace={id}", "--", id, "n1"]

@@ -44,4 +44,4 @@ def test_the_suggested_commands_are_three_lines_for_a_shell() -> None:
     assert register[:4] == ["curl", "-X", "PUT", "http://127.0.0.1:4646/v1/volume/csi/volume-id1"]
     assert json.loads(register[-1])["Volumes"][0]["PluginID"] == PLUGIN_ID
     assert list_all == ["curl", "http://127.0.0.1:4646/v1/volumes?type=csi&pretty"]
-    assert show == ["my env/bin/volstore", "volume", "status", "-address=http://127.0.0.1:4646", "volume-id1"]
+    assert show == ["my env/bin/volstore", "volume", "status", "--address=http://127.0.0.1:4646", "volume-id1"]

@@ -57,6 +57,7 @@ def test_every_endpoint_declares_its_rights() -> None:
         # These filter their answers by the caller's rights.
         "listNamespaces",
         "listGroupClaims",
+        "listStandbys",
         "listAclPolicies",
         # There is nothing to see.
         *(endpoint.name for endpoint in EMPTY_LISTS),
@@ -80,12 +81,6 @@ def test_every_endpoint_declares_its_rights() -> None:
         "ready",
         "leads",
         "openapi",
-        # These are refused for everybody.
-        "createVolume",
-        "deleteVolume",
-        "listSnapshots",
-        "createSnapshot",
-        "deleteSnapshot",
     }
 
 

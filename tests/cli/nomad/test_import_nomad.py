@@ -99,7 +99,7 @@ async def test_a_field_that_nomad_does_not_tell_is_said(
 ) -> None:
     copied = await cli("import", "nomad", "-namespace=prod")
     assert copied.stdout == "Copied 18 node(s), 1 volume(s) and 0 claim(s)\n"
-    assert "Nomad tells no secrets: 1 new volume(s) have none. -secrets FILE brings them" in copied.stderr
+    assert "Nomad tells no secrets: 1 new volume(s) have none. --secrets FILE brings them" in copied.stderr
 
 
 async def test_a_follower_keeps_volstore_in_step(both: tuple[InProcessRegistry, InProcessRegistry], cli: Cli) -> None:

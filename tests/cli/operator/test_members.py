@@ -109,7 +109,7 @@ async def test_status_of_what_is_not_there_fails(server: RecordedServer, cli: Cl
     assert (result.code, result.stderr) == (1, 'No matches found for identifier "nope"\n')
 
 
-DENIED = "Permission denied; no token was given: use -token SECRET or VOLSTORE_TOKEN (403)\n"
+DENIED = "Permission denied; no token was given: use --token SECRET or VOLSTORE_TOKEN (403)\n"
 
 
 async def test_a_server_that_refuses_is_quoted(server: RecordedServer, cli: Cli) -> None:

@@ -12,7 +12,7 @@ from tests.cli.conftest import Cli, read, write
 from tests.cli.recorded import RecordedServer
 from volstore.formats.hcl.volume_file import parse
 
-NO_TOKEN = "no token was given: use -token SECRET or VOLSTORE_TOKEN"
+NO_TOKEN = "no token was given: use --token SECRET or VOLSTORE_TOKEN"
 
 
 def volume(volume_id: str, **more: Any) -> dict[str, Any]:
@@ -285,6 +285,8 @@ async def test_a_server_that_keeps_no_history_yet_shows_a_volume_all_the_same(se
     server.will_answer("GET", path, status=404, text="resource not found", headers={"Server": "volstore"})
     path = "/v1/volume/csi/v/disk?namespace=default"
     server.will_answer("GET", path, status=404, text="resource not found", headers={"Server": "volstore"})
+    path = "/v1/volume/csi/v/failover?namespace=default"
+    server.will_answer("GET", path, status=404, text="resource not found", headers={"Server": "volstore"})
     result = await cli("volume", "status", "v")
     assert (result.code, result.stderr, "History" in result.stdout) == (0, "", False)
-    assert len(server.asked) == 5
+    assert len(server.asked) == 6

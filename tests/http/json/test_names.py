@@ -25,7 +25,11 @@ BODIES_WITH_RIGHTS: dict[str, Any] = {
 WITH_BODIES = {endpoint.name: endpoint.body for _, _, endpoint in ALL_OPERATIONS if endpoint.body is not None}
 KEPT_WHOLE = {"reportAllocation"}
 """An allocation's stub is kept as it came."""
-OURS = {"fenceNode", "reportHostVolume", "reportAttachments", "reportOutcome"}
+OURS = {
+    *("fenceNode", "pauseFailover", "putFenceDevice", "setVolumeFailover"),
+    *("reportHostVolume", "reportAttachments", "reportOutcome", "renewLease", "reportExpansion"),
+    *("reportConditions", "reportUsage", "reportFenceCheck", "reportFenceOutcome"),
+}
 """Only volstore's own node agent and command line send these: they have no fields of others' to pass over."""
 
 

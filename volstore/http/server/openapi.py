@@ -139,7 +139,7 @@ def _operation(route: Route, method: str, endpoint: Endpoint, schema_of: dict[st
 def statuses(endpoint: Endpoint) -> tuple[int, ...]:
     """Every status of the endpoint's answers (without 500, which would be a defect)."""
     found = {400, 403, 429, *endpoint.statuses}
-    if 501 not in found:
+    if endpoint.statuses != (501,):  # otherwise it is refused for everybody
         found.add(200)
     if isinstance(endpoint, Read | Write):
         found.add(503)
