@@ -108,7 +108,7 @@ nightly: $(READY)
 	$(BIN)/python -m tests.bench.large_state
 	FUZZ=100 $(BIN)/python -m pytest tests/http/server/test_fuzz.py -k refused_body
 
-# Against etcd; as root on Debian it installs etcd-server and wrk: make bench ARGS="--rounds 5 --json bench.json"
+# The tables of docs/performance.md, as root: make bench ARGS="nomad mounts --write"
 bench: $(READY)
 	@$(BIN)/python -m tests.bench $(ARGS)
 

@@ -1,4 +1,4 @@
-"""How much later a container starts with a volstore volume than with a local one: `python -m tests.bench.containers`.
+"""How much later a container starts with a volstore volume than with a local one.
 
 As root, on a host of tests/hosts with one server. The times include those of the driver, which is `plugin dir`.
 """
@@ -8,12 +8,14 @@ from __future__ import annotations
 import statistics
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
+from tests.bench.options import Options
+from tests.bench.report import Row, short
 from tests.hosts import root
 from tests.hosts.lab import Lab
 
-ROUNDS = 15
 BUDGET_MS = 150
 
 
@@ -24,11 +26,11 @@ def start_ms(host, engine: str, volume: str) -> float:
     return (ended - began) * 1000
 
 
-def measure(lab: Lab, host, engine: str) -> None:
+def measure(lab: Lab, host, engine: str, rounds: int) -> Row:
     host.engine(engine)
     host.sh(f"{engine} volume create plain")
     local, first, second = [], [], []
-    for number in range(ROUNDS):
+    for number in range(rounds):
         name = f"{engine}{number}"
         lab.register(name)
         host.sh(f"{engine} volume create --driver volstore {name}")
@@ -36,13 +38,12 @@ def measure(lab: Lab, host, engine: str) -> None:
             times.append(start_ms(host, engine, volume))
         host.sh(f"{engine} rm -f $({engine} ps -q)")
     base = statistics.median(local)
-    print(
-        f"{engine}: {base:.0f} ms with a local volume; {statistics.median(first) - base:+.0f} ms with claim and mount"
-        f" (budget {BUDGET_MS}), {statistics.median(second) - base:+.0f} ms if it is mounted; medians of {ROUNDS}"
-    )
+    note = f"{short(base)} ms with a local volume; {statistics.median(second) - base:+.0f} ms if it is mounted already"
+    case = f"{engine}: a container's start, beyond one with a local volume"
+    return Row(case, statistics.median(first) - base, " ms", most=BUDGET_MS, note=note)
 
 
-def main() -> None:
+def rows(options: Options) -> Iterator[Row]:
     if reason := root.lacking():
         sys.exit(reason)
     with tempfile.TemporaryDirectory() as folder:
@@ -51,10 +52,6 @@ def main() -> None:
             lab.start_server()
             (host,) = lab.nodes("a")
             for engine in ("docker", "podman"):
-                measure(lab, host, engine)
+                yield measure(lab, host, engine, 3 * options.rounds)
         finally:
             lab.close()
-
-
-if __name__ == "__main__":
-    main()

@@ -15,8 +15,8 @@ from tests.process.agents import free_ports, until
 
 
 @contextmanager
-def etcd(program: str, folder: Path) -> Iterator[tuple[list[str], list[int]]]:
-    """The members' client URLs, and their process IDs."""
+def etcd(program: str, folder: Path) -> Iterator[list[str]]:
+    """The members' client URLs."""
     ports = free_ports(6)
     certificates = Certificates(folder)
     peers = [f"https://127.0.0.1:{port}" for port in ports[:3]]
@@ -35,7 +35,7 @@ def etcd(program: str, folder: Path) -> Iterator[tuple[list[str], list[int]]]:
             command += ["--peer-cert-file", str(own.certificate), "--peer-key-file", str(own.key)]
             with (folder / f"e{n}.log").open("wb") as log:
                 running.append(subprocess.Popen(command, stdout=log, stderr=log, env=environment))
-        yield clients, [process.pid for process in running]
+        yield clients
     finally:
         for process in running:
             process.kill()

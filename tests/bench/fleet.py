@@ -1,26 +1,26 @@
-"""A whole fleet's load on three real nodes, in an open loop.
+"""A whole fleet's load on three real servers, in an open loop.
 
-    python -m tests.bench.fleet [--seconds 300] [--scale 1] [--write]
+10,000 hosts send heartbeats, at the 50 a second that their TTLs allow. A plugin update rolls through them, as through
+all in five minutes: each host reports its plugin as unhealthy, then as healthy at a new version. Of 100,000 volumes
+5,000 have a blocking query each, and 500 an event stream. These volumes get 300 claims and releases a second. 20 lists
+a second ask for a host's volumes or for a page of 100.
 
-10,000 hosts send heartbeats, at the 50 a second that their TTLs allow. A plugin update rolls through all of them within
-the run: each host reports its plugin as unhealthy, then as healthy at a new version. Of 100,000 volumes 5,000 have a
-blocking query each, and 500 an event stream. These volumes get 300 claims and releases a second. 20 lists a second ask
-for a host's volumes or for a page of 100. After a third of the run 100 hosts are drained at once. After two thirds the
-leader is killed and started again. Latencies leave out the time from a second before the kill until it is ready again.
-A wake-up counts from the moment at which its claim was sent. --scale multiplies all numbers and rates.
---write puts the figures into docs/performance.md.
+500 more hosts have node agents, which wait for their work. Each holds a volume and stands by for two others; two
+standbys a second start again. They report usage as often as 5,000 hosts would. Three run the controller, for two
+creates and two snapshots a second.
+
+After a third of the run 100 hosts are drained at once. After two thirds the leader is killed and started again.
+Latencies leave out the time from a second before the kill until it is ready again. A wake-up counts from the moment at
+which its claim was sent.
 """
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import gc
 import json
-import resource
 import tempfile
 import time
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
@@ -33,10 +33,21 @@ import uvloop
 from tests.bench.bulk import fill, volume_id
 from tests.bench.certificates import secured_agents
 from tests.bench.connections import request, send_all
+from tests.bench.model_agents import ModelAgent, create, register, snapshot
 from tests.bench.open_loop import LOST, Client, Refused, percentiles
+from tests.bench.options import Options
 from tests.bench.processes import processor_seconds, resident_mib
-from tests.bench.report import Row, machine, publish
+from tests.bench.report import Row, short
+from tests.core.lifecycle.driver import Driver
 from tests.process.agents import PLUGIN, Agent, digests_agree, leader, ready, until
+from volstore.node.lifecycle.usage import ROUND_SECONDS
+
+_CONTROLLERS = 3
+_UPDATE_SECONDS = 300
+_OTHER_KINDS = (
+    *("wake-ups", "heartbeats", "lists", "plugin updates", "drains"),
+    *("creates", "snapshots", "usage reports", "standbys"),
+)
 
 
 def _host(number: int) -> str:
@@ -70,10 +81,14 @@ class Fleet:
         self._nodes, self._session, self._scale = nodes, session, scale
         self._hosts, self._watched = self._scaled(10_000), self._scaled(5000)
         self._client = Client([node.http for node in nodes])
+        driver = Driver(ids_are_names=True)
+        self._agents = [
+            ModelAgent(self._ask, number, driver if number < _CONTROLLERS else None)
+            for number in range(max(self._scaled(500), 2 * _CONTROLLERS))
+        ]
         self._claimed: set[int] = set()
         self._unseen: dict[int, float] = {}
         """When each change was sent that its volume's watcher hasn't seen yet."""
-        self._counts: Counter[str] = Counter()
         self._processor: dict[str, float] = {}
         self._outage = (0.0, 0.0)
 
@@ -85,8 +100,10 @@ class Fleet:
         await send_all(lead.http, (_report(n, True, "1") for n in range(self._hosts)))
         await send_all(lead.http, map(_placed, range(self._watched)))
         await fill(self._session, lead.url, 0, self._scaled(100_000))
+        await self._start_agents()
         async with asyncio.TaskGroup() as tasks:
             listening = [tasks.create_task(self._stream(n)) for n in range(self._scaled(500))]
+            listening += [tasks.create_task(self._serve(agent)) for agent in self._agents]
             for number in range(self._watched):
                 index, _ = await self._client.ask(request("GET", f"/v1/volume/csi/{volume_id(number)}"))
                 listening.append(tasks.create_task(self._watch(number, index)))
@@ -98,6 +115,35 @@ class Fleet:
         await digests_agree(self._session, self._nodes)
         return figures
 
+    async def _start_agents(self) -> None:
+        """Agent n holds the volume kept-n, and the next two stand by for it."""
+        agents = self._agents
+        await agents[-1].report()
+        await register(self._ask, [f"kept-{number}" for number in range(len(agents))])
+        await asyncio.gather(*(agent.report() for agent in agents[:-1]))
+
+        async def hold(number: int) -> None:
+            for place in range(3):
+                await agents[(number + place) % len(agents)].stand_by(f"kept-{number}")
+            await agents[number].allocate(allocation := _allocation(self._hosts + number))
+            await agents[number].claim(f"kept-{number}", allocation)
+
+        await asyncio.gather(*map(hold, range(len(agents))))
+
+    async def _ask(self, method: str, target: str, body: object = None) -> Any:
+        _, answer = await self._client.ask(request(method, target, "" if body is None else json.dumps(body)))
+        return json.loads(answer or "null")
+
+    async def _serve(self, agent: ModelAgent) -> None:
+        index = 0
+        while True:
+            try:
+                work = await agent.work(index)
+                index = work["Index"]
+                await agent.execute(work)
+            except Refused as refused:
+                self._client.refusals[f"node agents: {refused}"] += 1
+
     async def _load(self, seconds: float) -> dict[str, Any]:
         at_rate = self._client.at_rate
         self._processor = {node.name: -processor_seconds(_pid(node)) for node in self._nodes}
@@ -107,7 +153,11 @@ class Fleet:
             at_rate("claims", self._scaled(300 * seconds), seconds, self._claim),
             at_rate("heartbeats", self._scaled(50 * seconds), seconds, self._heartbeat),
             at_rate("lists", self._scaled(20 * seconds), seconds, self._list),
-            at_rate("plugin updates", self._hosts, seconds, self._update),
+            at_rate("heartbeats", round(len(self._agents) * seconds / 200), seconds, self._heartbeat_of_agent),
+            at_rate("plugin updates", round(self._hosts * min(1, seconds / _UPDATE_SECONDS)), seconds, self._update),
+            at_rate("usage reports", self._scaled(5000 * seconds / ROUND_SECONDS), seconds, self._report_usage),
+            at_rate("standbys", self._scaled(2 * seconds), seconds, self._stand_by_again),
+            self._create_and_snapshot(seconds),
             self._incidents(seconds),
         )
         took, (killed, back) = time.monotonic() - start, self._outage
@@ -118,8 +168,6 @@ class Fleet:
                 kind: percentiles([latency for due, latency in found if not killed - 1 <= due <= back])
                 for kind, found in self._client.latencies.items()
             },
-            **self._counts,
-            "seconds left out": round(back - killed + 1, 1),
             "percent of a core": {name: round(100 * spent / took) for name, spent in used.items()},
             "MiB of the largest node, by tenths of the run": memory,
             "refusals": self._client.refusals.total(),
@@ -157,6 +205,28 @@ class Fleet:
     async def _heartbeat(self, turn: int) -> None:
         await self._client.ask(request("PUT", f"/v1/node/{_host(turn % self._hosts)}/heartbeat", "{}"))
 
+    async def _heartbeat_of_agent(self, turn: int) -> None:
+        await self._agents[turn % len(self._agents)].heartbeat()
+
+    async def _report_usage(self, turn: int) -> None:
+        number = turn % len(self._agents)
+        await self._agents[number].report_usage([f"kept-{number}"], turn)
+
+    async def _stand_by_again(self, turn: int) -> None:
+        number = turn % len(self._agents)
+        await self._agents[number].stand_by(f"kept-{(number - 1) % len(self._agents)}", f"run-{turn}")
+
+    async def _create_and_snapshot(self, seconds: float) -> None:
+        async def both(turn: int) -> None:
+            began = time.monotonic()
+            await create(self._ask, f"made-{turn}")
+            self._client.note("creates", began)
+            began = time.monotonic()
+            await snapshot(self._ask, f"made-{turn}", f"of-{turn}")
+            self._client.note("snapshots", began)
+
+        await self._client.at_rate("creates with snapshots", self._scaled(2 * seconds), seconds, both)
+
     async def _list(self, turn: int) -> None:
         which = f"node_id={_host(turn % self._watched)}" if turn % 2 else "per_page=100"
         await self._client.ask(request("GET", f"/v1/volumes?type=csi&{which}"))
@@ -177,7 +247,6 @@ class Fleet:
             except Refused as refused:
                 self._client.refusals[f"blocking queries: {refused}"] += 1
                 continue
-            self._counts["answers to blocking queries"] += 1
             if number in self._unseen and (holder in body) == (number in self._claimed):
                 self._client.note("wake-ups", self._unseen.pop(number))
 
@@ -187,8 +256,8 @@ class Fleet:
                 reader, writer = await self._client.connect(self._client.next_address())
                 with closing(writer):
                     writer.write(request("GET", f"/v1/event/stream?topic=CSIVolume:{volume_id(number)}"))
-                    while data := await reader.read(1 << 16):
-                        self._counts["events"] += data.count(b'"Events":[{')
+                    while await reader.read(1 << 16):
+                        pass
 
 
 async def run(seconds: float, scale: float) -> dict[str, Any]:
@@ -200,30 +269,18 @@ async def run(seconds: float, scale: float) -> dict[str, Any]:
             return await Fleet(nodes, session, scale).run(seconds)
 
 
-def rows(found: dict[str, Any]) -> Iterator[Row]:
-    for kind in ("claims", "wake-ups", "heartbeats", "lists", "plugin updates", "drains"):
-        yield Row(kind, {name.replace(".", ""): figure for name, figure in found[kind].items()})
-    cores = [share for name, share in found["percent of a core"].items() if name != "generator"]
-    yield Row("the busiest node", {"core": max(cores)})
+def rows(options: Options) -> Iterator[Row]:
+    found = uvloop.run(run(options.fleet_seconds, options.scale))
+    if found["refusals"]:
+        raise RuntimeError(f"{found['refusals']} requests were refused: {found['most frequent refusals']}")
+    for share, most in (("p50", 8), ("p99", 40), ("p99.9", 150)):
+        yield Row(f"claims, {share}", found["claims"][f"{share}_ms"], " ms", most=most)
+    for kind in _OTHER_KINDS:
+        if (figures := found[kind])["count"]:
+            most, note = 60 if kind == "wake-ups" else None, f"p50 {short(figures['p50_ms'])} ms"
+            yield Row(f"{kind}, p99", figures["p99_ms"], " ms", most=most, note=note)
+    *cores, generator = found["percent of a core"].values()
+    yield Row("the busiest server", max(cores), "% of a core", most=60, note=f"the clients {generator}%")
     memory = found["MiB of the largest node, by tenths of the run"]
-    yield Row("the largest node", {"rss_mib": max(memory)} | {f"mib_after_{n}": mib for n, mib in enumerate(memory)})
-    yield Row("refusals", {"failed": found["refusals"]})
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seconds", type=float, default=300)
-    parser.add_argument("--scale", type=float, default=1)
-    parser.add_argument("--write", action="store_true")
-    given = parser.parse_args()
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    setting = {"seconds": f"{given.seconds:g}", "scale": f"{given.scale:g}", **machine()}
-    found = uvloop.run(run(given.seconds, given.scale))
-    for name, figures in found.items():
-        print(f"{name}: {json.dumps(figures)}")
-    publish(setting, list(rows(found)), "python -m tests.bench.fleet --write", write=given.write)
-
-
-if __name__ == "__main__":
-    main()
+    note = f"{memory[0]} MiB after a tenth of the {options.fleet_seconds:,} s"
+    yield Row("the largest server", max(memory), " MiB", most=350, note=note)

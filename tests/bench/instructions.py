@@ -57,6 +57,7 @@ def _kinds(prefix: str, count: int) -> dict[str, list[bytes]]:
     """`count` requests of each kind, in an order in which all succeed."""
     paths = {f"{prefix}-{number:06}": f"/v1/volume/csi/{prefix}-{number:06}" for number in range(count)}
     small = [_put(path, {"Volumes": [volume(id)]}) for id, path in paths.items()]
+    reads = [request("GET", path) for path in paths.values()]
 
     def claims(mode: str) -> list[bytes]:
         return [_put(f"{path}/claim", {"AllocationID": _ALLOCATION, "Mode": mode}) for path in paths.values()]
@@ -64,7 +65,8 @@ def _kinds(prefix: str, count: int) -> dict[str, list[bytes]]:
     return {
         "register, six fields": small,
         "register again": small,
-        "read": [request("GET", path) for path in paths.values()],
+        "read": reads,
+        "read again": reads,
         "claim": claims("write"),
         "release": claims("release"),
         "deregister": [request("DELETE", path) for path in paths.values()],

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from tests.bench.budgets import Figures
 from tests.bench.connections import Connection, connect
+from tests.bench.report import Figures
 
 _PUT = b"\x0a\x03key\x12\x90\x03" + b"x" * 400
 """etcd's PutRequest in protobuf: a key, and a value of 400 bytes."""
@@ -25,8 +25,8 @@ def wrk(script: str, url: str, clients: int, seconds: int, *arguments: str) -> F
     command = ["wrk", "-t1", f"-c{clients}", f"-d{seconds}s", "--timeout", "10s", "-s", file, url, "--"]
     done = subprocess.run([*command, *arguments], capture_output=True, text=True, check=True)
     figures: Figures = json.loads(done.stdout.strip().splitlines()[-1])
-    if figures["bad"]:
-        raise RuntimeError(f"{figures['bad']:.0f} requests failed: {done.stdout}")
+    if figures["bad"] or not figures["requests"]:
+        raise RuntimeError(f"{figures['bad']:.0f} requests failed, or none was answered: {done.stdout}")
     return {"per_s": figures["requests"] / figures["seconds"], "p50_ms": figures["p50_ms"], "p99_ms": figures["p99_ms"]}
 
 

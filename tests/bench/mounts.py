@@ -1,4 +1,4 @@
-"""Many mounts at once, beside the driver's own time: `python -m tests.bench.mounts --volumes 200`, as root.
+"""Many mounts at once, beside the driver's own time. Needs root.
 
 One server, one node agent and one driver. First the driver alone stages and publishes every volume, and undoes that.
 Then as many requests come to the node agent's socket at once. The driver is `volstore plugin dir`, or the program of
@@ -7,7 +7,6 @@ kubernetes-csi/csi-driver-host-path that `--hostpath` names.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
 import json
@@ -16,15 +15,19 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.bench.options import Options
+from tests.bench.report import Row
 from tests.csi.fleet import Host, fleet_of
 from tests.csi.world import PLUGIN, until
 from volstore.csi.calls import Driver
 
 CAPABILITY = {"mount": {}, "access_mode": {"mode": 1}}
 CALLS_AT_ONCE = 8
+SIZE = 1 << 20
 
 
 class Cost(NamedTuple):
@@ -99,9 +102,12 @@ class Alone:
 
     async def create(self, name):
         made = await self.call(
-            "CreateVolume", name=name, volume_capabilities=[CAPABILITY], capacity_range={"required_bytes": 1 << 20}
+            "CreateVolume", name=name, volume_capabilities=[CAPABILITY], capacity_range={"required_bytes": SIZE}
         )
         return made["volume"]["volume_id"]
+
+    async def delete(self, disk):
+        await self.call("DeleteVolume", volume_id=disk)
 
     async def mount(self, disk):
         staging = self._root / disk / "staging"
@@ -118,48 +124,85 @@ class Alone:
         self._driver.close()
 
 
-async def many_mounts(host, volumes):
-    """The costs by name: "mount" and "unmount", and both with " alone"."""
+@contextlib.contextmanager
+def real_host(hostpath=None, servers=1):
+    if os.geteuid() != 0:
+        sys.exit("mounting needs root")
+    flags = ("--min-heartbeat-ttl", "10s", "--heartbeat-grace", "5m")
+    with tempfile.TemporaryDirectory() as folder, fleet_of(Path(folder), servers, flags) as fleet:
+        host = RealHost(fleet, "n1", hostpath)
+        host.start()
+        yield host.ready()
+
+
+def driver_name(hostpath):
+    return "the hostpath driver" if hostpath else "`volstore plugin dir`"
+
+
+async def registered(host, alone, volumes):
+    """The disks of new volumes, by the volumes' names."""
+    disks = {f"v{number}": await alone.create(f"v{number}") for number in range(volumes)}
+    common = {"PluginID": PLUGIN, "AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
+    bodies = [{"ID": name, "Name": name, "ExternalID": disk, **common} for name, disk in disks.items()]
+    for start in range(0, volumes, 100):
+        assert host.fleet.ask("PUT", "/v1/volumes", {"Volumes": bodies[start : start + 100]}) is not None
+    return disks
+
+
+async def many_mounts(host, volumes, *, alone_too):
+    """The costs by name: "mount" and "unmount", and perhaps both with " alone"."""
+    costs = {}
     with contextlib.closing(Alone(host)) as alone:
-        disks = {f"v{number}": await alone.create(f"v{number}") for number in range(volumes)}
-        costs = {
-            "mount alone": await cost(host, map(alone.mount, disks.values()), CALLS_AT_ONCE),
-            "unmount alone": await cost(host, map(alone.unmount, disks.values()), CALLS_AT_ONCE),
-        }
-    modes = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
-    for name, disk in disks.items():
-        body = {"ID": name, "Name": name, "ExternalID": disk, "PluginID": PLUGIN, **modes}
-        assert host.fleet.ask("PUT", f"/v1/volume/csi/{name}", {"Volumes": [body]}) is not None
-    mounts = [host.ask({"Do": "mount", "Volume": name, "Path": str(host.user / name)}) for name in disks]
+        disks = await registered(host, alone, volumes)
+        if alone_too:
+            costs["mount alone"] = await cost(host, map(alone.mount, disks.values()), CALLS_AT_ONCE)
+            costs["unmount alone"] = await cost(host, map(alone.unmount, disks.values()), CALLS_AT_ONCE)
+    patient = {"Wait": 600}
+    mounts = [host.ask({"Do": "mount", "Volume": name, "Path": str(host.user / name), **patient}) for name in disks]
     costs["mount"] = await cost(host, mounts, volumes)
-    costs["unmount"] = await cost(host, [host.ask({"Do": "unmount", "What": name}) for name in disks], volumes)
+    unmounts = [host.ask({"Do": "unmount", "What": name, **patient}) for name in disks]
+    costs["unmount"] = await cost(host, unmounts, volumes)
     return costs
 
 
-def measure(volumes, hostpath=None):
-    with tempfile.TemporaryDirectory() as folder, fleet_of(Path(folder), flags=("--heartbeat-grace", "5m")) as fleet:
-        host = RealHost(fleet, "n1", hostpath)
-        host.start()
-        host.ready()
-        return asyncio.run(many_mounts(host, volumes))
+def measure(volumes, hostpath=None, *, alone_too=False):
+    with real_host(hostpath) as host:
+        return asyncio.run(many_mounts(host, volumes, alone_too=alone_too))
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--volumes", type=int, nargs="+", default=[200])
-    parser.add_argument("--hostpath", metavar="PROGRAM")
-    arguments = parser.parse_args()
-    if os.geteuid() != 0:
-        parser.error("mounting needs root")
-    for volumes in arguments.volumes:
-        costs = measure(volumes, arguments.hostpath)
-        for what in ("mount", "unmount"):
-            ours, alone = costs[what], costs[f"{what} alone"]
-            print(
-                f"{volumes} {what}s: {ours.wall:.1f} s, the driver alone {alone.wall:.1f} s; processor time of the "
-                f"node agent {ours.agent:.1f} s, of the driver {ours.driver:.1f} s"
-            )
+async def one_more_hold(host, sizes):
+    """For each size: the node agent's milliseconds for taking and ending a hold, among so many on ten volumes."""
+
+    def ask(do, number):
+        return host.ask({"Do": do, "Kind": "run", "ID": str(number), "Volume": f"v{number % 10}"})
+
+    async def take_and_end(number):
+        await ask("hold", number)
+        await ask("end-hold", number)
+
+    with contextlib.closing(Alone(host)) as alone:
+        await registered(host, alone, 10)
+    found, taken, times = [], 0, 100
+    for size in sizes:
+        for number in range(taken, taken := max(size, 10)):
+            await ask("hold", number)
+        found.append((await cost(host, map(take_and_end, range(taken, taken + times)), 1)).agent / times * 1000)
+    return found
 
 
-if __name__ == "__main__":
-    main()
+def rows(options: Options) -> Iterator[Row]:
+    few, some, many = map(options.scaled, (100, 200, 1000))
+    costs, driver = measure(some, options.hostpath, alone_too=True), driver_name(options.hostpath)
+    for what in ("mount", "unmount"):
+        ours, alone = costs[what], costs[f"{what} alone"]
+        yield Row(f"{some} {what}s at once, against the driver alone", ours.wall, " s", alone.wall, most=2, note=driver)
+        yield Row(
+            "the node agent's processor time for them, against the driver's", ours.agent, " s", ours.driver, most=1
+        )
+    # The hostpath driver writes the list of all its volumes at each call, so a thousand would take it minutes.
+    small, large = (sum(one.agent for one in measure(volumes).values()) for volumes in (few, many))
+    case = f"its processor time to mount and unmount {many:,}, against {few}"
+    yield Row(case, large, " s", small, most=12, note=driver_name(None))
+    with real_host() as host:
+        small, large = asyncio.run(one_more_hold(host, (few, many)))
+    yield Row(f"its processor time for a hold among {many:,}, against {few}", large, " ms", small, most=1.5)

@@ -1,192 +1,214 @@
-"""Registers on three real nodes against puts on three etcd members, in turn, on this machine, as ratios.
+"""Three servers of volstore against three of Nomad, and against three members of etcd.
 
-    python -m tests.bench.peers [--rounds 3] [--seconds 5]
-
-It installs its programs where it can. etcd runs in two versions, and gets its puts as JSON and over gRPC. Each case is
-held against the fastest of these.
-
-Both keep three members on loopback with mutual TLS between them
-and fdatasync on every one; commands carry about 400 bytes; wrk asks over plain HTTP with JSON. Figures are medians over
-the rounds; each round runs both peers, so that the ratio holds when the machine's speed drifts.
+All are on loopback, with mutual TLS between them, and sync on every disk. wrk asks over plain HTTP with JSON. A command
+carries about 400 bytes. The peers run side by side and get their load in turn, so that a ratio holds when the machine's
+speed drifts. Figures are medians of the rounds.
 """
 
 from __future__ import annotations
 
-import argparse
 import asyncio
-import base64
 import json
-import re
-import statistics
 import sys
 import tempfile
-from collections import Counter
-from collections.abc import Callable
-from dataclasses import dataclass
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Any
+from statistics import median
 
 import aiohttp
 
 from tests.bench.bodies import as_go_sends_it
-from tests.bench.budgets import Figures
-from tests.bench.bulk import fill
 from tests.bench.certificates import secured_agents
 from tests.bench.connections import request
 from tests.bench.etcd import etcd, etcd_leader, etcd_version
 from tests.bench.loads import apart, grpc_puts, wrk
-from tests.bench.processes import processor_seconds, resident_mib
+from tests.bench.nomad import NomadAgent, nomad, nomad_version, run_plugin
+from tests.bench.options import Options
+from tests.bench.processes import resident_mib
 from tests.bench.programs import ensure, etcds
-from tests.process.agents import add_plugin, leader, volume
+from tests.bench.report import Figures, Row, short
+from tests.process.agents import Agent, add_plugin, get, until
 
-CLIENTS = {1: "1 client", 32: "32 clients", 256: "256 clients"}
 FILLER = "x" * 280
-LISTED = 6098
+LISTED = 5000
+_LIST, _ONE = "/v1/volumes?type=csi", "/v1/volume/csi/listed-0"
+_BATCH = 250
+_runs = count()
+
+Load = Callable[[], Figures]
 
 
-@dataclass(frozen=True, slots=True)
-class Case:
-    """`target` is "leader" or "follower"; `peer` says against which of etcd's runs it is held (None: none)."""
+class Servers:
+    """Three of either kind: both have Nomad's API."""
 
-    name: str
-    clients: int
-    script: str
-    """For wrk; empty for `loads.apart`."""
-    target: str = "leader"
-    path: str = ""
-    peer: str | None = None
+    def __init__(self, session: aiohttp.ClientSession, agents: Sequence[Agent | NomadAgent], seconds: int) -> None:
+        self._session, self._agents, self._seconds = session, agents, seconds
+
+    async def find_leader(self) -> None:
+        """Return when all name the same one."""
+
+        async def agreed() -> Agent | NomadAgent | None:
+            with suppress(aiohttp.ClientError):
+                named = {await get(self._session, f"{agent.url}/v1/status/leader") for agent in self._agents}
+                return next((agent for agent in self._agents if named == {(200, agent.raft)}), None)
+            return None
+
+        self.leader = await until(agreed, what="a leader")
+        self.follower = next(agent for agent in self._agents if agent is not self.leader)
+
+    async def fill(self, volumes: int) -> None:
+        for start in range(0, volumes, _BATCH):
+            ids = [f"listed-{number}" for number in range(start, min(start + _BATCH, volumes))]
+            body = {"Volumes": [json.loads(as_go_sends_it(id, id))["Volumes"][0] for id in ids]}
+            async with self._session.put(f"{self.leader.url}/v1/volume/csi/{ids[0]}", json=body) as response:
+                assert response.status == 200, await response.text()
+        _, listed = await get(self._session, self.leader.url + _LIST)
+        assert len(listed) == volumes, listed[:3]
+
+    def mib(self) -> float:
+        return resident_mib(agent.process.pid for agent in self._agents)
+
+    def reads(self, path: str, clients: int, *, at_follower: bool = False) -> Figures:
+        return wrk("once.lua", (self.follower if at_follower else self.leader).url, clients, self._seconds, "GET", path)
+
+    def registers(self, clients: int, *, at_follower: bool = False) -> Figures:
+        url = (self.follower if at_follower else self.leader).url
+        return wrk("register.lua", url, clients, self._seconds, f"r{next(_runs)}", FILLER)
+
+    def registers_apart(self, clients: int) -> Figures:
+        body, run = as_go_sends_it("@", FILLER + "@").decode(), next(_runs)
+        requests = (request("PUT", f"/v1/volume/csi/a{run}-{n}", body.replace("@", f"a{run}-{n}")) for n in count())
+        return asyncio.run(apart(self.leader.url, clients, self._seconds, requests))
+
+    async def outage_ms(self) -> float:
+        """Kill the leader, and register through a follower until that succeeds. The killed one then returns."""
+        victim, id = self.leader, f"after-{next(_runs)}"
+        path, began = f"/v1/volume/csi/{id}", time.perf_counter()
+        victim.kill()
+
+        async def is_written() -> bool:
+            async with self._session.put(self.follower.url + path, data=as_go_sends_it(id, id)) as response:
+                return response.status == 200
+
+        async def is_back() -> bool:
+            with suppress(aiohttp.ClientError):
+                return (await get(self._session, f"{victim.url}{path}?stale"))[0] == 200
+            return False
+
+        await until(is_written, what="a write after the kill")
+        took = time.perf_counter() - began
+        victim.start()
+        await until(is_back, what="the killed leader's return")
+        await self.find_leader()
+        return took * 1000
 
 
-_ID = "read-one"
-_KEY = base64.b64encode(_ID.encode()).decode()
-VOLSTORE = (
-    Case(f"list {LISTED:,} volumes, 8 clients", 8, "once.lua", path="/v1/volumes?type=csi"),
-    *(Case(f"register, {clients}", n, "register.lua", peer=f"put, {clients}") for n, clients in CLIENTS.items()),
-    Case("register via a follower, 32 clients", 32, "register.lua", "follower", peer="put, 32 clients"),
-    Case("read one, 32 clients", 32, "once.lua", path=f"/v1/volume/csi/{_ID}", peer="range, 32 clients"),
-    Case("read one via a follower, 32 clients", 32, "once.lua", "follower", f"/v1/volume/csi/{_ID}"),
-    Case("read one, stale, 32 clients", 32, "once.lua", "follower", f"/v1/volume/csi/{_ID}?stale"),
-    Case("register, head and body apart, 32 clients", 32, "", peer="put, 32 clients"),
-)
-ETCD = (
-    *(Case(f"put, {clients}", n, "put.lua") for n, clients in CLIENTS.items()),
-    Case("range, 32 clients", 32, "once.lua", path="/v3/kv/range"),
-)
+async def _volstore(session: aiohttp.ClientSession, stack: ExitStack, seconds: int) -> Servers:
+    agents = stack.enter_context(secured_agents(_folder(stack), 3, "--min-heartbeat-ttl=1h"))
+    for agent in agents:
+        agent.start()
+    servers = Servers(session, agents, seconds)
+    await servers.find_leader()
+    await add_plugin(session, servers.leader.url)
+    return servers
 
 
-def measured(pids: list[int], run: Callable[[], Figures], seconds: int) -> Figures:
-    """`run`, with the processor time of the processes for 1,000 requests, and the largest one's memory after it."""
-    before = processor_seconds(pids)
-    figures = run()
-    used = processor_seconds(pids) - before
-    return {**figures, "cpu_s_per_1000": used / (figures["per_s"] * seconds) * 1000, "rss_mib": resident_mib(pids)}
+def _folder(stack: ExitStack) -> Path:
+    return Path(stack.enter_context(tempfile.TemporaryDirectory()))
 
 
-async def volstore_round(number: int, seconds: int) -> dict[str, Figures]:
-    found: dict[str, Figures] = {}
-    with tempfile.TemporaryDirectory() as folder, secured_agents(Path(folder), 3) as nodes:
-        for node in nodes:
-            node.start()
+async def _in_turn(loads: Sequence[Load], rounds: int) -> list[Figures]:
+    """The medians of each load."""
+    runs = [[await asyncio.to_thread(load) for load in loads] for _ in range(rounds)]
+    return [{name: median(one[name] for one in some) for name in some[0]} for some in zip(*runs, strict=True)]
+
+
+def _row(case: str, ours: Figures, theirs: Figures, least: float | None, peer: str = "") -> Row:
+    note = f"p99 {short(ours['p99_ms'])} and {short(theirs['p99_ms'])} ms{peer}"
+    return Row(case, ours["per_s"], "/s", theirs["per_s"], least=least, note=note)
+
+
+def against_nomad(options: Options) -> Iterator[Row]:
+    version = nomad_version(options.nomad)
+    if ensure("wrk"):
+        sys.exit(2)
+    yield from asyncio.run(_against_nomad(options, version))
+
+
+async def _against_nomad(options: Options, version: str) -> list[Row]:
+    listed = options.scaled(LISTED)
+    with ExitStack() as stack:
         async with aiohttp.ClientSession() as session:
-            lead = await leader(session, nodes)
-            await add_plugin(session, lead.url)
-            body = {"Volumes": [volume(_ID)]}
-            async with session.put(f"{lead.url}/v1/volume/csi/{_ID}", json=body) as response:
-                response.raise_for_status()
-            await fill(session, lead.url, 1, LISTED)
-        follower = next(node for node in nodes if node is not lead)
-        pids = [node.process.pid for node in nodes if node.process is not None]
-        for index, case in enumerate(VOLSTORE):
-            url = (lead if case.target == "leader" else follower).url
-            given = ("GET", case.path) if case.path else (f"r{number}c{index}", FILLER)
-            load = partial(wrk, case.script, url, case.clients, seconds, *given)
-            if not case.script:
-                load = partial(_register_apart, url, case.clients, seconds)
-            before = await _delays(url)
-            found[case.name] = await asyncio.to_thread(measured, pids, load, seconds)
-            delays = await _delays(url) - before
-            found[case.name]["delay_ms"] = min(le for le in delays if delays[le] == max(delays.values())) * 1000
-    return found
+            folder = _folder(stack)
+            theirs = Servers(session, stack.enter_context(nomad(options.nomad, folder)), options.seconds)
+            both = await _volstore(session, stack, options.seconds), theirs
+            await theirs.find_leader()
+            await run_plugin(session, theirs.leader.url, folder)
+            for servers in both:
+                await servers.fill(listed)
+
+            async def rate(case: str, least: float, load: Callable[..., Figures], *given: object, **more: bool) -> Row:
+                for servers in both:
+                    await servers.find_leader()
+                found = await _in_turn([partial(load, servers, *given, **more) for servers in both], options.rounds)
+                return _row(case, *found, least)
+
+            case = f"memory with {listed:,} volumes, the largest server"
+            memory = Row(case, both[0].mib(), " MiB", theirs.mib(), most=0.55, note=f"Nomad {version}")
+            reads = [
+                await rate("reads at the leader, 32 clients", 1, Servers.reads, _ONE, 32),
+                await rate("reads through a follower, 32 clients", 1.5, Servers.reads, _ONE, 32, at_follower=True),
+                await rate(f"lists of {listed:,} volumes, 8 clients", 20, Servers.reads, _LIST, 8),
+            ]
+            # Before the registers, after which the two have different numbers of volumes to load again.
+            ours, nomads = [median([await one.outage_ms() for _ in range(options.rounds)]) for one in both]
+            return [
+                await rate("registers, 1 client", 3, Servers.registers, 1),
+                await rate("registers, 32 clients", 3.5, Servers.registers, 32),
+                *reads,
+                memory,
+                Row("from a killed leader to the next write", ours, " ms", nomads, most=0.01),
+            ]
 
 
-def _register_apart(url: str, clients: int, seconds: int) -> Figures:
-    body = as_go_sends_it("@", FILLER + "@").decode()
-    requests = (request("PUT", f"/v1/volume/csi/apart-{n}", body.replace("@", f"apart-{n}")) for n in count())
-    return asyncio.run(apart(url, clients, seconds, requests))
+def against_etcd(options: Options) -> Iterator[Row]:
+    """Each case is held against the fastest of etcd's versions, over JSON or gRPC."""
+    if ensure("wrk", "h2load", *(() if options.etcd else ("etcd",))):
+        sys.exit(2)
+    yield from asyncio.run(_against_etcd(options, options.etcd or etcds()))
 
 
-async def _delays(url: str) -> Counter[float]:
-    """How many samples found the node's event loop at most so many seconds late."""
-    async with aiohttp.request("GET", f"{url}/v1/metrics?format=prometheus") as response:
-        buckets = re.findall(r'event_loop_delay_seconds_bucket\{le="(.*)"\} (.*)', await response.text())
-    return Counter({float(bound): int(float(samples)) for bound, samples in buckets})
+def _json_puts(url: str, clients: int, seconds: int) -> Figures:
+    return wrk("put.lua", url, clients, seconds, f"{next(_runs):04}")
 
 
-async def etcd_round(program: str, seconds: int) -> dict[str, Figures]:
-    """By the name of the case, with version and protocol after a colon."""
-    version = etcd_version(program)
-    found: dict[str, Figures] = {}
-    with tempfile.TemporaryDirectory() as folder, etcd(program, Path(folder)) as (urls, pids):
+async def _against_etcd(options: Options, programs: list[str]) -> list[Row]:
+    rows = []
+    with ExitStack() as stack:
         async with aiohttp.ClientSession() as session:
-            url = await etcd_leader(session, urls)
-            pair = {"key": _KEY, "value": base64.b64encode(b"x" * 400).decode()}
-            async with session.post(f"{url}/v3/kv/put", json=pair) as response:
-                response.raise_for_status()
-        for index, case in enumerate(ETCD):
-            given = ("POST", case.path, json.dumps({"key": _KEY})) if case.path else ("ABCD"[index] * 4,)
-            loads = {"JSON": partial(wrk, case.script, url, case.clients, seconds, *given)}
-            if not case.path:
-                loads["gRPC"] = partial(grpc_puts, url, case.clients, seconds)
-            for protocol, load in loads.items():
-                found[f"{case.name}: {version}, {protocol}"] = measured(pids, load, seconds)
-    return found
-
-
-def median(rounds: list[dict[str, Figures]]) -> dict[str, Figures]:
-    return {
-        name: {what: round(statistics.median(one[name][what] for one in rounds), 3) for what in rounds[0][name]}
-        for name in rounds[0]
-    }
-
-
-def report(ours: list[dict[str, Figures]], theirs: list[dict[str, Figures]]) -> dict[str, Any]:
-    """Medians, and the medians of the ratios in each round."""
-    found = {"volstore": median(ours), "etcd": median(theirs)}
-    fastest = {}
-    for case in VOLSTORE:
-        rates = [one[case.name]["per_s"] for one in ours]
-        found["volstore"][case.name] |= {"least_per_s": min(rates), "most_per_s": max(rates)}
-        found["volstore"][case.name]["delay_ms"] = max(one[case.name]["delay_ms"] for one in ours)
-        if case.peer is not None:
-            runs = [name for name in found["etcd"] if name.startswith(f"{case.peer}:")]
-            peer = fastest[case.name] = max(runs, key=lambda name: found["etcd"][name]["per_s"])
-            for what in ("per_s", "p50_ms", "p99_ms"):
-                ratios = [one[case.name][what] / two[peer][what] for one, two in zip(ours, theirs, strict=True)]
-                found["volstore"][case.name][f"ratio_{what}"] = round(statistics.median(ratios), 2)
-    return {"rounds": len(ours), "fastest": fastest, **found}
-
-
-def run(rounds: int, seconds: int) -> dict[str, Any]:
-    ours, theirs, programs = [], [], etcds()
-    for number in range(rounds):
-        ours.append(asyncio.run(volstore_round(number, seconds)))
-        runs = [asyncio.run(etcd_round(program, seconds)) for program in programs]
-        theirs.append({name: figures for one in runs for name, figures in one.items()})
-    return report(ours, theirs)
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=int, default=5, help="length of each run of wrk")
-    given = parser.parse_args()
-    if ensure():
-        return 2
-    print(json.dumps(run(given.rounds, given.seconds), indent=2))
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+            ours = await _volstore(session, stack, options.seconds)
+            await ours.fill(1)
+            puts = {}
+            for program in programs:
+                url = await etcd_leader(session, stack.enter_context(etcd(program, _folder(stack))))
+                puts[f"{etcd_version(program)}, JSON"] = partial(_json_puts, url)
+                puts[f"{etcd_version(program)}, gRPC"] = partial(grpc_puts, url)
+            for clients in (1, 32, 256):
+                loads = [partial(put, clients, options.seconds) for put in puts.values()]
+                mine, *others = await _in_turn([partial(ours.registers, clients), *loads], options.rounds)
+                name, fastest = max(zip(puts, others, strict=True), key=lambda pair: pair[1]["per_s"])
+                case = f"registers, {clients} client{'s' * (clients > 1)}"
+                rows.append(_row(case, mine, fastest, 0.9, f"; {name}"))
+            for case, least, load in (
+                ("registers through a follower", None, partial(ours.registers, 32, at_follower=True)),
+                ("registers, head and body apart", None, partial(ours.registers_apart, 32)),
+                ("stale reads", 15_000, partial(ours.reads, f"{_ONE}?stale", 32, at_follower=True)),
+            ):
+                (found,) = await _in_turn([load], options.rounds)
+                note = f"p99 {short(found['p99_ms'])} ms"
+                rows.append(Row(f"{case}, 32 clients", found["per_s"], "/s", least=least, note=note))
+    return rows

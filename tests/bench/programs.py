@@ -15,14 +15,13 @@ PACKAGES = {"wrk": "wrk", "etcd": "etcd-server", "h2load": "nghttp2-client"}
 _POLICY = Path("/usr/sbin/policy-rc.d")
 
 
-def missing() -> list[str]:
-    """The programs that aren't here."""
-    return [program for program in PACKAGES if shutil.which(program) is None]
+def ensure(*programs: str) -> list[str]:
+    """Install those that are missing, as root on Debian. Returns those still missing, and prints on stderr how to
+    install them."""
 
+    def missing() -> list[str]:
+        return [program for program in programs if shutil.which(program) is None]
 
-def ensure() -> list[str]:
-    """Install missing programs, as root on Debian. Returns those still missing, and prints on stderr how to install
-    them."""
     if not missing():
         return []
     packages = [PACKAGES[program] for program in missing()]

@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from tests.bench import report
+from tests.bench.__main__ import PARTS
+from tests.bench.report import Row
 
 
-@pytest.mark.parametrize("command", ["make bench ARGS=--write", "python -m tests.bench.fleet --write"])
-def test_a_bench_replaces_its_own_table_alone(command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    mark = f"<!-- written by {command} -->\n"
+@pytest.mark.parametrize("part", PARTS)
+def test_a_part_replaces_its_own_table_alone(part, tmp_path, monkeypatch):
+    mark = f"<!-- bench {part} -->\n"
     before, _, after = report.PAGE.read_text().split(mark)
     copy = tmp_path / "performance.md"
     copy.write_text(report.PAGE.read_text())
     monkeypatch.setattr(report, "PAGE", copy)
-    report.publish({"commit": "abc"}, [report.Row("refusals", {"failed": 1})], command, write=True)
-    written = copy.read_text().split(mark)
-    assert (written[0], written[2]) == (before, after)
-    assert written[1].startswith("commit abc\n")
-    assert written[1].endswith("| ≤ 0 failed | **missed** |\n\n")
+    report.write(part, "new\n")
+    assert copy.read_text().split(mark) == [before, "new\n\n", after]
+
+
+def test_a_budget_is_that_of_the_ratio_if_there_is_a_peer_and_else_of_the_figure():
+    rows = [Row("reads", 1500, "/s", 2000, least=1), Row("memory", 72.44, " MiB", most=300), Row("restart", 1.5, " s")]
+    assert report.table(rows, "Nomad").splitlines() == [
+        "| case | volstore | Nomad | ratio | budget |",
+        "|---|---|---|---|---|",
+        "| reads | 1,500/s | 2,000/s | 0.75 | ≥ 1, **missed** |",
+        "| memory | 72.4 MiB |  |  | ≤ 300 MiB, met |",
+        "| restart | 1.5 s |  |  |  |",
+    ]

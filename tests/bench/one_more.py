@@ -1,0 +1,158 @@
+"""The cost of one more claim, operation, snapshot or standby, among few and among many of its kind.
+
+The server is in this process, without a log or sockets. The figure is the processor time of the requests, and of what
+they wake: the median of `TIMES` in a row.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import json
+import logging
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
+from statistics import median
+from typing import Any, NamedTuple
+
+import structlog
+from multidict import CIMultiDict, CIMultiDictProxy
+
+from tests.bench.model_agents import Ask, ModelAgent, create, register, snapshot
+from tests.bench.options import Options
+from tests.bench.report import Row
+from tests.core.lifecycle.driver import Driver
+from tests.http.registry import InProcessRegistry
+from volstore.api.routes import api_server
+from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
+from volstore.core.store.levels import LEVEL
+from volstore.http.server.settings import HttpSettings
+from volstore.http.wire.answers import Answer
+from volstore.http.wire.request import Request
+
+TIMES = 21
+FLAT = 1.5
+"""The budget: anything that grew with the number of rows would exceed it."""
+_HEADERS = CIMultiDictProxy(CIMultiDict(Host="127.0.0.1"))
+
+Step = Callable[[int], Awaitable[object]]
+"""Adds the row with this number."""
+
+
+class Server:
+    def __init__(self) -> None:
+        registry = InProcessRegistry()
+        registry.apply(AdoptLevel(LEVEL))
+        registry.apply(AdvanceTime(0, 0, 1))
+        self._http = api_server(registry, HttpSettings())
+        self._others = 0.0
+
+    async def answer(self, method: str, target: str, body: object = None) -> Answer:
+        sent = b"" if body is None else json.dumps(body).encode()
+        answer = await self._http.answer(Request(method, target, _HEADERS, sent, "127.0.0.1"))
+        assert answer.status == 200, (method, target, answer.body)
+        return answer
+
+    async def ask(self, method: str, target: str, body: object = None) -> Any:
+        answer, began = await self.answer(method, target, body), time.process_time()
+        found = json.loads(answer.body or "null")
+        self._others += time.process_time() - began
+        return found
+
+    def clock(self) -> float:
+        """Processor time, without that of reading the answers."""
+        return time.process_time() - self._others
+
+
+async def _agent(ask: Ask, number: int = 0, driver: Driver | None = None) -> ModelAgent:
+    agent = ModelAgent(ask, number, driver)
+    await agent.report()
+    return agent
+
+
+async def _claims(server: Server, most: int, *, streamed: bool = False) -> Step:
+    agent = await _agent(server.ask)
+    await register(server.ask, ["v"], "multi-node-multi-writer")
+    ids = [f"{number:08x}-aaaa-4222-8333-000000000002" for number in range(most)]
+    for id in ids:
+        await agent.allocate(id)
+
+    async def step(number: int) -> None:
+        await agent.claim("v", ids[number])
+
+    if not streamed:
+        return step
+    stream = (await server.answer("GET", "/v1/event/stream?topic=CSIVolume:v")).stream
+
+    async def with_event(number: int) -> None:
+        await step(number)
+        while b'"Events":[{' not in await stream.read():
+            pass
+
+    return with_event
+
+
+async def _operations(server: Server, most: int) -> Step:
+    """The driver never answers, so they queue."""
+    await _agent(server.ask, driver=Driver())
+    return lambda number: create(server.ask, f"v{number}", detach=True)
+
+
+async def _finished(server: Server, most: int, *, snapshots: bool = False) -> Step:
+    agent = await _agent(server.ask, driver=Driver(ids_are_names=True))
+    await create(server.ask, "v", detach=True)
+    await agent.execute(await agent.work())
+
+    async def step(number: int) -> None:
+        begin = partial(snapshot, server.ask, "v") if snapshots else partial(create, server.ask)
+        await begin(f"n{number}", detach=True)
+        await agent.execute(await agent.work())
+
+    return step
+
+
+async def _standbys(server: Server, most: int) -> Step:
+    """Three to a volume, on twenty nodes."""
+    agents = [await _agent(server.ask, number) for number in range(20)]
+    await register(server.ask, [f"v{number}" for number in range(most // 3 + 1)])
+    return lambda number: agents[number % len(agents)].stand_by(f"v{number // 3}")
+
+
+class Case(NamedTuple):
+    name: str
+    begin: Callable[[Server, int], Awaitable[Step]]
+    few: int
+    many: int
+
+
+CASES = (
+    Case("a claim of one volume", _claims, 1, 1000),
+    Case("the same with an event stream", partial(_claims, streamed=True), 1, 1000),
+    Case("a queued operation", _operations, 90, 900),
+    Case("a create, to its end", _finished, 100, 1000),
+    Case("a snapshot of one volume, to its end", partial(_finished, snapshots=True), 100, 1000),
+    Case("a standby", _standbys, 300, 3000),
+)
+
+
+async def _cost_us(case: Case, rows: int) -> float:
+    server = Server()
+    step = await case.begin(server, rows + TIMES)
+    for number in range(rows):
+        await step(number)
+    gc.collect()
+    costs = []
+    for number in range(rows, rows + TIMES):
+        began = server.clock()
+        await step(number)
+        costs.append(server.clock() - began)
+    return median(costs) * 1e6
+
+
+def rows(options: Options) -> Iterator[Row]:
+    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING))
+    for case in CASES:
+        few, many = options.scaled(case.few), options.scaled(case.many)
+        large, small = (asyncio.run(_cost_us(case, rows)) for rows in (many, few))
+        yield Row(f"{case.name}: among {many:,}, against {few:,}", large, " µs", small, most=FLAT)
