@@ -27,6 +27,8 @@ from cluster.net.rate_limit import Logger
 from cluster.options import Options
 from cluster.ports import Disk, Network, Random
 
+_CURRENT = Barrier(0.0, True)
+
 
 class ReplicatedLog:
     """One member. When a defect stops the member, `failed` ends with the exception. The application must then end,
@@ -122,7 +124,7 @@ class ReplicatedLog:
                     await local.applier.reached(index)
         except TimeoutError:
             raise NoLeader("no leader confirmed the read before its deadline") from None
-        return Barrier(0.0, True)
+        return _CURRENT
 
     async def replayed(self) -> None:
         """Wait until the state has all entries of this disk that are known to be committed. Needs no leader."""

@@ -52,6 +52,7 @@ class LinearizableReads:
         self._asked: dict[asyncio.Future[int], float] = {}
         self._question = 0
         self._asked_at: float | None = None
+        self._planned = False
         self._expiry: asyncio.TimerHandle | None = None
         """One timer for all reads: a timer is among the costliest parts of a read."""
         self._expires_at = math.inf
@@ -60,10 +61,16 @@ class LinearizableReads:
         """The read index for a read that starts now. Fails with TimeoutError soon after `deadline` (loop time)."""
         future: asyncio.Future[int] = self._host.loop.create_future()
         self._waiting[future] = deadline
-        self._put()
-        if deadline < self._expires_at and not future.done():
+        if self._asked_at is None and not self._planned:
+            self._plan()
+        if deadline < self._expires_at:
             self._expire_at(deadline)
         return future
+
+    def _plan(self) -> None:
+        """Ask in the next turn of the loop, so that all reads of this turn share the question."""
+        self._planned = True
+        self._host.soon(self._put)
 
     def _expire_at(self, moment: float) -> None:
         if self._expiry is not None:
@@ -85,7 +92,7 @@ class LinearizableReads:
     def _put(self) -> None:
         """Send one question at a time. It proves leadership for reads that joined before it left, not for later
         ones."""
-        host = self._host
+        host, self._planned = self._host, False
         if self._asked_at is not None or not self._waiting or host.engine.leader is None or not host.running:
             return
         self._asked, self._waiting = self._waiting, {}
@@ -112,7 +119,7 @@ class LinearizableReads:
             if not future.done():
                 future.set_result(index)
         if self._waiting:
-            self._host.soon(self._put)
+            self._plan()
 
     def lost(self) -> None:
         """The answer won't come. The reads that shared the question wait for the next one."""

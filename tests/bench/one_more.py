@@ -12,6 +12,7 @@ import json
 import logging
 import time
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from statistics import median
 from typing import Any, NamedTuple
@@ -55,14 +56,30 @@ class Server:
         return answer
 
     async def ask(self, method: str, target: str, body: object = None) -> Any:
-        answer, began = await self.answer(method, target, body), time.process_time()
-        found = json.loads(answer.body or "null")
+        answer = await self.answer(method, target, body)
+        with self.untimed():
+            return json.loads(answer.body or "null")
+
+    @contextmanager
+    def untimed(self) -> Iterator[None]:
+        began = time.process_time()
+        yield
         self._others += time.process_time() - began
-        return found
 
     def clock(self) -> float:
-        """Processor time, without that of reading the answers."""
         return time.process_time() - self._others
+
+
+class _Untimed(Driver):
+    """The model searches all its disks, which isn't the server's cost."""
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(ids_are_names=True)
+        self._server = server
+
+    def call(self, method, request):
+        with self._server.untimed():
+            return super().call(method, request)
 
 
 async def _agent(ask: Ask, number: int = 0, driver: Driver | None = None) -> ModelAgent:
@@ -71,15 +88,15 @@ async def _agent(ask: Ask, number: int = 0, driver: Driver | None = None) -> Mod
     return agent
 
 
-async def _claims(server: Server, most: int, *, streamed: bool = False) -> Step:
-    agent = await _agent(server.ask)
+async def _claims(server: Server, most: int, *, streamed: bool = False, one_node: bool = False) -> Step:
+    agents = [await _agent(server.ask, number) for number in range(1 if one_node else most)]
     await register(server.ask, ["v"], "multi-node-multi-writer")
     ids = [f"{number:08x}-aaaa-4222-8333-000000000002" for number in range(most)]
-    for id in ids:
-        await agent.allocate(id)
+    for number, id in enumerate(ids):
+        await agents[number % len(agents)].allocate(id)
 
     async def step(number: int) -> None:
-        await agent.claim("v", ids[number])
+        await agents[number % len(agents)].claim("v", ids[number])
 
     if not streamed:
         return step
@@ -100,7 +117,7 @@ async def _operations(server: Server, most: int) -> Step:
 
 
 async def _finished(server: Server, most: int, *, snapshots: bool = False) -> Step:
-    agent = await _agent(server.ask, driver=Driver(ids_are_names=True))
+    agent = await _agent(server.ask, driver=_Untimed(server))
     await create(server.ask, "v", detach=True)
     await agent.execute(await agent.work())
 
@@ -127,8 +144,9 @@ class Case(NamedTuple):
 
 
 CASES = (
-    Case("a claim of one volume", _claims, 1, 1000),
-    Case("the same with an event stream", partial(_claims, streamed=True), 1, 1000),
+    Case("a claim of one volume, each from another node", _claims, 1, 1000),
+    Case("the same from one node", partial(_claims, one_node=True), 1, 1000),
+    Case("the same from many nodes, with an event stream", partial(_claims, streamed=True), 1, 1000),
     Case("a queued operation", _operations, 90, 900),
     Case("a create, to its end", _finished, 100, 1000),
     Case("a snapshot of one volume, to its end", partial(_finished, snapshots=True), 100, 1000),

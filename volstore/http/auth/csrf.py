@@ -34,8 +34,10 @@ def refuse_strangers(headers: Mapping[str, str], names: frozenset[str], path: st
     browsers, and only where no token is needed. Links from other sites to the console are allowed, as its files have no
     secrets.
     """
+    if not _is_browser(headers):
+        return
     host = headers.get("Host", "")
-    if _is_foreign(host, names) and _needs_no_token(path, access) and _is_browser(headers):
+    if _is_foreign(host, names) and _needs_no_token(path, access):
         raise ApiError(
             403,
             "this server isn't known by the name in Host: use its address, or add the name to http_names "
@@ -49,11 +51,7 @@ def refuse_strangers(headers: Mapping[str, str], names: frozenset[str], path: st
     elif (origin := headers.get("Origin")) is not None and origin.partition("://")[2].lower() != host.lower():
         raise ApiError(403, _FOREIGN)
     is_plain = access is None and headers.get("Content-Type", "")[:10].lower() == "text/plain"
-    if (
-        is_plain
-        and (headers.get("Content-Length", "0") != "0" or "Transfer-Encoding" in headers)
-        and _is_browser(headers)
-    ):
+    if is_plain and (headers.get("Content-Length", "0") != "0" or "Transfer-Encoding" in headers):
         raise ApiError(403, _PLAIN)
 
 

@@ -17,7 +17,7 @@ from volstore.http.limits.capacity import WaitersOfCallers
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Admin, Endpoint, Local, NotFound, Query, Read, Streaming, Write
 from volstore.http.server.forward import on_leader
-from volstore.http.server.registry import Contact, freshness
+from volstore.http.server.registry import Contact, Registry, freshness
 from volstore.http.wire.answers import indent
 
 _IN_STEP = 150
@@ -124,6 +124,8 @@ class Pipeline:
         contact = await self._barrier(call)
         if endpoint.is_costly or (call.caller.restricted and call.is_in_a_crowd()):
             await call.turn()
+        if not call.caller.restricted:
+            return contact
         await _prepare_rights(call)
         try:
             authorize(call, endpoint, call.service.registry.state)
@@ -203,15 +205,19 @@ class Pipeline:
             await _prepare_rights(call)
             allow(registry.state)
 
-    async def _barrier(self, call: Call, began: float = math.inf) -> Contact:
+    def _barrier(self, call: Call, began: float = math.inf) -> Awaitable[Contact]:
         deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
-        registry, max_stale = call.service.registry, call.query.max_stale
-        if max_stale is not None:
-            contact = await registry.barrier(stale=True, deadline=deadline)
-            # 0 means that this server leads. After a pause it may no longer lead, so it must ask.
-            if contact.known_leader and 0 < contact.last_contact <= max_stale * 1000:
-                return contact
-        return await registry.barrier(stale=_takes_any_age(call), deadline=deadline, began=began)
+        if (max_stale := call.query.max_stale) is not None:
+            return _no_older_than(max_stale, call.service.registry, deadline, began)
+        return call.service.registry.barrier(stale=call.query.stale, deadline=deadline, began=began)
+
+
+async def _no_older_than(seconds: float, registry: Registry, deadline: float, began: float) -> Contact:
+    contact = await registry.barrier(stale=True, deadline=deadline)
+    # 0 means that this server leads. After a pause it may no longer lead, so it must ask.
+    if contact.known_leader and 0 < contact.last_contact <= seconds * 1000:
+        return contact
+    return await registry.barrier(stale=False, deadline=deadline, began=began)
 
 
 def _now() -> float:
