@@ -141,12 +141,20 @@ class Case(NamedTuple):
     begin: Callable[[Server, int], Awaitable[Step]]
     few: int
     many: int
+    grows: str = ""
+    """Why it must grow."""
 
 
 CASES = (
     Case("a claim of one volume, each from another node", _claims, 1, 1000),
-    Case("the same from one node", partial(_claims, one_node=True), 1, 1000),
-    Case("the same from many nodes, with an event stream", partial(_claims, streamed=True), 1, 1000),
+    Case("the same from one node", partial(_claims, one_node=True), 1, 1000, "one stored row has a node's claims"),
+    Case(
+        "the same from many nodes, with an event stream",
+        partial(_claims, streamed=True),
+        1,
+        1000,
+        "the event lists all claims",
+    ),
     Case("a queued operation", _operations, 90, 900),
     Case("a create, to its end", _finished, 100, 1000),
     Case("a snapshot of one volume, to its end", partial(_finished, snapshots=True), 100, 1000),
@@ -173,4 +181,4 @@ def rows(options: Options) -> Iterator[Row]:
     for case in CASES:
         few, many = options.scaled(case.few), options.scaled(case.many)
         large, small = (asyncio.run(_cost_us(case, rows)) for rows in (many, few))
-        yield Row(f"{case.name}: among {many:,}, against {few:,}", large, " µs", small, most=FLAT)
+        yield Row(f"{case.name}: among {many:,}, against {few:,}", large, " µs", small, most=FLAT, note=case.grows)

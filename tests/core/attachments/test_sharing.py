@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from hashlib import sha256
 
 import pytest
@@ -11,6 +12,7 @@ from tests.core.machine import Machine, allocation, fingerprint, node, put_manag
 from volstore.core.attachments.claiming import listed_refusal
 from volstore.core.attachments.commands import FenceNodeV3, ReportAttachmentsV2
 from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
+from volstore.core.attachments.tables import Attachments
 from volstore.core.backups.commands import BeginRestore, RestoreBackupV2, RestorePiece
 from volstore.core.backups.restored import set_up_waits
 from volstore.core.claims.allocation_commands import PutAllocationsV4
@@ -289,3 +291,28 @@ def test_which_host_a_refusal_names_is_the_same_on_a_member_that_began_from_a_sn
     assert "has it, though" in machine.do(ask, key=key).text
     same.do(ask, key=key)
     assert machine.fsm.digest() == same.fsm.digest()  # outcomes under a key are part of the state
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_claim_that_skips_other_nodes_attachments_is_decided_as_one_that_looks_at_all(seed, monkeypatch):
+    def story():
+        draw, modes = random.Random(seed), (READERS, WRITER, ONE_WRITER, SHARED)
+        machine, said = fleet(disk("a", *modes), disk("b", *modes)), []
+        for step in range(100):
+            id, node_id, act = draw.choice("ab"), draw.choice(MANAGED), draw.random()
+            by = f"{draw.choice(('web', 'db'))}-{node_id}"
+            if act < 0.4:
+                said.append(use(machine, id, by, draw.choice((READ, WRITE)), draw.choice(modes).access_mode))
+            elif act < 0.8:
+                machine.do(ReleaseClaim("default", id, by, 3))
+            else:
+                machine.do(ReportAttachmentsV2(node_id, "boot", machine.state.index, ()))
+            if step == 50:
+                machine = machine.restored()
+        return said, machine.fsm.digest()
+
+    skipping = story()
+    monkeypatch.setattr(Attachments, "all_in_modes", lambda *_: False)
+    assert story() == skipping
+    assert "" in skipping[0]
+    assert any(skipping[0])

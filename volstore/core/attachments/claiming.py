@@ -41,10 +41,21 @@ def check_take(
     host = attachments.host(allocation.node_id)
     if host is not None and (why := _shut(state, host)):
         return Refusal(409, why)
-    for other in attachments.of_volume(volume.plugin_id, volume.external_id):
+    for other in rivals(state, volume, allocation.node_id, mode):
         if other.node_id != allocation.node_id and (why := _in_the_way(other, volume, mode)):
             return Refusal(409, f"volume max claim reached: {why}")
     return None if host is None else _check_host(state, volume, allocation, mode, path, resume)
+
+
+def rivals(state: State, volume: Volume, node_id: str, mode: int) -> list[Attachment]:
+    """The attachments that may be in the way of a claim. If any number of nodes may share the disk so, and all use it
+    in the same modes, that is only the node's own."""
+    attachments, disk = state.attachments, (volume.plugin_id, volume.external_id)
+    exclusive = volume.access_mode in SINGLE_NODE_MODES or (mode == WRITE and volume.access_mode == _ONE_WRITER)
+    if exclusive or not attachments.all_in_modes(*disk, volume.access_mode, volume.attachment_mode):
+        return attachments.of_volume(*disk)
+    own = attachments.get((*disk, node_id))
+    return [] if own is None else [own]
 
 
 def _in_the_way(other: Attachment, volume: Volume, mode: int) -> str:

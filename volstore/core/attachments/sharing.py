@@ -7,7 +7,7 @@ Without an agent on the node neither is known for sure, so only the volume itsel
 
 from __future__ import annotations
 
-from volstore.core.attachments.claiming import words
+from volstore.core.attachments.claiming import rivals, words
 from volstore.core.attachments.rows import DETACHING, LEAVING, Attachment
 from volstore.core.backups.restored import cause, silent_host, unchecked
 from volstore.core.claims.rows import WRITE, Allocation
@@ -25,7 +25,7 @@ def check_disk(state: State, volume: Volume, allocation: Allocation, mode: int) 
     """The refusal of a claim because of its disk. `volume` has the mode in which it will be used."""
     if not state.attachments.used:
         return None
-    for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):
+    for row in rivals(state, volume, allocation.node_id, mode):
         if why := _in_the_way(state, row, volume, allocation, mode):
             return Refusal(409, f"volume max claim reached: {why}: {words(row)}")
     if refusal := _unlisted_refusal(state, volume, allocation, mode):

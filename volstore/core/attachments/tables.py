@@ -40,6 +40,7 @@ class Attachments:
         "_assigned",
         "_by_node",
         "_by_volume",
+        "_in_modes",
         "_moved",
         "_nameless",
         "_note",
@@ -66,6 +67,8 @@ class Attachments:
         self._note = note
         self._by_node: dict[str, dict[AttachmentKey, None]] = {}
         self._by_volume: dict[tuple[str, str], dict[AttachmentKey, None]] = {}
+        self._in_modes: dict[tuple[str, str, str, str], int] = {}
+        """The number of attachments by disk, access mode and attachment mode."""
         self.queue = CallQueue(self.calls.rows)
         self._assigned: dict[str, dict[str, None]] = {}
         self._unlisted: dict[tuple[str, str], dict[str, None]] = {}
@@ -97,6 +100,11 @@ class Attachments:
         """The volume's attachments on all nodes."""
         keys = self._by_volume.get((plugin_id, external_id))
         return [self.rows.rows[key] for key in keys] if keys else []
+
+    def all_in_modes(self, plugin_id: str, external_id: str, access_mode: str, attachment_mode: str) -> bool:
+        """Whether all the volume's attachments have these modes."""
+        alike = self._in_modes.get((plugin_id, external_id, access_mode, attachment_mode), 0)
+        return alike == len(self._by_volume.get((plugin_id, external_id), ()))
 
     def moved_since(self, namespace: str, id: str, index: int) -> bool:
         """Whether the attachments that a volume shows may have changed after `index`."""
@@ -184,6 +192,8 @@ class Attachments:
             self._show(row.node_id, row.volumes | (old or row).volumes, index)
         elif old.claims is not row.claims:
             self._show(row.node_id, row.volumes ^ old.volumes, index)
+        if old is not None:
+            self._count(old, -1)
         self._index(row)
         self.touch(row.node_id, index)
 
@@ -192,6 +202,7 @@ class Attachments:
         if self.condition(key):
             self.conditions.remove(key)
         self._show(row.node_id, row.volumes, index)
+        self._count(row, -1)
         _discard(self._by_node, row.node_id, key)
         _discard(self._by_volume, (row.plugin_id, row.external_id), key)
         self.touch(row.node_id, index)
@@ -231,6 +242,12 @@ class Attachments:
     def _index(self, row: Attachment) -> None:
         self._by_node.setdefault(row.node_id, {})[row.key] = None
         self._by_volume.setdefault((row.plugin_id, row.external_id), {})[row.key] = None
+        self._count(row, 1)
+
+    def _count(self, row: Attachment, step: int) -> None:
+        key = row.plugin_id, row.external_id, row.access_mode, row.attachment_mode
+        if count := self._in_modes.pop(key, 0) + step:
+            self._in_modes[key] = count
 
     def _index_call(self, old: Operation | None, call: Operation) -> None:
         self.queue.follow(old, call)
