@@ -99,12 +99,12 @@ def apply(state: State, stamped: Stamped) -> Outcome:
         end_drains(state)
     if state.successor is not None:
         queue.follow_all(state.successor)
-    elif state.standbys.rows:
-        queue.follow(state, state.events_from(earlier_events))
-    if state.successor is not None:
         following.follow_restore(state.successor)
-    elif state.classes or state.schedules:
-        following.follow(state, state.events_from(earlier_events))
+    else:
+        if state.standbys.rows.rows:
+            queue.follow(state, state.events_from(earlier_events))
+        if state.classes.rows or state.schedules.rows:
+            following.follow(state, state.events_from(earlier_events))
     outcome = Outcome(state.index) if refusal is None else _refused(state, refusal)
     if key is not None:
         state.outcomes.remember(key, state.counted_from, outcome)

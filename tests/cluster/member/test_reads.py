@@ -29,7 +29,7 @@ async def test_reads_that_wait_at_one_moment_share_a_question(three: Members, le
     first = questions._question
     barriers = await asyncio.gather(*(log.read_barrier(ReadMode.LINEARIZABLE, later(5)) for _ in range(2000)))
     assert all(barrier.known_leader for barrier in barriers)
-    assert 1 <= questions._question - first < 20  # two, but for one that took so long that it was put again
+    assert 1 <= questions._question - first < 20  # one, but for one that took so long that it was put again
 
 
 @pytest.mark.parametrize("leads", [True, False])

@@ -222,8 +222,9 @@ def placed(
     names, as in Nomad since 1.3, otherwise in the request's."""
     volumes = tuple([volume if volume.namespace else replace(volume, namespace=namespace) for volume in given])
     more = {(volume.namespace, volume.id): volume for volume in volumes if isinstance(volume, WithMore)}
-    if more:
-        volumes = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in volumes])
+    if not more:
+        return volumes, {}, {}
+    volumes = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in volumes])
     empty = {key: volume.empty for key, volume in more.items() if volume.empty}
     return volumes, empty, {key: volume.failover for key, volume in more.items() if volume.failover}
 

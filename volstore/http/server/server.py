@@ -252,7 +252,8 @@ class HttpServer:
             caller.drop_if_unknown(self._registry.state)
         if caller.restricted and not path.startswith(HEALTH):
             self._rate.take(caller.name(self._registry.state))
-        audited.begins(endpoint.name, caller, ids, query, always=is_noted(endpoint, method))
+        if audited is not NOT_AUDITED:
+            audited.begins(endpoint.name, caller, ids, query, always=is_noted(endpoint, method))
         has_origin = endpoint.takes_secrets or not isinstance(endpoint, (Read, Write))
         origin = origin_of(request, path, raw_query) if has_origin else NO_ORIGIN
         limit = endpoint.body_limit(self._settings.max_body_bytes)
