@@ -113,6 +113,23 @@ def restore(api: Api, backup: bytes) -> int:
     return api.registry.state.index
 
 
+async def test_the_changes_of_all_volumes_have_restores_on_request(api: Api) -> None:
+    await api.report_node()
+    await api.register("before")
+    restore(api, b"".join(api.registry.fsm.capture().chunks()))
+    await api.register("after")
+    told = [("before", "registered"), ("", "a backup was restored"), ("after", "registered")]
+    assert [one["ID"] for one in (await api.get("/v1/volumes/history"))[2]] == ["before", "after"]
+    for reverse, expected in ("false", told), ("true", told[::-1]):
+        found, token = [], ""
+        for _ in told:
+            path = f"/v1/volumes/history?restores=true&per_page=1&reverse={reverse}&next_token={token}"
+            _, headers, (one,) = await api.get(path)
+            found.append((one["ID"], one["Summary"]))
+            token = headers.get("X-Nomad-NextToken", "")
+        assert (found, token) == (expected, "")
+
+
 async def test_a_row_that_a_restore_removed_is_not_denied(api: Api) -> None:
     await api.report_node()
     backup = b"".join(api.registry.fsm.capture().chunks())

@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
+from heapq import merge
 from typing import Any, NamedTuple
 
 from msgspec import Struct
@@ -20,13 +21,14 @@ from volstore.api.volumes.views import nobody, volume_view
 from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.history.changes import NODE, RESTORED, TOKEN, Change
 from volstore.core.history.reading import AllChanges, Forgotten, as_of, changes_of, end_of, index_at
+from volstore.core.history.table import RESTORES
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key
 from volstore.http.auth.caller import HttpCaller
 from volstore.http.auth.rights import EVERY, READ_VOLUME, Need, visible_namespaces
-from volstore.http.json.parameters import BLOCKING, NAMESPACE, NEXT_TOKEN, PER_PAGE, REVERSE, Parameter
+from volstore.http.json.parameters import BLOCKING, BOOLEAN, NAMESPACE, NEXT_TOKEN, PER_PAGE, REVERSE, Parameter
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import printable
 from volstore.http.limits.scheduler import next_slice
@@ -182,12 +184,13 @@ class ReadHistory(Struct, frozen=True):
 
 
 class ListHistory(Struct, frozen=True):
-    """All volumes' changes after a moment, oldest first."""
+    """All volumes' changes after a moment, oldest first; with `restores`, also those of backups."""
 
     namespace: str
     since: Moment
     want: PageRequest
     caller: HttpCaller
+    restores: bool = False
 
     def topic(self, state: State) -> tuple[Topic, str]:
         return VolumeQuery(None if self.namespace == EVERY else self.namespace), ""
@@ -211,7 +214,12 @@ class ListHistory(Struct, frozen=True):
                         f"validation: more than {MOST_CHANGES} changes came since then: ask for pages (per_page, at "
                         f"most {MOST_CHANGES}), or for a later moment",
                     )
-        return await answer(found[::-1] if want.reverse else found, want, _ORDER, _view, VOLUME)
+        if want.reverse:
+            found.reverse()
+        if self.restores:
+            restores = filter(self.since.before, state.recorder.table.changes(RESTORES))
+            found = list(merge(found, (VolumeChange(("", ""), one) for one in restores), key=_ORDER.key))
+        return await answer(found, want, _ORDER, _view, VOLUME)
 
     async def _in_order(self, state: State, visible: frozenset[str] | None) -> AsyncGenerator[VolumeChange]:
         """The changes from the page's start on. Other requests run in between. Changes that arrive meanwhile are left
@@ -285,7 +293,7 @@ def _read(call: Call) -> Query:
 
 
 def _list(call: Call) -> Query:
-    return ListHistory(call.query.namespace, _since(call), _asked(call), call.caller)
+    return ListHistory(call.query.namespace, _since(call), _asked(call), call.caller, call.query.flag("restores"))
 
 
 _PAGES = (Parameter("since", "Only changes after this index, or this time (RFC 3339)."), PER_PAGE, NEXT_TOKEN, REVERSE)
@@ -306,6 +314,11 @@ LIST = Read(
     need=Need(READ_VOLUME),
     summary="The changes of all volumes, in order",
     answer=list[ChangeView],
-    parameters=(NAMESPACE, *_PAGES, *BLOCKING),
+    parameters=(
+        NAMESPACE,
+        Parameter("restores", "Also list each restore of a backup, as a change without ID and namespace.", BOOLEAN),
+        *_PAGES,
+        *BLOCKING,
+    ),
     ask=_list,
 )

@@ -30,6 +30,18 @@ async def test_a_prefix_of_one_volume_shows_it(server: RecordedServer, cli: Cli)
     assert "ID                   = data\n" in result.stdout
 
 
+@pytest.mark.parametrize(
+    ("least", "most", "words"), [(2, 0, "at least 2.0 GiB"), (0, 3, "at most 3.0 GiB"), (2, 3, "2.0 GiB to 3.0 GiB")]
+)
+async def test_the_requested_size_stands_beside_the_capacity(
+    server: RecordedServer, cli: Cli, least: int, most: int, words: str
+) -> None:
+    asked = volume("data", RequestedCapacityMin=least << 30, RequestedCapacityMax=most << 30)
+    server.will_answer("GET", "/v1/volume/csi/data", json=asked)
+    result = await cli("volume", "status", "data")
+    assert f"Capacity             = 0 B\nRequested Size       = {words}\n" in result.stdout
+
+
 async def test_a_prefix_of_many_volumes_lists_them_and_fails(server: RecordedServer, cli: Cli) -> None:
     for _ in range(2):
         server.will_answer("GET", "/v1/volume/csi/d", status=404, text="volume not found")

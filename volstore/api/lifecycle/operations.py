@@ -121,7 +121,6 @@ OPERATIONS = Resource[VolumeOperation](
     namespace=attrgetter("namespace"),
     right=READS,
     view=named_view,
-    item=operation_view,
     schema=schema_of(OperationView),
     order=Order(lambda one: f"{one.create_index:020}.{one.id}", sort=True),
     missing_id="missing operation ID",

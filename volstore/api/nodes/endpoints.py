@@ -30,6 +30,7 @@ from volstore.api.nodes.views import (
     NodeView,
     node_item,
     node_view,
+    storage_view,
 )
 from volstore.core.acl.callers import Rights, may_control, may_join, sees_allocation
 from volstore.core.claims.rows import Allocation
@@ -66,6 +67,10 @@ from volstore.http.server.declaration import Admin, Local, Query, Read, Write
 from volstore.http.watch.waiters import ListTopic
 
 _ORDER = Order(attrgetter("id"))
+
+_STORAGE = Parameter(
+    "storage", "Show each node's count of volumes, its plugins' health and its fence; only nodes wake a query.", BOOLEAN
+)
 
 _MISSING = "missing node ID"
 NO_NODES = frozenset(
@@ -157,22 +162,29 @@ def _apply_meta(call: Call) -> Reply:
     raise ApiError(501, "a node reports its own Meta: set it with `volstore node run --meta KEY=VALUE` on the node")
 
 
-def list_nodes(call: Call, nodes: Callable[[State], Iterable[Node]], prefix: str = "") -> Query:
+def list_nodes(
+    call: Call, nodes: Callable[[State], Iterable[Node]], prefix: str = "", *, storage: bool = False
+) -> Query:
     """The list of `nodes`, which come by ID. It wakes only for those with `prefix`."""
     os, resources = (
         call.query.field_flag(name, doing="Failed to parse node list fields: ") for name in ("os", "resources")
     )
-    want, item = wanted(call.query, NODE), partial(node_item, os=os, resources=resources)
+    want = wanted(call.query, NODE)
+
+    def item(state: State, node: Node) -> NodeItem:
+        shown = node_item(node, os=os, resources=resources)
+        return replace(shown, storage=storage_view(state, node)) if storage else shown
+
     return Watched(
         ListTopic(NODES.kind, prefix),
         lambda state, index: state.node_rows.list_moved_since(prefix, index),
-        lambda state: answer(nodes(state), want, _ORDER, item, NODE, itself),
+        lambda state: answer(nodes(state), want, _ORDER, partial(item, state), NODE, itself),
     )
 
 
 def _list(call: Call) -> Query:
     prefix = call.query.text("prefix")
-    return list_nodes(call, lambda state: state.nodes(prefix), prefix)
+    return list_nodes(call, lambda state: state.nodes(prefix), prefix, storage=call.query.flag("storage"))
 
 
 async def _put(call: Call) -> Reply:
@@ -277,7 +289,7 @@ LIST = Read(
     need=READS_NODES,
     summary="List nodes",
     answer=list[NodeItem],
-    parameters=(PREFIX, OS, RESOURCES, *LISTING, *BLOCKING),
+    parameters=(PREFIX, OS, RESOURCES, _STORAGE, *LISTING, *BLOCKING),
     ask=_list,
 )
 READ = Read(

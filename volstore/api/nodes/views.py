@@ -16,6 +16,7 @@ from volstore.api.acl.views import go_time
 from volstore.api.common.filters import schema_of
 from volstore.api.common.views import ZERO_TIME, View
 from volstore.core.nodes.rows import Drain, Fingerprint, LastDrain, Node, ReportedNode, SeenVolume, full, reported
+from volstore.core.state import State
 from volstore.core.volumes.rows import Topology
 from volstore.formats.filter.schema import (
     Getter,
@@ -92,8 +93,18 @@ class SeenVolumeView(View):
     read_only: bool
 
 
+class NodeStorageView(View):
+    """`Volumes`: the number of CSI volumes that are claimed on a node. `Plugins`: by ID, whether all of a plugin's
+    instances there are healthy."""
+
+    fenced: bool
+    host_volumes: int
+    plugins: dict[str, bool]
+    volumes: int
+
+
 class NodeItem(View, kw_only=True):
-    """A node in a list. Attributes and resources are included on request."""
+    """A node in a list. Attributes, resources and storage are included on request."""
 
     address: str
     attributes: dict[str, str] | UnsetType = UNSET
@@ -113,6 +124,7 @@ class NodeItem(View, kw_only=True):
     scheduling_eligibility: str
     status: str
     status_description: str
+    storage: NodeStorageView | UnsetType = UNSET
     version: str
 
 
@@ -211,6 +223,19 @@ def node_item(node: Node, *, os: bool = False, resources: bool = False) -> NodeI
         status=node.status,
         status_description="",
         version=next((known.attributes[name] for name in VERSIONS if name in known.attributes), ""),
+    )
+
+
+def storage_view(state: State, node: Node) -> NodeStorageView:
+    plugins: dict[str, bool] = {}
+    for id, seen in (*node.node_plugins.items(), *node.controller_plugins.items()):
+        plugins[id] = plugins.get(id, True) and seen.healthy
+    host = state.attachments.host(node.id)
+    return NodeStorageView(
+        fenced=host is not None and host.fenced,
+        host_volumes=state.host_volumes.count_on(node.id),
+        plugins=plugins,
+        volumes=len(state.volumes_claimed_on(node.id)),
     )
 
 

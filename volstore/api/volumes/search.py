@@ -189,12 +189,13 @@ class HolderView(View):
 
 class FoundVolumeView(View):
     """`HeldOn`: the nodes with claims, null for callers that may only list. `AccessModes`: the modes in which it may be
-    used. `Capacity`: the provider's, otherwise the requested minimum.
+    used. `Capacity`: the provider's if `CapacityKnown`, otherwise the requested minimum.
     """
 
     access_mode: str
     access_modes: list[str]
     capacity: int
+    capacity_known: bool
     controller_required: bool
     controllers_expected: int
     controllers_healthy: int
@@ -302,6 +303,7 @@ def _found(volume: Volume, plugin: Plugin | None, holders: list[HolderView] | No
         access_mode=shown_modes(volume)[0],
         access_modes=list(dict.fromkeys(offered.access_mode for offered in volume.requested_capabilities)),
         capacity=volume.capacity or volume.requested_capacity_min,
+        capacity_known=volume.capacity > 0,
         controller_required=shows_controller(shown),
         controllers_expected=shown.controllers_expected,
         controllers_healthy=shown.controllers_healthy,

@@ -74,6 +74,7 @@ def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = Fa
             ("Provider", item.get("Provider")),
             ("Version", item.get("ProviderVersion")),
             ("Capacity", bytes_text(item.get("Capacity", 0))),
+            *_requested_size(item),
             ("Schedulable", item.get("Schedulable")),
             ("Controllers Healthy", item.get("ControllersHealthy", 0)),
             ("Controllers Expected", item.get("ControllersExpected", 0)),
@@ -90,6 +91,16 @@ def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = Fa
     show_capabilities(item.get("RequestedCapabilities"))
     show_allocations(item.get("Allocations"), verbose=verbose)
     show_claims(item, verbose=verbose)
+
+
+def _requested_size(item: dict[str, Any]) -> list[tuple[str, str]]:
+    """What the volume's definition asks for, if anything. `Capacity` is what its plugin reported."""
+    least, most = item.get("RequestedCapacityMin"), item.get("RequestedCapacityMax")
+    if least and most:
+        return [("Requested Size", f"{bytes_text(least)} to {bytes_text(most)}")]
+    if least or most:
+        return [("Requested Size", f"at least {bytes_text(least)}" if least else f"at most {bytes_text(most or 0)}")]
+    return []
 
 
 def show_usage(client: SyncClient, item: dict[str, Any]) -> None:
