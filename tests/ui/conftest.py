@@ -100,12 +100,16 @@ def tabs(browser: Browser, nodes: list[Agent]) -> Tabs:
     return Tabs(browser, nodes[0].url, {"width": 1440, "height": 900})
 
 
-@pytest.fixture
-def page(tabs: Tabs) -> Iterator[Page]:
-    """A new page, not yet anywhere. Any error in it fails the test."""
+def watched(tabs: Tabs) -> Iterator[Page]:
+    """For fixtures: a new page, not yet anywhere. Any error in it fails the test."""
     complaints = list[str]()
     with tabs.new() as opened:
         opened.on("pageerror", lambda error: complaints.append(str(error)))
         opened.on("console", lambda message: complaints.append(message.text) if _complains(message) else None)
         yield opened
     assert complaints == []
+
+
+@pytest.fixture
+def page(tabs: Tabs) -> Iterator[Page]:
+    yield from watched(tabs)

@@ -63,9 +63,9 @@ def test_a_claim_is_released_after_its_consequence_was_read(page: Page) -> None:
 
 def test_a_namespace_is_made_and_removed(page: Page) -> None:
     page.goto("#/namespaces")
-    page.get_by_role("button", name="Make a namespace").click()
+    page.get_by_role("button", name="Create a namespace").click()
     page.keyboard.type("short-lived")
-    page.get_by_label("What it is for").fill("a test")
+    page.get_by_label("Description").fill("a test")
     page.keyboard.press("Enter")
     row = page.get_by_role("row", name="short-lived")
     expect(row).to_contain_text("a test")
@@ -125,7 +125,7 @@ def test_a_change_keeps_all_that_the_form_does_not_show(page: Page) -> None:
     put(page, "volumes", {"Volumes": [made]})
     before = page.request.get(f"/v1/volume/csi/{id}").json()
     page.goto(f"#/register/default/{id}")
-    page.get_by_label("May be used to").select_option("single-node-writer")
+    page.get_by_label("Access mode").select_option("single-node-writer")
     page.get_by_role("button", name="Change it").click()
     page.get_by_role("button", name="Change now").click()
     expect(page.get_by_role("main")).to_contain_text("write on one nodewrite on many nodes")

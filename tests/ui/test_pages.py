@@ -43,6 +43,18 @@ def test_lists_are_searched_in_any_case_and_by_odd_texts(page: Page) -> None:
     expect(page.get_by_text("Nothing found")).to_be_visible()
 
 
+def test_a_nodes_row_shows_its_volumes_and_which_plugins_are_unhealthy(page: Page) -> None:
+    page.goto("#/nodes")
+    expect(page.get_by_role("row", name="worker-11")).to_contain_text("Readybut no plugin is healthy")
+    row = page.get_by_role("row", name="worker-01")
+    expect(row).to_contain_text(f"2 of 3 plugins healthyunhealthy: {BROKEN}")
+    link = row.get_by_role("link", name=re.compile(r"\d+ volumes"))
+    count = int(link.inner_text().split()[0])
+    link.click()
+    expect(page.locator("tbody .id")).to_have_count(count)
+    expect(page.locator("tbody tr").first).to_contain_text("GiBrequested")
+
+
 def test_problems_come_first_and_lists_narrow_to_them(page: Page, nodes: list[Agent]) -> None:
     plugins = {"aws-ebs0": {"Healthy": True, "HealthDescription": "healthy"}}
     lost = {"SecretID": node_id(901), "Name": "lost.example.net", "Status": "down", "CSINodePlugins": plugins}
@@ -104,7 +116,7 @@ def test_anything_is_reached_by_keyboard_alone(page: Page) -> None:
     expect(page.get_by_label("Type search-postgres-primary-002 to go on")).to_be_focused()
     page.keyboard.press("Escape")
     page.keyboard.press("Control+k")
-    page.keyboard.type("look dark")
+    page.keyboard.type("dark theme")
     page.keyboard.press("Enter")
     expect(page.locator("html")).to_have_attribute("data-theme", "dark")
     page.goto("#/volumes")

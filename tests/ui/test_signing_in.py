@@ -84,6 +84,8 @@ def test_a_token_shows_its_part_and_what_it_lacks_in_words_until_it_is_removed(v
     for_everybody(visitor)
     sign_in(visitor, made["SecretID"])
     expect(visitor.get_by_role("heading", level=1)).to_contain_text("db")
+    for name in "Take snapshot", "Grow", "Delete":
+        expect(visitor.get_by_role("button", name=name)).to_have_attribute("aria-disabled", "true")
     refused = visitor.get_by_role("button", name="Deregister")
     expect(refused).to_have_attribute("aria-disabled", "true")
     refused.click(force=True)
@@ -100,6 +102,7 @@ def test_a_token_that_may_only_list_is_told_so_before_it_fills_a_form_or_waits(v
     visitor.goto("#/volumes")
     sign_in(visitor, made["SecretID"])
     expect(visitor.locator("tbody tr").first).to_contain_text("db")
+    expect(visitor.get_by_role("button", name="Create volume")).to_have_attribute("aria-disabled", "true")
     visitor.goto("#/register")
     expect(visitor.get_by_role("main")).to_contain_text("Your token lacks csi-write-volume")
     visitor.goto("#/events")

@@ -165,10 +165,10 @@ def test_held_events_stay_as_they_are(page: Page) -> None:
     id, other = f"z{chance.some_uuid()}", page.context.new_page()
     for tab in other, page:
         tab.goto(f"#/events?search={id}")
-    page.get_by_role("button", name="Hold").click()
+    page.get_by_role("button", name="Pause").click()
     put(page, "volumes", {"Volumes": [volumes(1)[0] | {"ID": id, "ExternalID": id}]})
     expect(other.locator(".events li")).to_have_count(1)
     page.get_by_role("searchbox").fill(id[:-1])
     assert page.locator(".events li").count() == 0
-    page.get_by_role("button", name="Go on").click()
+    page.get_by_role("button", name="Resume").click()
     expect(page.locator(".events li")).to_have_count(1)

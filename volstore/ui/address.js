@@ -30,5 +30,7 @@ export function to(path, query = {}) {
   return `#/${path.map(encodeURIComponent).join('/')}${text && `?${text}`}`
 }
 
+export const hostVolumeAddress = (/** @type {{ID: string}} */ volume) => to(['host-volumes', volume.ID])
+
 export const volumeAddress = (/** @type {{Namespace: string, ID: string}} */ volume) =>
   to(['volumes', volume.Namespace, volume.ID])

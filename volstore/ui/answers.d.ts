@@ -24,6 +24,7 @@ export interface FoundVolume extends Health {
   AccessMode: string
   AccessModes: string[]
   Capacity: number
+  CapacityKnown: boolean
   CreateTime: number
   ModifyTime: number
   ModifyIndex: number
@@ -138,6 +139,8 @@ export interface Member {
   certificate_days?: number | null
   last_sync_seconds: number
   disk_free_bytes: number
+  last_backup?: number | null
+  schedule?: { every: number; last: number | null } | null
   fault: string
   peers: Peer[]
 }
@@ -188,6 +191,7 @@ export interface NodeItem {
   Status: string
   Drain: boolean
   SchedulingEligibility: string
+  Storage?: { Fenced: boolean; HostVolumes: number; Plugins: Record<string, boolean>; Volumes: number }
   ModifyIndex: number
 }
 
@@ -239,6 +243,7 @@ export interface Token {
   AccessorID: string
   Name: string
   Type: string
+  Parent?: string
   Policies: string[] | null
   Roles: { ID: string; Name: string }[] | null
   ExpirationTime: string | null
@@ -259,4 +264,145 @@ export interface Change {
   Namespace: string
   Summary: string
   Time: string
+}
+
+export interface VolumeOperation {
+  ID: string
+  Kind: string
+  State: string
+  Step: string
+  Namespace: string
+  VolumeID: string
+  PluginID: string
+  Name: string
+  CSIName: string
+  ExternalID: string
+  SnapshotID: string
+  Attempt: number
+  Error: string
+  CreateTime: number
+}
+
+export interface Disk {
+  Class: string
+  ExpandTo: number
+}
+
+export interface Snapshot {
+  ID: string
+  Name: string
+  Namespace: string
+  PluginID: string
+  SourceVolumeID: string
+  SizeBytes: number
+  /** Seconds since 1970. */
+  CreateTime: number
+  IsReady: boolean
+  Scheduled: boolean
+}
+
+export interface Schedule {
+  Every: string
+  Keep: string
+  Class: string
+  LastTime: number
+}
+
+export interface VolumeClass {
+  Name: string
+  Description: string
+  PluginID: string
+  Namespaces: string[]
+  Parameters: Record<string, string>
+  SecretKeys: string[]
+  Capabilities: { AccessMode: string; AttachmentMode: string }[]
+  MountOptions: { FSType: string } | null
+  DefaultSize: number
+  MaxSize: number
+  Owner: string
+  Group: string
+  Mode: string
+  Prefix: string
+  Failover: string
+  DeleteOnRemove: boolean
+  SnapshotSchedule: { Every: string; Keep: string } | null
+}
+
+export interface Usage {
+  ID: string
+  Namespace: string
+  MeasureTime: number
+  UsedBytes: number
+  AvailableBytes: number
+  TotalBytes: number
+  UsedInodes: number
+  AvailableInodes: number
+  TotalInodes: number
+}
+
+export interface VolumeUsage {
+  Usage: Usage | null
+  Abnormal: { NodeID: string; Message: string }[]
+}
+
+export interface TotalUsage {
+  Measured: number
+  NearlyFull: number
+  UsedBytes: number
+  TotalBytes: number
+  Fullest: Usage[]
+}
+
+/** The fields that may be missing are only in the answer about one volume. */
+export interface HostVolume {
+  ID: string
+  Name: string
+  Namespace: string
+  NodeID: string
+  PluginID: string
+  State: string
+  CapacityBytes: number
+  CreateTime: number
+  Allocations?: Allocation[]
+  Error?: string
+  HostPath?: string
+  Parameters?: Record<string, string>
+  RequestedCapabilities?: { AccessMode: string; AttachmentMode: string }[]
+  RequestedCapacityMinBytes?: number
+  RequestedCapacityMaxBytes?: number
+}
+
+export interface Standby {
+  NodeID: string
+  NodeName: string
+  State: string
+  Obstacle: string
+  Since: number
+}
+
+export interface Pause {
+  Paused: boolean
+  Reason: string
+  Brake: string
+}
+
+export interface Fence {
+  ID: string
+  NodeID: string
+  NodeName: string
+  Program: string
+  State: string
+  Attempt: number
+  BegunAt: string | null
+  Proof: string
+  Error: string
+  Ending: string
+}
+
+export interface FenceDevice {
+  NodeID: string
+  NodeName: string
+  Program: string
+  Problem: string
+  Checks: { Result: string }[]
 }

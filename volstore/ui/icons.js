@@ -7,6 +7,10 @@ const STROKES = {
   overview: 'M2 8.5 4.5 8.5 6.5 3.5 9.5 12.5 11.5 8.5 14 8.5',
   volumes:
     'M3 4.2C3 3 5.2 2.2 8 2.2s5 .8 5 2-2.2 2-5 2-5-.8-5-2Zm0 0v7.6c0 1.2 2.2 2 5 2s5-.8 5-2V4.2M3 8c0 1.2 2.2 2 5 2s5-.8 5-2',
+  hostVolumes: 'M2 9l2-5.5h8L14 9v3.5H2V9Zm0 0h12M4.5 10.8h.01',
+  snapshots: 'M2 5h2.8L6 3h4l1.2 2H14v8H2V5Zm6 6a2.2 2.2 0 1 0 0-4.4A2.2 2.2 0 0 0 8 11Z',
+  classes: 'M2.5 2.5H8l5.5 5.5L8 13.5 2.5 8V2.5Zm3 3h.01',
+  failover: 'M8 2v6M4.8 4.2a5.2 5.2 0 1 0 6.4 0',
   holders: 'M2 2.5h4v4H2zM2 9.5h4v4H2zM10 6h4v4h-4zM6 4.5h2.5v7H6M8.5 8H10',
   plugins: 'M6 2v3m4-3v3M4 5h8v3a4 4 0 0 1-8 0V5Zm4 7v2.5',
   nodes: 'M2.5 3h11v4h-11zM2.5 9h11v4h-11zM5 5h.01M5 11h.01',

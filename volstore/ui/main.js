@@ -3,25 +3,33 @@
 import { open } from './shell.js'
 import { accessPage } from './pages/access.js'
 import { allocation, allocations } from './pages/allocations.js'
+import { classes, volumeClass } from './pages/classes.js'
 import { events } from './pages/events.js'
+import { failover } from './pages/failover.js'
 import { holders } from './pages/holders.js'
+import { hostVolume, hostVolumes } from './pages/host_volumes.js'
 import { namespaces } from './pages/namespaces.js'
 import { node, nodes } from './pages/nodes.js'
 import { operations } from './pages/operations.js'
 import { overview } from './pages/overview.js'
 import { plugin, plugins } from './pages/plugins.js'
 import { change, register } from './pages/register.js'
+import { snapshots } from './pages/snapshots.js'
 import { volume } from './pages/volume.js'
 import { volumes } from './pages/volumes.js'
 
 open([
   { name: '', icon: 'overview', title: 'Overview', page: overview },
   { name: 'volumes', icon: 'volumes', title: 'Volumes', page: volumes, one: volume },
+  { name: 'host-volumes', icon: 'hostVolumes', title: 'Host volumes', page: hostVolumes, one: hostVolume },
+  { name: 'snapshots', icon: 'snapshots', title: 'Snapshots', page: snapshots },
+  { name: 'classes', icon: 'classes', title: 'Classes', page: classes, one: volumeClass },
   { name: 'holders', icon: 'holders', title: 'Who holds what', page: holders },
   { name: 'plugins', icon: 'plugins', title: 'Plugins', page: plugins, one: plugin },
   { name: 'nodes', icon: 'nodes', title: 'Nodes', page: nodes, one: node },
   { name: 'allocations', icon: 'allocations', title: 'Allocations', page: allocations, one: allocation },
   { name: 'operations', icon: 'operations', title: 'Operations', page: operations },
+  { name: 'failover', icon: 'failover', title: 'Failover', page: failover },
   { name: 'namespaces', icon: 'namespaces', title: 'Namespaces', page: namespaces },
   { name: 'access', icon: 'access', title: 'Access', page: accessPage },
   { name: 'events', icon: 'events', title: 'Events', page: events },

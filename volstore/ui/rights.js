@@ -38,6 +38,28 @@ async function ask(capability, namespace) {
   }
 }
 
+const MOST_ASKED = 10
+/** Namespaces. With more, a button that is for any of them stays enabled. */
+
+/** Why the token may not create, grow, snapshot or delete volumes; empty if it may. @param {string} namespace */
+export async function lifecycleDenial(namespace) {
+  const [write, plugins] = await Promise.all([denial('csi-write-volume', namespace), denial('plugin:read')])
+  return write || plugins
+}
+
+/** The same, if it may do so in none of these namespaces. @param {string[]} namespaces */
+export async function lifecycleDenialInAll(namespaces) {
+  const whys = namespaces.length > MOST_ASKED ? [] : await Promise.all(namespaces.map(lifecycleDenial))
+  return whys.every(Boolean) ? (whys[0] ?? '') : ''
+}
+
+/**
+ * Each row with `denied`: its namespace's `lifecycleDenial`.
+ * @template {{Namespace: string}} Row @param {Row[]} rows
+ */
+export const withDenials = (rows) =>
+  Promise.all(rows.map(async (row) => ({ ...row, denied: await lifecycleDenial(row.Namespace) })))
+
 /** The denials of several capabilities, by their names. @param {string[]} capabilities @param {string} [namespace] */
 export async function denials(capabilities, namespace) {
   const whys = await Promise.all(capabilities.map((one) => denial(one, namespace)))

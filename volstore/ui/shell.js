@@ -243,9 +243,9 @@ function find() {
     act: to(place.name ? [place.name] : []),
   }))
   const looks = [
-    ['Look as the system says', ''],
-    ['Look light', 'light'],
-    ['Look dark', 'dark'],
+    ['System theme', ''],
+    ['Light theme', 'light'],
+    ['Dark theme', 'dark'],
   ]
   // The actions on the object that is shown, with its name.
   const here = [.../** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll('.head .actions button'))].map(

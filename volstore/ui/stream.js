@@ -17,13 +17,15 @@ const AGAIN = 1000
 /** Milliseconds between two requests. */
 const REFUSED = 30_000
 /** The same after a refusal: the token may get the right later. */
+const OF_VOLUMES = ['CSIVolume', 'VolumeOperation', 'VolumeSnapshot', 'SnapshotSchedule', 'Standby']
 const TOPICS = [
   ['*'],
-  ['CSIVolume', 'Allocation', 'CSIPlugin', 'Node', 'Namespace'],
-  ['CSIVolume', 'Allocation'],
+  [...OF_VOLUMES, 'Allocation', 'CSIPlugin', 'Node', 'Fence', 'FenceDevice', 'Namespace'],
+  [...OF_VOLUMES, 'Allocation'],
+  OF_VOLUMES,
   ['CSIVolume'],
 ]
-/** Requested in this order until one is allowed; the first needs a management token. */
+/** Requested in this order until one is allowed; the first needs a management token, and older servers know fewer. */
 
 /** By token: each sees other events. @type {Map<string, Stream>} */
 const streams = new Map()
@@ -87,7 +89,7 @@ async function follow(stream, signal) {
         credentials: 'omit',
         cache: 'no-store',
       })
-      if (response.status === 403 && !blocks && topics < TOPICS.length - 1) {
+      if ([400, 403].includes(response.status) && !blocks && topics < TOPICS.length - 1) {
         topics += 1
         continue
       }
@@ -131,7 +133,14 @@ async function read(stream, body) {
   }
 }
 
-/** A line's events without payloads: pages request what they show. @param {Stream} stream @param {any} line */
+/** The few fields of a payload that an event's line shows: pages request the rest. @param {any} payload */
+function about(payload) {
+  const row = Object.values(payload ?? {})[0] ?? {}
+  const { Name, VolumeID = row.SourceVolumeID, NodeID, NodeName, Kind, State, Step, Error, Obstacle, Every, Keep } = row
+  return { Name, VolumeID, NodeID, NodeName, Kind, State, Step, Error, Obstacle, Every, Keep }
+}
+
+/** A line's events. @param {Stream} stream @param {any} line */
 function eventsOf(stream, line) {
   if (line.Index !== undefined) stream.index = line.Index
   if (line.Missed) {
@@ -141,8 +150,14 @@ function eventsOf(stream, line) {
       : `changes ${From} to ${To} are no longer kept here`
     return [{ Topic: 'Missed', Index: line.Index, Summary }]
   }
-  return (line.Events ?? []).map((/** @type {any} */ { Payload: _, FilterKeys: __, ...event }) => ({
+  /** @type {any[]} */
+  const all = line.Events ?? []
+  // An operation that is queued and begun by the same change never waited.
+  const last = new Map(all.filter((one) => one.Topic === 'VolumeOperation').map((one) => [one.Key, one]))
+  const shown = all.filter((one) => one.Topic !== 'VolumeOperation' || last.get(one.Key) === one)
+  return shown.map(({ Payload, FilterKeys: _, ...event }) => ({
     ...event,
+    about: about(Payload),
     Time: line.Time,
   }))
 }

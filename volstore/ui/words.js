@@ -78,6 +78,38 @@ export function bytes(count) {
   return `${count >= 100 || Number.isInteger(count) ? Math.round(count) : count.toFixed(1)} ${units[unit]}`
 }
 
+/**
+ * The bytes of a size as people type it: 10GiB, 1.5 TB. Throws without a unit, as nobody means 10 bytes by 10.
+ * @param {string} text
+ */
+export function parseSize(text) {
+  const [, number, letter = '', binary] = /^(\d+(?:\.\d+)?)\s*([kmgtp])(i?)b?$/i.exec(text.trim()) ?? []
+  const size = Math.floor(Number(number) * (binary ? 1024 : 1000) ** ('kmgtp'.indexOf(letter.toLowerCase()) + 1))
+  if (size > 0 && Number.isSafeInteger(size)) return size
+  throw new Error(`“${text}” is not a size; write one like 10GiB, 1.5TiB or 500MB.`)
+}
+
+/** The size that a definition asks for; empty if it asks for none. @param {number} least @param {number} most */
+export function requestedSize(least, most) {
+  if (!least && !most) return ''
+  if (!most) return `at least ${bytes(least)}`
+  return least ? `${bytes(least)} to ${bytes(most)}` : `at most ${bytes(most)}`
+}
+
+/** A duration in Go's notation, shorter: 168h0m0s is 7d. @param {string} text */
+function period(text) {
+  const plain = text.replace(/(?<=[hm])0[ms]/g, '')
+  const hours = /^\d+h$/.test(plain) ? parseInt(plain) : 1
+  return hours % 24 ? plain : `${hours / 24}d`
+}
+
+/** A schedule of snapshots; empty for none. @param {{Every: string, Keep: string} | null | undefined} schedule */
+export const scheduleInWords = (schedule) =>
+  schedule?.Every ? `every ${period(schedule.Every)}, kept for ${period(schedule.Keep)}` : ''
+
+/** @param {string} text */
+export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1)
+
 /** @param {number} seconds */
 export function duration(seconds) {
   if (seconds < 0.0005) return '0 ms'

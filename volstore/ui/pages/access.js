@@ -22,7 +22,7 @@ import { short } from '../words.js'
 const ASKED = [
   ['csi-list-volume', 'list volumes'],
   ['csi-read-volume', 'read a volume'],
-  ['csi-write-volume', 'register and deregister volumes'],
+  ['csi-write-volume', 'create, change, snapshot and delete volumes'],
   ['csi-mount-volume', 'claim, release and detach volumes'],
   ['read-job', 'see allocations'],
   ['plugin:read', 'see plugins'],
@@ -113,9 +113,7 @@ function tester(tokens, { query }) {
       'select',
       { 'aria-label': 'Token', value: query.accessor ?? '', onchange: set('accessor') },
       h('option', { value: '' }, 'The one that I use'),
-      tokens.map((one) =>
-        h('option', { value: one.AccessorID, key: one.AccessorID }, one.Name || short(one.AccessorID)),
-      ),
+      tokens.map((one) => h('option', { value: one.AccessorID, key: one.AccessorID }, tokenName(one))),
     ),
     h(
       'select',
@@ -183,18 +181,24 @@ const role = ({ Name: name, Description: about, Policies: policies = [] }) =>
     h('p', {}, 'Gives ', policies.map((one) => one.Name).join(', ') || 'nothing'),
   )
 
+/** A session has the name of the token that opened it. @param {Token} one */
+const tokenName = (one) => `${one.Parent ? 'Console session of ' : ''}${one.Name || short(one.AccessorID)}`
+
+/** @type {Record<string, string>} */
+const GRANTS = { management: 'everything', 'join-server': 'joins a server', 'join-node': 'joins a node' }
+
 /** @param {Token} one @param {Address} at */
 function token(one, { query }) {
   const roles = one.Roles?.map((role) => role.Name) ?? []
-  const grants = one.Type === 'management' ? 'everything' : [...(one.Policies ?? []), ...roles].join(', ') || 'nothing'
-  const ends = one.ExpirationTime ? `until ${local(new Date(one.ExpirationTime)).slice(0, 16)}` : 'without end'
+  const grants = GRANTS[one.Type] ?? ([...(one.Policies ?? []), ...roles].join(', ') || 'nothing')
+  const ends = one.ExpirationTime ? `until ${local(new Date(one.ExpirationTime)).slice(0, 16)}` : 'never expires'
   return h(
     'li',
     { key: one.AccessorID },
     h(
       'a',
       { href: to(['access'], { ...query, accessor: one.AccessorID }), onclick: () => scrollTo(0, 0) },
-      one.Name || short(one.AccessorID),
+      tokenName(one),
     ),
     h('span', {}, grants),
     h('span', {}, ends),

@@ -5,15 +5,15 @@ import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { listing } from '../parts/listing.js'
-import { dotted, facts, head, nothing, section, stateOf } from '../parts/pieces.js'
-import { counted, short } from '../words.js'
+import { facts, head, namespaceTag, nodeLink, nothing, section, stateOf } from '../parts/pieces.js'
+import { capital, counted, short } from '../words.js'
 
 /** @typedef {import('../answers.js').Allocation} Allocation */
 /** @typedef {import('../answers.js').Found} Found */
 
 /** @param {Allocation} allocation @returns {import('../words.js').State} */
 function allocationState({ ClientStatus: status, DesiredStatus: desired, ClientDescription: why }) {
-  const word = status.charAt(0).toUpperCase() + status.slice(1)
+  const word = capital(status)
   if (status === 'running')
     return desired === 'run' ? { tone: 'ok', word } : { tone: 'wait', word: 'Running', why: `is to ${desired}` }
   if (status === 'complete') return { tone: 'idle', word }
@@ -23,9 +23,6 @@ function allocationState({ ClientStatus: status, DesiredStatus: desired, ClientD
     why: status === 'lost' ? 'its node may still have its volumes' : why,
   }
 }
-
-const nodeLink = (/** @type {Allocation} */ one) =>
-  h('a', { href: to(['nodes', one.NodeID]) }, dotted(one.NodeName || short(one.NodeID)))
 
 export const allocations = listing({
   title: 'Allocations',
@@ -43,16 +40,11 @@ export const allocations = listing({
       name: 'Allocation',
       cell: (one) => [
         h('a', { href: to(['allocations', one.ID]) }, one.JobID || one.Name || short(one.ID)),
-        h(
-          'small',
-          {},
-          one.Namespace !== 'default' && h('span', { class: 'tag' }, one.Namespace),
-          h('code', {}, short(one.ID)),
-        ),
+        h('small', {}, namespaceTag(one.Namespace), h('code', {}, short(one.ID))),
       ],
     },
     { name: 'State', cell: (one) => stateOf(allocationState(one)) },
-    { name: 'Node', wide: 1, cell: nodeLink },
+    { name: 'Node', wide: 1, cell: (one) => nodeLink(one.NodeID, one.NodeName) },
     { name: 'Group', wide: 1, cell: (one) => one.TaskGroup ?? '' },
   ],
   empty: [
@@ -88,7 +80,7 @@ function draw({ found, held }) {
         'div',
         {},
         section(
-          'Which volumes it holds',
+          'Volumes',
           held?.Total
             ? h(
                 'ul',
@@ -110,14 +102,14 @@ function draw({ found, held }) {
         'div',
         {},
         section(
-          'What it is',
+          'Details',
           facts([
             ['ID', h('code', {}, found.ID)],
             ['Name', found.Name],
             ['Namespace', found.Namespace],
             ['Job', found.JobID],
             ['Group', found.TaskGroup],
-            ['Node', nodeLink(found)],
+            ['Node', nodeLink(found.NodeID, found.NodeName)],
           ]),
         ),
       ),

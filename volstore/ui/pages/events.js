@@ -9,29 +9,110 @@ import { searchField } from '../parts/listing.js'
 import { signedOutBy } from '../parts/session.js'
 import { clock } from '../parts/time_ago.js'
 import { adjust, draw as redraw, show } from '../shell.js'
-import { counted, short } from '../words.js'
+import { counted, scheduleInWords, short } from '../words.js'
 
 /** @typedef {{Topic: string, Type: string, Key: string, Namespace: string, Summary: string, Index: number, Time: string,
- *   number: number}} Event */
+ *   number: number, about: Record<string, any>}} Event `about`: some fields of the row; see `stream.js`. */
 
 const MOST = 500
 /** Events that are kept on the page. */
 const TOGETHER = 200
 /** Milliseconds of events that are drawn at once. */
+const UUIDS = /(?<=node )[0-9a-f-]{36}/g
 
-/** @type {Record<string, {label: string, sign: string, place?: (event: Event) => string[]}>} */
+/** @param {Event} event */
+const ofVolume = ({ Namespace, about }) => ({ name: about.VolumeID, at: ['volumes', Namespace, about.VolumeID] })
+/** @param {Event} event */
+const ofNode = ({ about }) => ({ name: about.NodeName || short(about.NodeID), at: ['nodes', about.NodeID] })
+/** @param {string} list @returns {(event: Event) => Subject} */
+const named = (list) => (event) => ({ name: event.about.Name || short(event.Key), at: [list, event.Key] })
+/** @param {Event} event */
+const isRemoval = (event) => event.Type.endsWith('Deleted')
+/** @type {Record<string, string>} */
+const DONE_TO = { made: 'created', removed: 'deleted' }
+/** @param {Event} event */
+const doneTo = (event) => DONE_TO[event.Summary] ?? event.Summary
+
+/**
+ * `subject`: what a line is about, if not its key. `words`: the rest of the line, if not its summary.
+ * @typedef {{name: string, at?: string[]}} Subject
+ * @type {Record<string, {label: string, sign: string, subject?: (event: Event) => Subject,
+ *   words?: (event: Event) => string}>}
+ */
 const TOPICS = {
-  CSIVolume: { label: 'Volumes', sign: 'volumes', place: (event) => ['volumes', event.Namespace, event.Key] },
-  CSIPlugin: { label: 'Plugins', sign: 'plugins', place: (event) => ['plugins', event.Key] },
-  Node: { label: 'Nodes', sign: 'nodes', place: (event) => ['nodes', event.Key] },
-  Allocation: { label: 'Allocations', sign: 'allocations', place: (event) => ['allocations', event.Key] },
-  Namespace: { label: 'Namespaces', sign: 'namespaces', place: () => ['namespaces'] },
+  CSIVolume: {
+    label: 'Volumes',
+    sign: 'volumes',
+    subject: (event) => ({ name: event.Key, at: ['volumes', event.Namespace, event.Key] }),
+  },
+  HostVolume: { label: 'Host volumes', sign: 'hostVolumes', subject: named('host-volumes') },
+  VolumeOperation: {
+    label: 'Operations',
+    sign: 'operations',
+    subject: ofVolume,
+    words: (event) => {
+      const { Kind: kind, Name: name, State: state, Step: step, Error: error } = event.about
+      const what = kind.endsWith('snapshot') && name ? `${kind} ${name}` : kind
+      if (isRemoval(event)) return `${what} is taken off the list of operations`
+      return `${state === step ? `${what} ${state}` : step}${error && state !== 'done' ? ` (${error})` : ''}`
+    },
+  },
+  VolumeSnapshot: {
+    label: 'Snapshots',
+    sign: 'snapshots',
+    subject: ofVolume,
+    words: (event) => `snapshot ${event.about.Name} ${doneTo(event)}`,
+  },
+  SnapshotSchedule: {
+    label: 'Schedules',
+    sign: 'snapshots',
+    subject: ofVolume,
+    words: (event) => {
+      const { Every, Keep } = event.about
+      return `snapshots ${(!isRemoval(event) && scheduleInWords({ Every, Keep })) || 'have no schedule'}`
+    },
+  },
+  Class: { label: 'Classes', sign: 'classes', subject: named('classes'), words: (event) => `class ${doneTo(event)}` },
+  Standby: {
+    label: 'Standbys',
+    sign: 'failover',
+    subject: ofVolume,
+    words: (event) => {
+      const { State: state, Obstacle: obstacle } = event.about
+      const node = ofNode(event).name
+      if (isRemoval(event)) return `${node} left its queue`
+      if (state === 'holding') return `${node} holds it`
+      return state === 'called' ? `${node} takes over` : `${node} waits as a standby${obstacle && ` (${obstacle})`}`
+    },
+  },
+  Fence: {
+    label: 'Fences',
+    sign: 'failover',
+    subject: ofNode,
+    words: (event) => {
+      if (isRemoval(event)) return 'fence taken off the list'
+      return `fence ${event.about.State}: ${event.Summary.replace(/^node .*?: /, '')}`
+    },
+  },
+  FenceDevice: {
+    label: 'Fence devices',
+    sign: 'failover',
+    subject: ofNode,
+    words: (event) => `fence device ${doneTo(event)}`,
+  },
+  CSIPlugin: { label: 'Plugins', sign: 'plugins', subject: named('plugins') },
+  Node: { label: 'Nodes', sign: 'nodes', subject: named('nodes') },
+  Allocation: {
+    label: 'Allocations',
+    sign: 'allocations',
+    subject: (event) => ({ name: short(event.Key), at: ['allocations', event.Key] }),
+  },
+  Namespace: { label: 'Namespaces', sign: 'namespaces', subject: (event) => ({ name: event.Key, at: ['namespaces'] }) },
   ACLToken: { label: 'Tokens', sign: 'access' },
   ACLPolicy: { label: 'Policies', sign: 'access' },
   ACLRole: { label: 'Roles', sign: 'access' },
   ACLAuthMethod: { label: 'Auth methods', sign: 'access' },
   ACLBindingRule: { label: 'Binding rules', sign: 'access' },
-  HostVolume: { label: 'Host volumes', sign: 'volumes' },
   NodePool: { label: 'Node pools', sign: 'nodes' },
   Operator: { label: 'Servers', sign: 'overview' },
 }
@@ -82,7 +163,7 @@ function draw(_, { query }) {
   const shown = (held ?? seen).filter(
     (event) =>
       (!query.topic || event.Topic === query.topic) &&
-      (!text || `${event.Key} ${event.Summary}`.toLowerCase().includes(text)),
+      (!text || `${event.Key} ${line(event).name} ${line(event).words}`.toLowerCase().includes(text)),
   )
   const topics = Object.keys(TOPICS).filter(
     (topic) => topic === query.topic || seen.some((event) => event.Topic === topic),
@@ -94,9 +175,9 @@ function draw(_, { query }) {
       lost
         ? `The stream is interrupted: ${lost}`
         : held
-          ? 'Held: new ones wait.'
+          ? 'Paused: new ones wait.'
           : 'Everything that changes shows here at once, the newest first.',
-      h('button', { type: 'button', onclick: hold }, held ? 'Go on' : 'Hold'),
+      h('button', { type: 'button', onclick: hold }, held ? 'Resume' : 'Pause'),
     ),
     searchField('events', query.search, (search) => adjust(address({ search }))),
     chips(
@@ -118,14 +199,27 @@ function hold() {
   redraw()
 }
 
+/** @param {Event} event @returns {Subject & {words: string}} */
+function line(event) {
+  const { subject, words } = TOPICS[event.Topic] ?? {}
+  const text = words?.(event) ?? event.Summary
+  return { ...(subject?.(event) ?? { name: short(event.Key ?? '') }), words: text.replace(UUIDS, short) }
+}
+
 /** @param {Event} event */
 function row(event) {
-  const { label = event.Topic, sign = 'warn', place: at } = TOPICS[event.Topic] ?? {}
-  const name = short(event.Key ?? '')
+  const { label = event.Topic, sign = 'warn' } = TOPICS[event.Topic] ?? {}
+  const { name, at, words } = line(event)
   return madeOf(h('li', { key: event.number }), [event], () => [
     h('time', { datetime: event.Time }, event.Time ? clock(new Date(event.Time)) : ''),
     h('span', { class: 'topic', title: label }, icon(sign)),
-    h('span', {}, at ? h('a', { href: to(at(event)) }, name) : h('b', {}, name), ' ', event.Summary),
+    h(
+      'span',
+      {},
+      at ? h('a', { href: to(at) }, name) : h('b', {}, name),
+      TOPICS[event.Topic]?.words ? ': ' : ' ',
+      words,
+    ),
     h('small', {}, event.Index),
   ])
 }

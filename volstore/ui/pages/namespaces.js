@@ -30,19 +30,19 @@ export const namespaces = listing({
       cell: (one) => one.Name !== 'default' && action('Remove', unlessManagement(), () => remove(one.Name), 'small'),
     },
   ],
-  actions: () => action('Make a namespace', unlessManagement(), make),
+  actions: () => action('Create a namespace', unlessManagement(), make),
   empty: ['No namespace that you may see', 'Ask for a policy that grants one.'],
 })
 
 function make() {
   confirm({
-    title: 'Make a namespace',
+    title: 'Create a namespace',
     consequence: ['It begins empty, and who may do what in it is up to the policies that name it.'],
     fields: [
       { name: 'Name', label: 'Name' },
-      { name: 'Description', label: 'What it is for' },
+      { name: 'Description', label: 'Description' },
     ],
-    does: 'Make it',
+    does: 'Create',
     danger: false,
     act: (body) => ask('namespace', { method: 'PUT', body }),
   })

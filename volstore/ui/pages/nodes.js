@@ -5,11 +5,13 @@ import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action, confirm } from '../parts/action.js'
-import { listing } from '../parts/listing.js'
-import { dotted, facts, head, linkButton, nothing, section, stateOf } from '../parts/pieces.js'
+import { filter, listing } from '../parts/listing.js'
+import { dash, facts, head, linkButton, nodeLink, nothing, section, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
 import { denials, unlessManagement } from '../rights.js'
-import { counted, instanceState, short, used } from '../words.js'
+import { capital, counted, instanceState, short, used } from '../words.js'
+import { deviceState, fenceList } from './failover.js'
+import { hostVolumesCard } from './host_volumes.js'
 import { pending } from './operations.js'
 
 /** @typedef {import('../answers.js').NodeItem} NodeItem */
@@ -17,22 +19,49 @@ import { pending } from './operations.js'
 /** @typedef {import('../answers.js').HostStatus} HostStatus */
 /** @typedef {import('../answers.js').Found} Found */
 
-/** @param {NodeItem} node @returns {import('../words.js').State} */
-function nodeState(node) {
+/** @param {NodeItem} node @param {{Fenced: boolean, Plugins: Record<string, boolean>}} [storage]
+ * @returns {import('../words.js').State} */
+function nodeState(node, storage = node.Storage) {
+  const health = Object.values(storage?.Plugins ?? {})
+  if (storage?.Fenced) return { tone: 'bad', word: 'Fenced', why: 'its volumes are free for others' }
   if (node.Status === 'down') return { tone: 'bad', word: 'Down', why: 'no heartbeat; it keeps its volumes' }
-  if (node.Drain) return { tone: 'wait', word: 'Drains', why: 'gives up its volumes' }
-  if (node.SchedulingEligibility === 'ineligible') return { tone: 'warn', word: 'Closed', why: 'takes nothing new' }
-  return node.Status === 'ready' ? { tone: 'ok', word: 'Ready' } : { tone: 'wait', word: node.Status }
+  if (node.Drain) return { tone: 'wait', word: 'Draining', why: 'gives up its volumes' }
+  if (node.SchedulingEligibility === 'ineligible') return { tone: 'warn', word: 'Ineligible', why: 'takes nothing new' }
+  if (node.Status !== 'ready') return { tone: 'wait', word: capital(node.Status) }
+  return health.length && !health.includes(true)
+    ? { tone: 'warn', word: 'Ready', why: 'but no plugin is healthy' }
+    : { tone: 'ok', word: 'Ready' }
+}
+
+/** @param {NodeItem} node */
+function volumeCounts({ ID: id, Storage: storage }) {
+  if (!storage?.Volumes && !storage?.HostVolumes) return dash()
+  return [
+    storage.Volumes > 0 && h('a', { href: to(['volumes'], { node_id: id }) }, counted(storage.Volumes, 'volume')),
+    storage.HostVolumes > 0 &&
+      h('a', { href: to(['host-volumes'], { search: id }) }, counted(storage.HostVolumes, 'host volume')),
+  ]
+}
+
+/** @param {NodeItem} node */
+function pluginsHealth({ Storage: storage }) {
+  const all = Object.entries(storage?.Plugins ?? {})
+  const sick = all.filter(([, healthy]) => !healthy).map(([id]) => id)
+  if (!all.length) return dash()
+  const tone = sick.length === all.length ? 'bad' : sick.length ? 'warn' : 'ok'
+  const why = sick.length ? `unhealthy: ${sick.join(', ')}` : ''
+  return stateOf({ tone, word: `${all.length - sick.length} of ${counted(all.length, 'plugin')} healthy`, why })
 }
 
 export const nodes = listing({
   title: 'Nodes',
   path: 'nodes',
+  query: { storage: true },
   search: ['Name', 'ID', 'Datacenter'],
   states: {
     Ready: 'Status == "ready"',
     Down: 'Status == "down"',
-    'Drained or closed': '(Drain == true or SchedulingEligibility == "ineligible")',
+    'Draining or ineligible': '(Drain == true or SchedulingEligibility == "ineligible")',
   },
   key: (/** @type {NodeItem} */ node) => node.ID,
   answer: (rows, more) => {
@@ -42,14 +71,23 @@ export const nodes = listing({
   columns: [
     {
       name: 'Node',
+      cell: (node) => [nodeLink(node.ID, node.Name), h('small', {}, h('code', {}, short(node.ID)))],
+    },
+    {
+      name: 'State',
       cell: (node) => [
-        h('a', { href: to(['nodes', node.ID]) }, dotted(node.Name || short(node.ID))),
-        h('small', {}, h('code', {}, short(node.ID))),
+        stateOf(nodeState(node)),
+        h('div', { class: 'narrow' }, pluginsHealth(node), volumeCounts(node)),
       ],
     },
-    { name: 'State', cell: (node) => stateOf(nodeState(node)) },
-    { name: 'Datacenter', wide: 1, cell: (node) => node.Datacenter },
-    { name: 'Pool', wide: 1, cell: (node) => node.NodePool },
+    { name: 'Volumes', wide: 1, cell: volumeCounts },
+    { name: 'Plugins', wide: 1, cell: pluginsHealth },
+    {
+      name: 'Datacenter',
+      wide: 2,
+      right: true,
+      cell: (node) => [node.Datacenter, node.NodePool !== 'default' && h('small', {}, `pool ${node.NodePool}`)],
+    },
   ],
   empty: ['No nodes yet', 'Start ', h('code', {}, 'volstore node run'), ' on each machine that mounts volumes.'],
 })
@@ -57,48 +95,62 @@ export const nodes = listing({
 /** @type {import('../shell.js').Page} */
 export const node = { title: 'Node', load, draw }
 
-/** @typedef {{found: Node, host: HostStatus | undefined, held: Found | undefined, denied: Record<string, string>}} Data */
+/** @typedef {{found: Node, host: HostStatus | undefined, held: Found | undefined, denied: Record<string, string>,
+ *   local: import('../answers.js').HostVolume[], device?: import('../answers.js').FenceDevice,
+ *   fences: import('../answers.js').Fence[]}} Data `local`: its host volumes. */
 
 const WRITE = 'node:write'
 
 /** @param {import('../address.js').Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load({ path }, signal) {
   const id = path[1] ?? ''
-  const [found, held, denied] = await Promise.all([
+  const [found, held, local, device, fences, denied] = await Promise.all([
     get(`node/${segment(id)}`, {}, signal),
     attempt(get('volumes/find', { node_id: id, namespace: '*', per_page: 200 }, signal)),
+    attempt(get('volumes', { type: 'host', node_id: id, namespace: '*', per_page: 200 }, signal)),
+    attempt(get(`node/${segment(id)}/fence-device`, {}, signal)),
+    attempt(get('fences', { filter: filter(['NodeID'], id), reverse: true, per_page: 5 }, signal)),
     denials([WRITE]),
   ])
   const host = (await attempt(get(`node/${segment(id)}/volumes`, {}, signal))).value
-  return { found, held: held.value, host, denied }
+  return {
+    found,
+    held: held.value,
+    host,
+    denied,
+    local: local.value ?? [],
+    device: device.value,
+    fences: fences.value ?? [],
+  }
 }
 
 /** @param {Data} data */
-function draw({ found, host, held, denied }) {
-  const plugins = Object.entries(found.CSINodePlugins)
+function draw({ found, host, held, denied, local, device, fences }) {
+  const instances = [found.CSIControllerPlugins, found.CSINodePlugins].flatMap((all) => Object.entries(all))
+  // Of a plugin's two instances, an unhealthy one is shown.
+  const plugins = [...new Map([...instances, ...instances.filter(([, seen]) => !seen.Healthy)])]
+  const health = Object.fromEntries(plugins.map(([id, seen]) => [id, seen.Healthy]))
+  const state = nodeState(found, { Fenced: host?.Fenced ?? false, Plugins: health })
   return [
     h('a', { class: 'up', href: to(['nodes']) }, icon('back'), 'Nodes'),
-    head(found.Name || short(found.ID), stateOf(nodeState(found)), nodeActions(found, host, denied[WRITE] ?? '')),
-    host?.Fenced &&
-      h(
-        'ul',
-        { class: 'problems' },
-        h('li', {}, icon('bad'), `Fenced: its volumes are free for others. ${host.Reason}`),
-      ),
+    head(found.Name || short(found.ID), stateOf(state), nodeActions(found, host, denied[WRITE] ?? '')),
+    host?.Fenced && host.Reason && h('ul', { class: 'problems' }, h('li', {}, icon('bad'), `Fenced: ${host.Reason}`)),
     h(
       'div',
       { class: 'sides' },
       h(
         'div',
         {},
-        section('What it has', host ? attachments(host) : volumes(held)),
+        section('Volumes', host ? attachments(host) : volumes(held)),
+        hostVolumesCard(local),
         host && [unexpected(host), pending(host.Operations, { [found.ID]: found.Name })],
+        fenceList(fences),
       ),
       h(
         'div',
         {},
         section(
-          'What it is',
+          'Details',
           facts([
             ['ID', h('code', {}, found.ID)],
             ['State since', found.StatusUpdatedAt && ago(found.StatusUpdatedAt * 1e9)],
@@ -106,7 +158,8 @@ function draw({ found, host, held, denied }) {
             ['Datacenter', found.Datacenter],
             ['Pool', found.NodePool],
             ['Class', found.NodeClass],
-            ['Volumes by', host ? 'volstore’s node agent' : 'whoever reports it'],
+            ['Mounts by', host ? 'volstore’s node agent' : 'whoever reports it'],
+            ['Fence device', device && [h('code', { class: 'line' }, device.Program), stateOf(deviceState(device))]],
           ]),
         ),
         plugins.length > 0 &&
@@ -180,7 +233,7 @@ function attachments({ Attachments: attached }) {
 const unexpected = ({ Unexpected: found }) =>
   found.length > 0 &&
   section(
-    'Mounted there, and known to nobody here',
+    'Unknown mounts',
     h(
       'ul',
       { class: 'claims' },
@@ -193,7 +246,7 @@ const unexpected = ({ Unexpected: found }) =>
 /** @param {string} step @param {boolean} released @param {string} error @returns {import('../words.js').State} */
 export const mountState = (step, released, error) => ({
   tone: error ? 'bad' : released ? 'wait' : step === 'published' ? 'ok' : 'wait',
-  word: released ? `Unmounts: ${step}` : step,
+  word: released ? `Unmounting: ${step}` : step,
   why: error,
 })
 
@@ -205,11 +258,11 @@ function nodeActions(found, host, why) {
   return [
     linkButton('Its volumes', to(['volumes'], { node_id: found.ID }), 'volumes'),
     closed
-      ? action('Open again', why, () =>
+      ? action('End the drain', why, () =>
           confirm({
             title: `Let ${name} have volumes again?`,
             consequence: ['Its drain ends, and it may be given volumes from now on.'],
-            does: 'Open it',
+            does: 'End it',
             danger: false,
             act: () => ask(`${path}/drain`, { method: 'DELETE' }),
           }),

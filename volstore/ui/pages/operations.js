@@ -1,31 +1,156 @@
-/** Which attaches and detaches haven't succeeded yet, and why? */
+/** What are the plugins doing, at which step, and what went wrong? */
 
-import { to } from '../address.js'
-import { ask, get, segment } from '../api.js'
+import { to, volumeAddress } from '../address.js'
+import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
-import { head, nothing, section, stateOf } from '../parts/pieces.js'
-import { unlessManagement } from '../rights.js'
-import { counted, short } from '../words.js'
+import { head, namespaceTag, nodeLink, nothing, section, stateOf } from '../parts/pieces.js'
+import { ago } from '../parts/time_ago.js'
+import { unlessManagement, withDenials } from '../rights.js'
+import { capital, counted, short } from '../words.js'
 
 /** @typedef {import('../answers.js').Operation} Operation */
+/** @typedef {import('../answers.js').VolumeOperation} VolumeOperation */
+/** @typedef {VolumeOperation & {denied: string}} Row `denied`: why the token may not cancel it. */
+/** @typedef {{leaked: Row[], running: Row[], ended: Row[],
+ *   calls?: {Operations: Operation[], NodeNames: Record<string, string>, Total: number}}} Data */
+
+const MOST = 100
+const LATEST = 20
+/** Of those that have ended. */
 
 /** @type {import('../shell.js').Page} */
-export const operations = { title: 'Operations', load: (_, signal) => get('operations', {}, signal), draw }
+export const operations = { title: 'Operations', load, draw }
 
-/** @param {{Operations: Operation[], NodeNames: Record<string, string>, Total: number}} found */
-function draw({ Operations: calls, NodeNames: names, Total: total }) {
-  const which = total > calls.length ? `The ${calls.length} that failed most are shown.` : 'Failing ones come first.'
+/** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */
+async function load(_, signal) {
+  /** @param {string[]} states @param {import('../api.js').Options['query']} query @returns {Promise<{value?: Row[]}>} */
+  function inStates(states, query = { per_page: MOST }) {
+    const filter = states.map((state) => `State == "${state}"`).join(' or ')
+    return attempt(
+      get('volumes/operations', { namespace: '*', filter, ...query }, signal).then(
+        (/** @type {VolumeOperation[]} */ rows) => withDenials(rows),
+      ),
+    )
+  }
+  const [calls, leaked, running, ended] = await Promise.all([
+    attempt(get('operations', {}, signal)),
+    inStates(['leaked']),
+    inStates(['queued', 'assigned']),
+    inStates(['done', 'failed', 'cancelled'], { per_page: LATEST, reverse: true }),
+  ])
+  if (calls.error && !running.value) throw calls.error
+  return { calls: calls.value, leaked: leaked.value ?? [], running: running.value ?? [], ended: ended.value ?? [] }
+}
+
+/** @param {Data} data */
+function draw({ calls, leaked, running, ended }) {
+  const total = (calls?.Total ?? 0) + running.length
+  const cut = Math.max(calls?.Total ?? 0, running.length, leaked.length) >= MOST
+  const summary = [
+    total > 0 && `${counted(total, 'operation')} under way.`,
+    leaked.length > 0 && `${counted(leaked.length, 'operation')} left storage behind.`,
+    cut && `Each list shows ${MOST} at most.`,
+  ]
   return [
-    head('Operations', total > 0 && `${counted(total, 'operation')} under way. ${which}`),
-    pending(calls, names) || nothing('Nothing is under way', 'An attach or a detach shows here until it succeeds.'),
+    head('Operations', summary.filter(Boolean).join(' ')),
+    operationList('Leaked', leaked),
+    operationList('Under way', running),
+    calls && pending(calls.Operations, calls.NodeNames),
+    !total && nothing('Nothing is under way', 'Creates, snapshots, deletes and attaches show here with their step.'),
+    operationList('Ended in the last hour', ended),
   ]
 }
+
+/** Whether it runs, or somebody must look after what it left. @param {VolumeOperation} one */
+export const isOpen = (one) => ['queued', 'assigned', 'leaked'].includes(one.State)
+
+/** @param {string} title @param {Row[]} rows */
+export const operationList = (title, rows) =>
+  rows.length > 0 && section(title, h('ul', { class: 'claims calls' }, rows.map(operation)))
+
+/** @param {VolumeOperation} one @returns {import('../words.js').State} */
+function operationState({ State: state, Step: step, Error: error, Attempt: attempt }) {
+  if (state === 'done') return { tone: 'ok', word: 'Done' }
+  if (state === 'cancelled') return { tone: 'idle', word: 'Cancelled' }
+  if (state === 'failed' || state === 'leaked') return { tone: 'bad', word: capital(state), why: error }
+  return { tone: error ? 'warn' : 'wait', word: capital(step), why: error && `attempt ${attempt}; so far: ${error}` }
+}
+
+/** @param {VolumeOperation} one */
+function doing({ Kind: kind, Name: name }) {
+  /** @type {Record<string, string>} */
+  const words = {
+    expand: 'Grow',
+    snapshot: `Take snapshot ${name} of`,
+    'delete-snapshot': `Delete snapshot ${name} of`,
+    'clean-up': 'Clean up after',
+  }
+  return words[kind] ?? capital(kind)
+}
+
+/** @param {Row} one */
+function operation(one) {
+  const leaked = one.State === 'leaked'
+  const volume = h('a', { href: volumeAddress({ Namespace: one.Namespace, ID: one.VolumeID }) }, one.VolumeID)
+  return h(
+    'li',
+    { key: one.ID, class: leaked && 'leaked' },
+    h(
+      'p',
+      {},
+      `${doing(one)} `,
+      one.VolumeID ? volume : 'a disk',
+      h('small', { class: 'line' }, namespaceTag(one.Namespace), `${one.ID}, ${one.PluginID}, `, ago(one.CreateTime)),
+    ),
+    stateOf(operationState(one)),
+    leaked
+      ? action('Dismiss', unlessManagement(), () => dismiss(one))
+      : isOpen(one) && action('Cancel', one.Kind === 'clean-up' ? unlessManagement() : one.denied, () => cancel(one)),
+  )
+}
+
+/** @param {{ID: string}} one */
+const end = (one) => ask(`operation/${segment(one.ID)}`, { method: 'DELETE' })
+
+/** @param {VolumeOperation} one */
+const cancel = (one) =>
+  confirm({
+    title: 'Cancel this operation?',
+    consequence: [
+      h('b', {}, `${doing(one)} ${one.VolumeID}`),
+      one.Kind === 'clean-up'
+        ? 'What it was to remove may stay at the provider.'
+        : 'A call that has reached the plugin may still take effect. A half-made disk or snapshot is cleaned up.',
+    ],
+    does: 'Cancel the operation',
+    leaves: 'Let it run',
+    act: () => end(one),
+  })
+
+/** @param {VolumeOperation} one */
+const dismiss = (one) =>
+  confirm({
+    title: 'Is the leaked storage removed?',
+    consequence: [
+      [
+        'Plugin ',
+        h('b', {}, one.PluginID),
+        ' may still have ',
+        h('b', {}, one.SnapshotID || one.ExternalID || one.CSIName),
+        '.',
+      ],
+      'Remove it at the provider first: after this, nothing here names it.',
+    ],
+    does: 'Dismiss',
+    typed: one.ID,
+    act: () => end(one),
+  })
 
 /** @param {Operation[]} calls @param {Record<string, string>} [names] Of nodes. */
 export function pending(calls, names = {}) {
   const rows = calls.map((call) => row(call, names[call.NodeID] || short(call.NodeID)))
-  return rows.length > 0 && section('Calls to plugins’ controllers', h('ul', { class: 'claims calls' }, rows))
+  return rows.length > 0 && section('Attaches, detaches and fences', h('ul', { class: 'claims calls' }, rows))
 }
 
 /** @param {Operation} call @param {string} node */
@@ -38,11 +163,15 @@ function row(call, node) {
     h(
       'p',
       {},
-      detaches ? 'Detach ' : 'Attach ',
-      disk ? h('a', { href: to(['volumes'], { search: disk }) }, disk) : 'a disk',
-      detaches ? ' from ' : ' to ',
-      h('a', { href: to(['nodes', call.NodeID]) }, node),
-      h('small', { class: 'line' }, `${call.ID}, ${call.PluginID}`),
+      call.Kind === 'fence'
+        ? 'Power off '
+        : [
+            detaches ? 'Detach ' : 'Attach ',
+            disk ? h('a', { href: to(['volumes'], { search: disk }) }, disk) : 'a disk',
+            detaches ? ' from ' : ' to ',
+          ],
+      nodeLink(call.NodeID, node),
+      h('small', { class: 'line' }, [call.ID, call.PluginID].filter(Boolean).join(', ')),
     ),
     stateOf({
       tone: error ? 'bad' : 'wait',
@@ -56,7 +185,7 @@ function row(call, node) {
           consequence: ['This skips the plugin, and other nodes may attach the disk. Look at its provider first.'],
           does: 'It is detached',
           typed: call.ID,
-          act: () => ask(`operation/${segment(call.ID)}`, { method: 'DELETE' }),
+          act: () => end(call),
         }),
       ),
   )

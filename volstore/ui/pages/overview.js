@@ -1,66 +1,94 @@
-/**
- * Is all well? First the problems in words, then the servers side by side, the volumes' states, and the latest changes.
- */
+/** Is all well? First volumes, space, nodes and the last backup, then problems and changes, and last the servers. */
 
-import { to } from '../address.js'
+import { to, volumeAddress } from '../address.js'
 import { attempt, get } from '../api.js'
 import { h } from '../dom.js'
 import { lastIndex } from '../parts/cluster.js'
 import { failure, head, nothing, section, stateOf } from '../parts/pieces.js'
 import { problemList } from '../parts/problems.js'
-import { pluginState } from './plugins.js'
+import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
-import { bytes, counted, duration, grouped } from '../words.js'
+import { fullness, meter } from '../parts/usage.js'
+import { bytes, capital, counted, duration, grouped } from '../words.js'
+import { pauseWarning } from './failover.js'
+import { pluginState } from './plugins.js'
 
 /** @typedef {import('../answers.js').ClusterHealth} ClusterHealth */
 /** @typedef {import('../answers.js').Change} Change */
 /** @typedef {import('../answers.js').Found} Found */
+/** @typedef {import('../answers.js').NodeItem} NodeItem */
 /** @typedef {import('../answers.js').PluginItem} PluginItem */
+/** @typedef {import('../answers.js').TotalUsage} TotalUsage */
+/** @typedef {import('../dom.js').Child} Child */
 /** @template T @typedef {{value?: T, error?: Error}} Part */
-/** @typedef {{health: Part<ClusterHealth>, found: Part<Found>, plugins: Part<PluginItem[]>,
- *   changes: Part<Change[]>}} Data */
+/** @typedef {{health: Part<ClusterHealth>, found: Part<Found>, plugins: Part<PluginItem[]>, changes: Part<Change[]>,
+ *   usage: Part<TotalUsage>, nodes: Part<NodeItem[]>, local: Part<unknown[]>,
+ *   pause: Part<import('../answers.js').Pause>}} Data `local`: the host volumes. */
 
 const LATEST = 8
+const FULLEST = 5
 const RECENT = 1000
 /** The latest changes are searched in this many indexes. */
+const COUNTED = 1000
+/** The most nodes and host volumes that are fetched to be counted. */
 
 /** @type {import('../shell.js').Page} */
 export const overview = { title: 'Overview', load, draw, fades: true }
 
 /** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load(_, signal) {
-  const [health, found, plugins, changes] = await Promise.all([
+  const latest = { since: Math.max(lastIndex() - RECENT, 0), reverse: true, per_page: LATEST, restores: true }
+  const [health, found, plugins, changes, usage, nodes, local, pause] = await Promise.all([
     attempt(get('operator/health', {}, signal)),
     attempt(get('volumes/find', { namespace: '*', per_page: 1 }, signal)),
     attempt(get('plugins', { type: 'csi' }, signal)),
-    attempt(
-      get(
-        'volumes/history',
-        { namespace: '*', since: Math.max(lastIndex() - RECENT, 0), reverse: true, per_page: LATEST },
-        signal,
-      ),
-    ),
+    attempt(get('volumes/history', { namespace: '*', ...latest }, signal)),
+    attempt(get('volumes/usage', { namespace: '*' }, signal)),
+    attempt(get('nodes', { per_page: COUNTED }, signal)),
+    attempt(get('volumes', { type: 'host', namespace: '*', per_page: COUNTED }, signal)),
+    attempt(get('operator/failover', {}, signal)),
   ])
   // Ask for a sign-in if the token may see nothing at all.
   if (health.error && found.error && plugins.error) throw found.error
-  return { health, found, plugins, changes }
+  return { health, found, plugins, changes, usage, nodes, local, pause }
 }
 
 /** @param {Data} data */
-function draw({ health, found, plugins, changes }) {
+function draw({ health, found, plugins, changes, usage, nodes, local, pause }) {
   // An older server, in the middle of an upgrade, has only the texts.
+  /** @type {import('../answers.js').Problem[]} */
   const problems = health.value?.Details ?? health.value?.Problems.map((text) => ({ Text: text })) ?? []
+  const hostVolumes = local.value?.length ?? 0
   return [
     head(verdict(problems.length, health.value), answer(health.value)),
+    h(
+      'div',
+      { class: 'figures' },
+      found.value && volumesFigure(found.value, hostVolumes),
+      usage.value && spaceFigure(usage.value),
+      nodes.value && nodesFigure(nodes.value),
+      health.value && backupFigure(health.value),
+    ),
     problemList(problems),
-    health.value && h('div', { class: 'members' }, members(health.value)),
-    found.value ? volumesNow(found.value) : failure(/** @type {Error} */ (found.error)),
-    h('div', { class: 'halves' }, changes.value && latest(changes.value), plugins.value && pluginsNow(plugins.value)),
+    !problems.some((one) => one.Kind === 'failover-paused') && pauseWarning(pause.value),
+    found.error && failure(found.error),
+    found.value?.Counts.All === 0 &&
+      !hostVolumes &&
+      nothing(
+        'No volumes yet',
+        'Create or register one on the page of ',
+        h('a', { href: to(['volumes']) }, 'volumes'),
+        '.',
+      ),
+    h(
+      'div',
+      { class: 'halves' },
+      changes.value && latest(changes.value),
+      h('div', {}, usage.value && fullest(usage.value), plugins.value && pluginsNow(plugins.value)),
+    ),
+    health.value && [h('h2', { class: 'part' }, 'Servers'), h('div', { class: 'members' }, members(health.value))],
   ]
 }
-
-/** @param {string} text */
-const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1)
 
 /** @param {number} problems @param {ClusterHealth | undefined} health */
 function verdict(problems, health) {
@@ -104,19 +132,14 @@ function member({ Name: name, Node: server, Why: why }, newest) {
   }
   const led = server.role === 'leader'
   const leads = led && server.term === newest
-  const role = led && !leads ? 'Led until now' : capital(server.role)
+  const role = led && !leads ? 'Former leader' : capital(server.role)
   /** @type {[string, string][]} */
   const figures = [
-    ['Applied', grouped(server.applied_index)],
-    [
-      'Behind',
-      server.commit_index > server.applied_index
-        ? counted(server.commit_index - server.applied_index, 'entry', 'entries')
-        : 'nothing',
-    ],
-    ['Leader heard', leads ? 'it leads' : `${duration(server.last_contact)} ago`],
+    ['Applied index', grouped(server.applied_index)],
+    ['Lag', counted(Math.max(server.commit_index - server.applied_index, 0), 'entry', 'entries')],
+    ['Last contact', leads ? '–' : `${duration(server.last_contact)} ago`],
     ['Disk', `${bytes(server.disk_free_bytes)} free`],
-    ['Last sync took', duration(server.last_sync_seconds)],
+    ['Last sync', duration(server.last_sync_seconds)],
     ...(server.certificate_days == null ? [] : [certificate(server.certificate_days)]),
     ['Version', server.version],
   ]
@@ -127,7 +150,7 @@ function member({ Name: name, Node: server, Why: why }, newest) {
       'h2',
       {},
       name,
-      stateOf(server.fault ? { tone: 'bad', word: 'Stands still' } : { tone: 'ok', word: role }),
+      stateOf(server.fault ? { tone: 'bad', word: 'Stalled' } : { tone: 'ok', word: role }),
       h('small', {}, `term ${server.term}`),
     ),
     h(
@@ -138,36 +161,78 @@ function member({ Name: name, Node: server, Why: why }, newest) {
   )
 }
 
-/** @param {Found} found */
-function volumesNow({ Counts: counts }) {
-  if (!counts.All) {
-    return nothing(
-      'No volumes yet',
-      'Register one with ',
-      h('code', {}, 'volstore volume register FILE'),
-      ', with Terraform or on the page of volumes.',
-    )
-  }
-  /** @type {[string, string, number][]} */
-  const kinds = [
-    ['In use', 'in-use', counts.InUse],
-    ['Free', 'free', counts.Free],
-    ['Being released', 'releasing', counts.Releasing],
-    ['Can’t be mounted', 'unschedulable', counts.Unschedulable],
-  ]
-  return h(
-    'div',
-    { class: 'figures' },
-    h('a', { href: to(['volumes']) }, h('b', {}, grouped(counts.All)), counts.All === 1 ? 'volume' : 'volumes'),
-    kinds.map(([label, state, count]) =>
-      h(
-        'a',
-        { href: to(['volumes'], { state }), class: count ? state : `${state} zero` },
-        h('b', {}, grouped(count)),
-        label.toLowerCase(),
-      ),
-    ),
+/** @param {Child} label @param {Child} value @param {Child[]} details */
+const figure = (label, value, ...details) =>
+  h('section', {}, h('h2', {}, label), h('b', {}, value), h('p', {}, details))
+
+/** A count that leads to its rows; nothing if it is 0. @param {number} count @param {string} words @param {string} address */
+const some = (count, words, address, tone = '') =>
+  count > 0 && h('a', { href: address, class: tone }, `${grouped(count)} ${words}`)
+
+/** @param {Found} found @param {number} hostVolumes */
+function volumesFigure({ Counts: counts }, hostVolumes) {
+  const inState = (/** @type {string} */ state) => to(['volumes'], { state })
+  const kind = hostVolumes === 1 ? 'host volume' : 'host volumes'
+  return figure(
+    'Volumes',
+    h('a', { href: to(['volumes']) }, grouped(counts.All)),
+    some(counts.InUse, 'in use', inState('in-use')),
+    some(counts.Free, 'free', inState('free')),
+    some(counts.Releasing, 'being released', inState('releasing')),
+    some(counts.Unschedulable, 'can’t be mounted', inState('unschedulable'), 'bad'),
+    hostVolumes > 0 &&
+      h('a', { href: to(['host-volumes']) }, `and ${grouped(hostVolumes)}${hostVolumes < COUNTED ? '' : '+'} ${kind}`),
   )
+}
+
+/** @param {TotalUsage} usage */
+function spaceFigure({ Measured: measured, UsedBytes: used, TotalBytes: total, NearlyFull: full }) {
+  if (!measured) return figure('Used space', '–', 'measured while volumes are mounted')
+  return figure(
+    'Used space',
+    bytes(used),
+    h('span', {}, `of ${bytes(total)} on ${counted(measured, 'mounted volume')}`),
+    full > 0 && h('span', { class: 'bad' }, `${grouped(full)} nearly full`),
+  )
+}
+
+/** @param {NodeItem[]} nodes */
+function nodesFigure(nodes) {
+  const count = (/** @type {string} */ status) => nodes.filter((one) => one.Status === status).length
+  const cut = nodes.length >= COUNTED
+  return figure(
+    'Nodes',
+    h('a', { href: to(['nodes']) }, grouped(nodes.length), cut && '+'),
+    some(count('ready'), 'ready', to(['nodes'], { state: 'Ready' })),
+    some(count('down'), 'down', to(['nodes'], { state: 'Down' }), 'bad'),
+    cut && h('span', {}, `of the first ${grouped(COUNTED)}`),
+  )
+}
+
+/** A server knows the backups that it made since it started; the leader also those of the schedule. @param {ClusterHealth} health */
+function backupFigure({ Nodes: servers }) {
+  const last = Math.max(0, ...servers.flatMap(({ Node: one }) => [one?.last_backup ?? 0, one?.schedule?.last ?? 0]))
+  const schedule = servers.find((one) => one.Node?.schedule)?.Node?.schedule
+  return figure(
+    'Last backup',
+    last ? ago(last * 1e9) : 'None',
+    last ? 'of the registry; ' : 'since the servers started; ',
+    schedule ? `one every ${duration(schedule.every)}` : 'no schedule',
+  )
+}
+
+/** @param {TotalUsage} usage */
+function fullest({ Fullest: all }) {
+  const rows = all.filter((one) => one.UsedBytes > 0).slice(0, FULLEST)
+  const row = (/** @type {import('../answers.js').Usage} */ one) =>
+    h(
+      'li',
+      { key: `${one.Namespace}/${one.ID}` },
+      h('a', { href: volumeAddress(one) }, one.ID),
+      meter(fullness(one)),
+      h('span', {}, `${bytes(one.UsedBytes)} of ${bytes(one.TotalBytes)}`),
+    )
+  return rows.length > 0 && section('Fullest volumes', h('ul', { class: 'rows' }, rows.map(row)))
 }
 
 /** @param {Change[]} changes */

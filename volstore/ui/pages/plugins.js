@@ -5,9 +5,9 @@ import { get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { listing } from '../parts/listing.js'
-import { dotted, facts, head, linkButton, section, stateOf } from '../parts/pieces.js'
+import { dash, dotted, facts, head, linkButton, nodeLink, section, stateOf } from '../parts/pieces.js'
 import { paged, table } from '../parts/table.js'
-import { counted, instanceState, pluginHealth, short, whyNot } from '../words.js'
+import { counted, instanceState, pluginHealth, whyNot } from '../words.js'
 
 /** @typedef {import('../answers.js').Plugin} Plugin */
 /** @typedef {import('../answers.js').PluginItem} PluginItem */
@@ -17,15 +17,15 @@ import { counted, instanceState, pluginHealth, short, whyNot } from '../words.js
 /** @param {PluginItem} plugin @returns {import('../words.js').State} */
 export function pluginState(plugin) {
   const why = whyNot(pluginHealth(plugin))
-  if (why) return { tone: 'bad', word: 'Mounts nothing', why }
+  if (why) return { tone: 'bad', word: 'Unhealthy', why }
   const sick = plugin.NodesExpected - plugin.NodesHealthy + plugin.ControllersExpected - plugin.ControllersHealthy
   return sick
-    ? { tone: 'warn', word: 'Works in part', why: `${counted(sick, 'instance')} unhealthy` }
-    : { tone: 'ok', word: 'Works' }
+    ? { tone: 'warn', word: 'Degraded', why: `${counted(sick, 'instance')} unhealthy` }
+    : { tone: 'ok', word: 'Healthy' }
 }
 
 const ratio = (/** @type {number} */ healthy, /** @type {number} */ expected) =>
-  expected ? `${healthy} of ${expected}` : h('span', { class: 'none' }, '–')
+  expected ? `${healthy} of ${expected}` : dash()
 
 export const plugins = listing({
   title: 'Plugins',
@@ -96,7 +96,7 @@ function draw({ found, nodes }, at) {
       linkButton('Its volumes', to(['volumes'], { plugin_id: found.ID }), 'volumes'),
     ),
     section(
-      'What it is',
+      'Details',
       facts([
         ['Provider', found.Provider],
         ['Version', found.Version],
@@ -110,7 +110,7 @@ function draw({ found, nodes }, at) {
       columns: [
         {
           name: 'Node',
-          cell: ({ node }) => h('a', { href: to(['nodes', node]) }, dotted(nodes.get(node)?.Name || short(node))),
+          cell: ({ node }) => nodeLink(node, nodes.get(node)?.Name),
         },
         {
           name: 'State',

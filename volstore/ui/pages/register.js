@@ -109,14 +109,14 @@ function draw({ plugins, namespaces, denied }, at) {
     const mode = [
       choice(
         'mode',
-        'May be used to',
+        'Access mode',
         capability.AccessMode ?? '',
         ACCESS_MODES.map((mode) => [mode, modeInWords(mode)]),
         (value) => (draft.RequestedCapabilities = [{ ...capability, AccessMode: value }, ...others]),
       ),
       choice(
         'attachment',
-        'As',
+        'Attachment mode',
         capability.AttachmentMode ?? '',
         [
           ['file-system', 'a file system'],

@@ -4,32 +4,38 @@ import { to } from '../address.js'
 import { attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
-import { copying, facts, head, nothing, section, stateOf } from '../parts/pieces.js'
+import { copying, facts, head, modes, nodeLink, nothing, section, settings, stateOf } from '../parts/pieces.js'
 import { problemList } from '../parts/problems.js'
 import { snippets } from '../parts/snippets.js'
 import { paged } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
-import { denials } from '../rights.js'
-import { bytes, modeInWords, short, volumeState } from '../words.js'
+import { usageCard } from '../parts/usage.js'
+import { denials, lifecycleDenial } from '../rights.js'
+import { bytes, modeInWords, requestedSize, short, volumeState } from '../words.js'
+import { failoverCard, loadFailover } from './failover.js'
 import { mountState } from './nodes.js'
-import { pending } from './operations.js'
-import { claimActions, MOUNT, volumeActions, WRITE } from './volume_actions.js'
+import { isOpen, operationList, pending } from './operations.js'
+import { loadSnapshots, snapshotsCard } from './snapshots.js'
+import { claimActions, LIFECYCLE, MOUNT, volumeActions, WRITE } from './volume_actions.js'
 
 /** @typedef {import('../answers.js').Volume} Volume */
 /** @typedef {import('../answers.js').Claim} Claim */
 /** @typedef {import('../address.js').Address} Address */
 
 /** @type {import('../shell.js').Page} */
-export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw }
+export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fades: true }
 
 /** @typedef {import('../answers.js').Change} Change */
 /** @typedef {import('../answers.js').HostStatus} HostStatus */
+/** @typedef {import('../answers.js').VolumeOperation} VolumeOperation */
 /** @typedef {import('../words.js').State} State */
 /** @typedef {{volume?: Volume, gone?: string, changes: Change[], denied: Record<string, string>,
- *   steps: Map<string, State>, calls: HostStatus['Operations'], problems: import('../answers.js').Problem[]}} Data
+ *   steps: Map<string, State>, calls: HostStatus['Operations'], problems: import('../answers.js').Problem[],
+ *   operations: VolumeOperation[], disk?: import('../answers.js').Disk, usage?: import('../answers.js').VolumeUsage,
+ *   snapshots: import('./snapshots.js').OfVolume, failover: import('./failover.js').OfVolume}} Data
  *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
- *   node is with mounting or unmounting. `calls`: the controller's calls for it. */
+ *   node is with mounting or unmounting. `calls`: its attaches and detaches. `operations`: the newest first. */
 
 const MOST_CHANGES = 30
 /** The most changes that are shown; the command line shows all. */
@@ -38,24 +44,36 @@ const PAGE = 10
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load(at, signal) {
-  const [, namespace, id] = at.path
-  const path = `volume/csi/${segment(id ?? '')}`
-  const [volume, history, problems, denied] = await Promise.all([
+  const [, namespace = '', id = ''] = at.path
+  const path = `volume/csi/${segment(id)}`
+  const newest = { namespace, reverse: true, per_page: MOST_CHANGES }
+  const [volume, history, problems, operated, disk, usage, snapshots, failover, denied, why] = await Promise.all([
     attempt(get(path, { namespace }, signal)),
-    attempt(get(`${path}/history`, { namespace, reverse: true, per_page: MOST_CHANGES }, signal)),
+    attempt(get(`${path}/history`, newest, signal)),
     attempt(get(`${path}/problems`, { namespace }, signal)),
+    attempt(get('volumes/operations', { ...newest, volume_id: id }, signal)),
+    attempt(get(`${path}/disk`, { namespace }, signal)),
+    attempt(get(`${path}/usage`, { namespace }, signal)),
+    loadSnapshots(namespace, id, signal),
+    loadFailover(namespace, id, signal),
     denials([WRITE, MOUNT], namespace),
+    lifecycleDenial(namespace),
   ])
-  const changes = history.value ?? []
+  const [changes, operations] = [history.value ?? [], operated.value ?? []]
   const gone = volume.error instanceof Refused && volume.error.status === 404
-  if (volume.error && !(gone && changes.length)) throw volume.error
+  if (volume.error && !(gone && (changes.length || operations.length))) throw volume.error
   const hosts = volume.value ? await askNodes(volume.value, at, signal) : { steps: new Map(), calls: [] }
   return {
     volume: volume.value,
     gone: volume.error?.message,
     changes,
     problems: problems.value ?? [],
-    denied,
+    operations,
+    disk: disk.value,
+    usage: usage.value,
+    snapshots,
+    failover,
+    denied: { ...denied, [LIFECYCLE]: why },
     ...hosts,
   }
 }
@@ -86,25 +104,61 @@ async function askNodes({ ID: id, Namespace: namespace, ExternalID: disk, ...vol
 const claimsOf = ({ WriteClaims: writes, ReadClaims: reads, PastClaims: past }, at) =>
   paged([writes, past, reads].flatMap(Object.values), PAGE, at)
 
-/** @param {Data} data @param {Address} at */
-function draw({ volume, gone, changes, problems, denied, steps, calls }, at) {
+/** @param {Data} data @param {Address} at @returns {import('../dom.js').Child} */
+function draw(data, at) {
+  const { volume, changes, operations, denied } = data
   const up = h('a', { class: 'up', href: to(['volumes']) }, icon('back'), 'Volumes')
-  const history = changes.length > 0 && section('What happened to it', timeline(changes))
-  if (!volume) return [up, head(at.path[2], stateOf({ tone: 'bad', word: 'Gone', why: gone })), history]
+  const history = changes.length > 0 && section('History', timeline(changes))
+  // Of those that have ended only the last, and only if it went wrong: the history has the others' results.
+  const shown = operations.filter((one, place) => isOpen(one) || (!place && one.State !== 'done'))
+  const running = operationList(
+    'Operations',
+    shown.map((one) => ({ ...one, denied: denied[LIFECYCLE] ?? '' })),
+  )
+  const snapshots = snapshotsCard(data.snapshots, volume !== undefined)
+  if (!volume) return [up, head(at.path[2], stateOf(absence(data))), running, snapshots, history]
   const { ReadClaims: reads, WriteClaims: writes, PastClaims: past } = volume
   const count = (/** @type {object} */ claims) => Object.keys(claims).length
-  const state = stateOf(volumeState(volume, count(reads), count(writes), count(past)))
+  const state = operations.some((one) => one.Kind === 'delete' && isOpen(one))
+    ? stateOf({ tone: 'wait', word: 'Being deleted' })
+    : stateOf(volumeState(volume, count(reads), count(writes), count(past)))
   return [
     up,
     head([volume.ID, copying(volume.ID, 'the ID')], state, volumeActions(volume, denied)),
-    problemList(problems),
+    problemList(data.problems),
+    running,
     h(
       'div',
-      { class: 'sides' },
-      h('div', {}, users(volume, denied, changes, steps, at), pending(calls), history, snippets(volume)),
-      h('div', {}, section('What it is', facts(described(volume))), more(volume)),
+      { class: 'sides', key: 'sides' },
+      h(
+        'div',
+        {},
+        usageCard(data.usage),
+        users(volume, denied, changes, data.steps, at),
+        pending(data.calls),
+        failoverCard(volume, data.failover, denied[MOUNT] ?? ''),
+        snapshots,
+        history,
+      ),
+      h(
+        'div',
+        {},
+        section('Details', facts(described(volume, data.disk))),
+        settings('Parameters', volume.Parameters),
+        settings('Context', volume.Context),
+        snippets(volume),
+      ),
     ),
   ]
+}
+
+/** Why there is no such volume: it isn't there yet, or not any more. @param {Data} data @returns {State} */
+function absence({ operations, gone }) {
+  const last = operations.find((one) => one.Kind === 'create' || one.Kind === 'delete')
+  if (last?.Kind === 'delete' && last.State === 'done') return { tone: 'idle', word: 'Deleted', why: 'with its disk' }
+  if (last?.Kind !== 'create') return { tone: 'bad', word: 'Gone', why: gone }
+  if (isOpen(last)) return { tone: 'wait', word: 'Being created' }
+  return last.State === 'done' ? { tone: 'bad', word: 'Gone', why: gone } : { tone: 'bad', word: 'Not created' }
 }
 
 /**
@@ -115,7 +169,7 @@ function users(volume, denied, changes, steps, at) {
   const { rows: claims, links } = claimsOf(volume, at)
   if (!claims.length)
     return section(
-      'Who uses it',
+      'Claims',
       nothing(
         'Nobody',
         'An allocation that claims it, or ',
@@ -124,7 +178,7 @@ function users(volume, denied, changes, steps, at) {
       ),
     )
   return section(
-    'Who uses it',
+    'Claims',
     h(
       'ul',
       { class: 'claims' },
@@ -153,12 +207,7 @@ function user(volume, claim, denied, step, since) {
     h(
       'dl',
       {},
-      h(
-        'div',
-        {},
-        h('dt', {}, 'Node'),
-        h('dd', {}, h('a', { href: to(['nodes', claim.NodeID]) }, allocation?.NodeName || short(claim.NodeID))),
-      ),
+      h('div', {}, h('dt', {}, 'Node'), h('dd', {}, nodeLink(claim.NodeID, allocation?.NodeName))),
       h(
         'div',
         {},
@@ -178,8 +227,8 @@ function user(volume, claim, denied, step, since) {
   )
 }
 
-/** @param {Volume} volume @returns {[string, import('../dom.js').Child][]} */
-function described(volume) {
+/** @param {Volume} volume @param {Data['disk']} disk @returns {[string, import('../dom.js').Child][]} */
+function described(volume, disk) {
   const { MountOptions: options } = volume
   return [
     ['Name', volume.Name],
@@ -192,32 +241,24 @@ function described(volume) {
         h('small', {}, [volume.Provider, volume.ProviderVersion].filter(Boolean).join(' ')),
       ],
     ],
-    ['Capacity', volume.Capacity && bytes(volume.Capacity)],
-    ['Asked for', asked(volume)],
+    ['Class', disk?.Class && h('a', { href: to(['classes', disk.Class]) }, disk.Class)],
     [
-      'May be used to',
-      (volume.RequestedCapabilities ?? []).map((one) =>
-        h(
-          'span',
-          { class: 'line' },
-          modeInWords(one.AccessMode),
-          one.AttachmentMode === 'block-device' && ', as a block device',
-        ),
-      ),
+      'Capacity',
+      [
+        volume.Capacity ? bytes(volume.Capacity) : h('span', { class: 'none' }, 'not reported by its plugin'),
+        Boolean(disk?.ExpandTo) && h('small', {}, 'its file system grows when it is mounted for writing'),
+      ],
     ],
-    ['Present mode', volume.AccessMode && modeInWords(volume.AccessMode)],
+    ['Requested size', requestedSize(volume.RequestedCapacityMin, volume.RequestedCapacityMax)],
+    ['From snapshot', volume.SnapshotID],
+    ['Clone of', volume.CloneID],
+    ['Access modes', modes(volume.RequestedCapabilities)],
+    ['Current mode', volume.AccessMode && modeInWords(volume.AccessMode)],
     ['File system', options?.FSType],
-    ['Reachable from', volume.Topologies.map((one) => h('span', { class: 'line' }, pairs(one.Segments ?? one)))],
+    ['Topology', volume.Topologies.map((one) => h('span', { class: 'line' }, pairs(one.Segments ?? one)))],
     ['Created', volume.CreateTime && ago(volume.CreateTime)],
-    ['Registered last', volume.ModifyTime && ago(volume.ModifyTime)],
+    ['Changed', volume.ModifyTime && ago(volume.ModifyTime)],
   ]
-}
-
-/** @param {Volume} volume */
-function asked({ RequestedCapacityMin: least, RequestedCapacityMax: most }) {
-  if (!least && !most) return ''
-  if (!most) return `at least ${bytes(least)}`
-  return least ? `${bytes(least)} to ${bytes(most)}` : `at most ${bytes(most)}`
 }
 
 /** @param {Record<string, unknown>} segments */
@@ -225,13 +266,3 @@ const pairs = (segments) =>
   Object.entries(segments)
     .map(([name, value]) => `${name} = ${value}`)
     .join(', ')
-
-/** @param {Volume} volume */
-function more({ Parameters: parameters, Context: context }) {
-  const all = (/** @type {Record<string, string>} */ values) =>
-    Object.entries(values).map(([name, value]) => /** @type {[string, string]} */ ([name, value]))
-  return [
-    Object.keys(parameters).length > 0 && section('Parameters', facts(all(parameters), 'long')),
-    Object.keys(context).length > 0 && section('Context', facts(all(context), 'long')),
-  ]
-}

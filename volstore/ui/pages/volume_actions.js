@@ -5,22 +5,29 @@ import { ask, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
 import { short } from '../words.js'
+import { destroy, grow, takeSnapshot } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').Volume} Volume */
 /** @typedef {import('../answers.js').Claim} Claim */
-/** @typedef {Record<string, string>} Denials The reason why each right of `NEEDED` is missing; empty if it isn't. */
+/** @typedef {Record<string, string>} Denials The reason why each right is missing; empty if it isn't. */
 
 export const WRITE = 'csi-write-volume'
 export const MOUNT = 'csi-mount-volume'
+export const LIFECYCLE = 'lifecycle'
+/** All that it takes to call a volume's plugin. */
 
 const b = (/** @type {string} */ text) => h('b', {}, text)
 
 /** @param {Volume} volume @param {Denials} denied */
 export function volumeActions(volume, denied) {
   const held = [volume.ReadClaims, volume.WriteClaims, volume.PastClaims].some((claims) => Object.keys(claims).length)
+  const why = denied[LIFECYCLE] ?? ''
   return [
+    action('Take snapshot', why, () => takeSnapshot(volume)),
+    action('Grow', why, () => grow(volume)),
     action('Change', denied[WRITE] ?? '', () => (location.hash = to(['register', volume.Namespace, volume.ID]))),
-    action('Deregister', denied[WRITE] ?? '', () => deregister(volume, held), 'careful'),
+    action('Deregister', denied[WRITE] ?? '', () => deregister(volume, held)),
+    action('Delete', why, () => destroy(volume, held), 'careful'),
   ]
 }
 
@@ -44,6 +51,7 @@ function deregister(volume, held) {
         ]
       : [],
     does: 'Deregister',
+    danger: held,
     typed: volume.ID,
     act: async ({ force }) => {
       await ask(`volume/csi/${segment(volume.ID)}`, { method: 'DELETE', query: { namespace: volume.Namespace, force } })

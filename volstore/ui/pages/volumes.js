@@ -7,17 +7,32 @@ import { to, volumeAddress } from '../address.js'
 import { attempt, get, session } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
+import { action } from '../parts/action.js'
 import { lastIndex } from '../parts/cluster.js'
-import { chip, chips, dotted, head, linkButton, nothing, stateOf } from '../parts/pieces.js'
+import {
+  chip,
+  chips,
+  dash,
+  dotted,
+  head,
+  linkButton,
+  namespaceTag,
+  nodeLink,
+  nothing,
+  stateOf,
+} from '../parts/pieces.js'
 import { columns, pager, table } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
+import { lifecycleDenialInAll } from '../rights.js'
 import { adjust } from '../shell.js'
 import { ACCESS_MODES, bytes, counted, grouped, modeInWords, short, volumeState } from '../words.js'
+import { create } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').FoundVolume} FoundVolume */
 /** @typedef {import('../answers.js').Found} Found */
 /** @typedef {import('../address.js').Address} Address */
-/** @typedef {{found: Found, namespaces: string[], plugins: string[]}} Data */
+/** @typedef {{found: Found, namespaces: string[], plugins: string[], denied: string}} Data
+ * `denied`: why the token may create no volume. */
 
 const PAGE = 30
 
@@ -38,7 +53,8 @@ async function load({ query }, signal) {
     get('volumes/find', { ...asked, namespace, reverse, per_page: PAGE, offset: (Number(page) - 1) * PAGE }, signal),
     learnOffered(signal),
   ])
-  return { found, namespaces: offered.namespaces, plugins: offered.plugins }
+  const denied = await lifecycleDenialInAll(namespace === '*' ? offered.namespaces : [namespace])
+  return { found, namespaces: offered.namespaces, plugins: offered.plugins, denied }
 }
 
 /** @param {AbortSignal} signal */
@@ -69,12 +85,7 @@ const COLUMNS = [
     always: true,
     cell: (volume) => [
       h('a', { class: 'id', href: volumeAddress(volume) }, volume.ID),
-      h(
-        'small',
-        {},
-        volume.Namespace !== 'default' && h('span', { class: 'tag' }, volume.Namespace),
-        volume.Name !== volume.ID && volume.Name,
-      ),
+      h('small', {}, namespaceTag(volume.Namespace), volume.Name !== volume.ID && volume.Name),
     ],
   },
   {
@@ -93,7 +104,8 @@ const COLUMNS = [
     name: 'Capacity',
     sort: 'capacity',
     right: true,
-    cell: (volume) => (volume.Capacity ? bytes(volume.Capacity) : h('span', { class: 'none' }, '–')),
+    cell: (volume) =>
+      volume.Capacity ? [bytes(volume.Capacity), !volume.CapacityKnown && h('small', {}, 'requested')] : dash(),
     wide: 2,
   },
   { name: 'Changed', sort: 'changed', right: true, cell: (volume) => ago(volume.ModifyTime), wide: 2 },
@@ -106,21 +118,23 @@ const COLUMNS = [
 function heldOn({ HeldOn: nodes }) {
   if (!nodes) return h('span', { class: 'none' }, 'not shown')
   const [first, ...others] = nodes
-  if (!first) return h('span', { class: 'none' }, '–')
-  return [
-    h('a', { href: to(['nodes', first.ID]) }, dotted(first.Name || short(first.ID))),
-    others.length > 0 && h('small', {}, `and ${counted(others.length, 'other')}`),
-  ]
+  if (!first) return dash()
+  return [nodeLink(first.ID, first.Name), others.length > 0 && h('small', {}, `and ${counted(others.length, 'other')}`)]
 }
 
 /** @param {Data} data @param {Address} at */
-function draw({ found, namespaces, plugins }, at) {
+function draw({ found, namespaces, plugins, denied }, at) {
   const { query } = at
   const { Counts: counts, Total: total } = found
   const page = Number(query.page ?? '1')
   const narrowed = Object.keys(query).some((name) => !['sort', 'order', 'page', 'columns', 'state'].includes(name))
   return [
-    head('Volumes', summary(counts, narrowed), linkButton('Register', to(['register']), 'plus')),
+    head(
+      'Volumes',
+      summary(counts, narrowed),
+      linkButton('Register', to(['register'])),
+      action('Create volume', denied, () => create({ namespace: query.namespace }), 'main'),
+    ),
     h(
       'div',
       { class: 'find', role: 'search' },
@@ -238,9 +252,7 @@ const none = (narrowed) =>
     ? nothing('No volume is like that', h('a', { href: to(['volumes']) }, 'Show all volumes'))
     : nothing(
         'No volumes yet',
-        'Register one with ',
-        h('code', {}, 'volstore volume register FILE'),
-        '; ',
-        h('code', {}, 'volstore volume init'),
-        ' writes an example.',
+        'Create one from a class, or register a disk that exists. ',
+        h('a', { href: to(['host-volumes']) }, 'Host volumes'),
+        ' have their own list.',
       )

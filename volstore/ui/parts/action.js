@@ -2,11 +2,13 @@
  * Actions: a button that explains why it is disabled, and a dialog that names the consequences.
  *
  * @typedef {import('../dom.js').Child} Child
- * @typedef {{title: string, consequence: Child[], does: string, typed?: string, danger?: boolean,
- *   fields?: {name: string, label: string}[], options?: {name: string, label: string, skips: string}[], act: (chosen:
- *   Record<string, any>) => Promise<unknown>}} Question `does`: the button's text. `typed`: a text to type before an
- *   action that can't be undone. `skips` of an option: what it leaves out. `act` gets the fields' texts, and whether
- *   each option was chosen.
+ * @typedef {{name: string, label: string, value?: string, hint?: string, needed?: boolean, choices?: string[][]}} Field
+ *   `choices`: values with their labels, if nothing else may be given.
+ * @typedef {{title: string, consequence: Child[], does: string, leaves?: string, typed?: string, danger?: boolean,
+ *   fields?: Field[], options?: {name: string, label: string, skips: string}[], act: (chosen: Record<string, any>) =>
+ *   Promise<unknown>}} Question `does`, `leaves`: the buttons' texts. `typed`: a text to type before an action that
+ *   can't be undone. `skips` of an option: what it leaves out. `act` gets the fields' texts, and whether each option
+ *   was chosen.
  */
 
 import { h, patch } from '../dom.js'
@@ -24,23 +26,25 @@ export function action(label, why, act, kind = '') {
       'aria-disabled': why ? 'true' : null,
       title: why || null,
       'aria-description': why || null,
-      onclick: () => (why ? tell(label, why) : act()),
+      onclick: () => (why ? tell(`${label}: not allowed`, why) : act()),
     },
     label,
   )
 }
 
-/** Explain a disabled button: touch screens don't show titles. @param {string} label @param {string} why */
-function tell(label, why) {
+/** Explain why a button does nothing: touch screens don't show titles. @param {string} title @param {Child} why */
+export function tell(title, why) {
   const close = modal(
-    h('h2', {}, `${label}: not allowed`),
+    h('h2', {}, title),
     h('p', {}, why),
     h('div', { class: 'buttons' }, h('button', { type: 'button', class: 'main', onclick: () => close() }, 'Close')),
   )
 }
 
 /** Ask for confirmation. The dialog closes after success, and otherwise shows the error. @param {Question} question */
-export function confirm({ title, consequence, does, typed = '', danger = true, fields = [], options = [], act }) {
+export function confirm(question) {
+  const { title, consequence, does, leaves = 'Cancel', typed = '', danger = true, act } = question
+  const { fields = [], options = [] } = question
   let busy = false
   const ready = () =>
     !busy && (!typed || /** @type {HTMLInputElement | null} */ (form.querySelector('#typed'))?.value === typed)
@@ -51,10 +55,7 @@ export function confirm({ title, consequence, does, typed = '', danger = true, f
     { onsubmit: submit, oninput: () => (button.disabled = !ready()) },
     h('h2', {}, title),
     consequence.map((text) => text && h('p', {}, text)),
-    fields.map(({ name, label }, place) => [
-      h('label', { for: name }, label),
-      h('input', { id: name, name, autofocus: place === 0, autocomplete: 'off', spellcheck: 'false' }),
-    ]),
+    fields.map(field),
     options.map(({ name, label, skips }) =>
       h(
         'label',
@@ -72,7 +73,7 @@ export function confirm({ title, consequence, does, typed = '', danger = true, f
       'div',
       { class: 'buttons' },
       // Without this an option has the focus, and Enter would confirm.
-      h('button', { type: 'button', autofocus: !typed && !fields.length, onclick: () => close() }, 'Leave it as it is'),
+      h('button', { type: 'button', autofocus: !typed && !fields.length, onclick: () => close() }, leaves),
       button,
     ),
   )
@@ -100,6 +101,24 @@ export function confirm({ title, consequence, does, typed = '', danger = true, f
       patch(problem, h('p', { class: 'problem' }, icon('bad'), /** @type {Error} */ (error).message))
     }
   }
+}
+
+/** @param {Field} field @param {number} place */
+function field({ name, label, value, hint, needed, choices }, place) {
+  const own = { id: name, name, value, required: needed, autofocus: !place, 'aria-describedby': hint && `${name}-hint` }
+  return h(
+    'div',
+    { class: 'labelled' },
+    h('label', { for: name }, label),
+    choices
+      ? h(
+          'select',
+          own,
+          choices.map(([one, text]) => h('option', { value: one }, text)),
+        )
+      : h('input', { ...own, autocomplete: 'off', spellcheck: 'false' }),
+    hint && h('small', { id: `${name}-hint` }, hint),
+  )
 }
 
 /** Open a dialog above the page. Returns a function that closes it. @param {Child[]} content */

@@ -9,8 +9,10 @@
  * @template Row
  * @typedef {{title: string, path: string, answer: (rows: Row[], more: boolean) => Child, key: (row: Row) => string,
  *   columns: import('./table.js').Column<Row>[], search?: string[], query?: Record<string, string | boolean>,
- *   states?: Record<string, string>, empty: [string, ...Child[]], hint?: string, actions?: () => Child}} List
- *   `path` is the API's and the page's own; `search`: the fields in which a text is looked for; `states`: by what is said
+ *   states?: Record<string, string>, empty: [string, ...Child[]], hint?: string, actions?: () => Child,
+ *   from?: string, completed?: (rows: any[], signal: AbortSignal) => Promise<Row[]>}} List
+ *   `path` is the page's own, and the API's unless `from` is; `completed` adds to rows what other requests know;
+ *   `search`: the fields in which a text is looked for; `states`: by what is said
  *   of rows, the expression that takes those; `empty`: what is said where there is nothing.
  */
 
@@ -32,11 +34,11 @@ export function listing(list) {
   /** @param {Address} at @param {AbortSignal} signal */
   async function load({ query }, signal) {
     const both = [filter(search, query.search), states[query.state ?? '']].filter(Boolean)
-    const { value, next } = await ask(path, {
+    const { value, next } = await ask(list.from ?? path, {
       query: { ...always, per_page: PAGE, next_token: query.from, filter: both.join(' and ') },
       signal,
     })
-    return { rows: value, next }
+    return { rows: (await list.completed?.(value, signal)) ?? value, next }
   }
 
   /** @param {{rows: Row[], next: string}} data @param {Address} at */

@@ -1,11 +1,12 @@
 /** `Ctrl-K`: find any object, page or action by keyboard. */
 
-import { to, volumeAddress } from '../address.js'
+import { hostVolumeAddress, to, volumeAddress } from '../address.js'
 import { ask, attempt, get } from '../api.js'
 import { h, patch } from '../dom.js'
 import { icon } from '../icons.js'
 import { short } from '../words.js'
 import { modal } from './action.js'
+import { filter } from './listing.js'
 
 /**
  * @typedef {{label: string, kind: string, sign: string, act: string | (() => void)}} Entry `act` is an address or a function.
@@ -26,6 +27,12 @@ const KINDS = {
     sign: 'volumes',
     at: (id, [namespace = 'default']) => volumeAddress({ Namespace: namespace, ID: id }),
   },
+  host_volumes: {
+    kind: 'Host volume',
+    sign: 'hostVolumes',
+    at: (id, scope) => hostVolumeAddress({ ID: scope.at(-1) ?? id }),
+  },
+  classes: { kind: 'Class', sign: 'classes', at: (id) => to(['classes', id]) },
   nodes: { kind: 'Node', sign: 'nodes', at: (id, scope) => to(['nodes', scope.at(-1) ?? id]) },
   plugins: { kind: 'Plugin', sign: 'plugins', at: (id) => to(['plugins', id]) },
   allocs: { kind: 'Allocation', sign: 'allocations', at: (id, scope) => to(['allocations', scope.at(-1) ?? id]) },
@@ -75,7 +82,7 @@ export function palette(always) {
     asking.abort()
     const { signal } = (asking = new AbortController())
     if (text.length < LEAST) return
-    const [{ value, error }, disks] = await Promise.all([
+    const [{ value, error }, disks, classes] = await Promise.all([
       attempt(
         ask('search/fuzzy', {
           method: 'POST',
@@ -85,13 +92,15 @@ export function palette(always) {
         }),
       ),
       attempt(get('volumes/find', { namespace: '*', search: text, per_page: EACH }, signal)),
+      attempt(get('classes', { filter: filter(['Name'], text), per_page: EACH }, signal)),
     ])
     if (signal.aborted) return
     // Only the second search knows external IDs, and takes several words.
     const volumes = disks.value?.Volumes.map((/** @type {any} */ one) => ({ ID: one.ID, Scope: [one.Namespace] }))
-    const matches = { volumes, ...value?.value.Matches }
+    const named = classes.value?.map((/** @type {any} */ one) => ({ ID: one.Name }))
+    const matches = { volumes, classes: named, ...value?.value.Matches }
     entries = [...own, ...Object.keys(KINDS).flatMap((context) => matched(context, matches[context]))]
-    status.textContent = error?.message ?? (entries.length ? '' : 'Nothing is called so.')
+    status.textContent = error?.message ?? (entries.length ? '' : 'Nothing found.')
     show()
   }
 
@@ -138,7 +147,8 @@ function matched(context, matches) {
   return (matches ?? []).slice(0, EACH).map((/** @type {{ID: string, Scope: string[] | null}} */ one) => {
     const scope = one.Scope ?? []
     // Many allocations may have one name, and so may volumes of several namespaces.
-    const which = { allocs: ` ${short(scope.at(-1) ?? '')}`, volumes: ` in ${scope[0]}` }[context] ?? ''
+    const id = ` ${short(scope.at(-1) ?? '')}`
+    const which = { allocs: id, host_volumes: id, volumes: ` in ${scope[0]}` }[context] ?? ''
     return { label: one.ID, kind: known.kind + which, sign: known.sign, act: known.at(one.ID, scope) }
   })
 }

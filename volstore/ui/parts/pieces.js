@@ -1,9 +1,10 @@
 /** Small parts that all pages use. */
 
+import { to } from '../address.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { Refused, Unreachable } from '../api.js'
-import { grouped } from '../words.js'
+import { grouped, modeInWords, short } from '../words.js'
 
 /** @typedef {import('../dom.js').Child} Child */
 
@@ -23,8 +24,8 @@ export const head = (title, answer, ...actions) =>
     h('div', { class: 'actions' }, actions),
   )
 
-/** @param {Child} title @param {Child[]} content */
-export const section = (title, ...content) => h('section', { class: 'card' }, h('h2', {}, title), content)
+/** @param {string} title @param {Child[]} content */
+export const section = (title, ...content) => h('section', { class: 'card', key: title }, h('h2', {}, title), content)
 
 /** Names and values. Empty values are left out. @param {[string, Child][]} pairs @param {string} [kind] */
 export const facts = (pairs, kind = '') =>
@@ -75,6 +76,33 @@ export const linkButton = (label, address, sign) =>
 
 /** A name that may wrap after its dots, because names of hosts and plugins are long. @param {string} name */
 export const dotted = (name) => name.split(/(?<=\.)/).map((part, place) => [place > 0 && h('wbr'), part])
+
+/** @param {string} id @param {string} [name] */
+export const nodeLink = (id, name) => h('a', { href: to(['nodes', id]) }, dotted(name || short(id)))
+
+/** Marks what isn't in the default namespace. @param {string} namespace */
+export const namespaceTag = (namespace) => namespace !== 'default' && h('span', { class: 'tag' }, namespace)
+
+/** A value that is missing. */
+export const dash = () => h('span', { class: 'none' }, '–')
+
+/** Settings for a plugin, as they are; nothing if there are none. @param {string} title @param {Record<string, string>} [values] */
+export const settings = (title, values = {}) =>
+  Object.keys(values).length > 0 && section(title, facts(Object.entries(values), 'long'))
+
+/** The modes in which a volume may be used. @param {{AccessMode: string, AttachmentMode: string}[] | null} [all] */
+export const modes = (all) =>
+  (all ?? []).map((one) =>
+    h(
+      'span',
+      { class: 'line' },
+      modeInWords(one.AccessMode),
+      one.AttachmentMode === 'block-device' && ', as a block device',
+    ),
+  )
+
+/** A warning about all of a page. @param {Child[]} text */
+export const warning = (...text) => h('p', { class: 'warning' }, icon('warn'), h('span', {}, text))
 
 /**
  * A button that copies. Browsers offer the clipboard only over HTTPS and on localhost; otherwise the text is selected.

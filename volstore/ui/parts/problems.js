@@ -3,6 +3,7 @@
 import { to } from '../address.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
+import { capital } from '../words.js'
 
 /** @typedef {import('../answers.js').Problem} Problem */
 
@@ -16,7 +17,9 @@ function item({ Text: text, Kind: kind, NodeID: node, PluginID: plugin, Namespac
     volume ? link(to(['volumes', namespace ?? '', volume]), volume) : plugin && link(to(['plugins', plugin]), plugin),
     node && link(to(['nodes', node]), 'The node'),
     kind === 'plugin-unhealthy' && link(to(['volumes'], { plugin_id: plugin ?? '' }), 'Its volumes'),
+    (kind === 'storage-leaked' || kind === 'operation-fails') && link(to(['operations']), 'Operations'),
+    /^(failover|fence)-/.test(kind ?? '') && link(to(['failover']), 'Failover'),
   ].filter(Boolean)
-  const sentence = h('span', {}, text.charAt(0).toUpperCase() + text.slice(1))
+  const sentence = h('span', {}, capital(text))
   return h('li', {}, icon('bad'), h('p', {}, sentence, links.length > 0 && h('small', {}, links)))
 }

@@ -38,7 +38,7 @@ export function snippets(volume) {
   const address = new URL('../', document.baseURI).href.replace(/\/$/, '')
   const url = `${address}/v1/volume/csi/${encodeURIComponent(id)}?namespace=${encodeURIComponent(namespace)}`
   return section(
-    'The same elsewhere',
+    'Copy as',
     snippet('volstore', `volstore volume status --address=${forShell(address)}${elsewhere} -- ${forShell(id)}`),
     snippet('curl', `curl -H "X-Nomad-Token: $VOLSTORE_TOKEN" ${forShell(url)}`),
     snippet('Terraform', terraform(volume)),

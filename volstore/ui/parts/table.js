@@ -13,7 +13,7 @@ import { grouped } from '../words.js'
  * `sort`: the server's name of this order. `wide`: shown from a width on: 1 tablets, 2 desks. `hidden`: only if chosen.
  * @template Row
  * @typedef {{name: string, cell: (row: Row) => Child, sort?: string, right?: boolean, wide?: number, always?: boolean,
- *   hidden?: boolean}} Column
+ *   hidden?: boolean, buttons?: boolean}} Column
  */
 
 /**
@@ -76,7 +76,8 @@ export function table({ label, columns, rows, key, query = {}, address }) {
 }
 
 /** @param {Column<any>} column */
-const classes = ({ right, wide }) => [right && 'right', wide && `wide${wide}`].filter(Boolean).join(' ') || null
+const classes = ({ right, wide, buttons }) =>
+  [right && 'right', buttons && 'right acts', wide && `wide${wide}`].filter(Boolean).join(' ') || null
 
 const DEEPEST = 10_000
 /** The server begins no page after this number of rows. */

@@ -2,11 +2,12 @@
 
 import { volumeAddress } from '../address.js'
 import { h } from '../dom.js'
+import { bytes, capital } from '../words.js'
 import { ago, clock } from './time_ago.js'
 
 /** @typedef {import('../answers.js').Change} Change */
 
-/** @param {Change[]} changes @param {boolean} [named] Whether each names its volume. */
+/** @param {Change[]} changes @param {boolean} [named] Whether each names its volume; a restore has none. */
 export const timeline = (changes, named = false) =>
   h(
     'ol',
@@ -23,8 +24,8 @@ function entry(change, named) {
     h(
       'span',
       {},
-      named && [h('a', { href: volumeAddress(change) }, change.ID), ' '],
-      change.Summary,
+      named && change.ID && [h('a', { href: volumeAddress(change) }, change.ID), ' '],
+      change.ID ? summary(change) : h('b', {}, capital(change.Summary)),
       change.By && h('small', {}, ` by ${change.By}`),
     ),
     h('span', { class: 'when' }, ago(Date.parse(change.Time) * 1e6), h('small', {}, clock(new Date(change.Time)))),
@@ -41,7 +42,13 @@ function entry(change, named) {
               'div',
               {},
               h('dt', {}, field.Name),
-              h('dd', {}, h('del', {}, shown(field.Old)), ' → ', h('ins', {}, shown(field.New))),
+              h(
+                'dd',
+                {},
+                h('del', {}, shown(field.Name, field.Old)),
+                ' → ',
+                h('ins', {}, shown(field.Name, field.New)),
+              ),
             ),
           ),
         ),
@@ -49,6 +56,17 @@ function entry(change, named) {
   )
 }
 
-/** @param {unknown} value */
-const shown = (value) =>
-  value === null || value === '' ? 'nothing' : typeof value === 'string' ? value : JSON.stringify(value)
+const isSize = (/** @type {string} */ name) => name.includes('capacity')
+
+/** The server's words, but a growth has units. @param {Change} change */
+function summary({ Summary: words, Fields: fields }) {
+  const grown = fields.every((field) => isSize(field.Name)) && fields.find((field) => field.Name === 'capacity')
+  return grown && grown.Old && grown.New ? `capacity ${bytes(Number(grown.Old))} → ${bytes(Number(grown.New))}` : words
+}
+
+/** @param {string} name @param {unknown} value */
+function shown(name, value) {
+  if (value === null || value === '') return 'nothing'
+  if (typeof value === 'number' && isSize(name)) return bytes(value)
+  return typeof value === 'string' ? value : JSON.stringify(value)
+}

@@ -1,0 +1,198 @@
+/** Does a dead host's service come back? The pause, fences and their devices, and a volume's holder and standbys. */
+
+import { to } from '../address.js'
+import { ask, attempt, get, segment } from '../api.js'
+import { h } from '../dom.js'
+import { action, confirm } from '../parts/action.js'
+import { head, nodeLink, nothing, section, stateOf, warning } from '../parts/pieces.js'
+import { paged } from '../parts/table.js'
+import { ago } from '../parts/time_ago.js'
+import { denial } from '../rights.js'
+import { capital, short } from '../words.js'
+
+/** @typedef {import('../answers.js').Fence} Fence */
+/** @typedef {import('../answers.js').FenceDevice} FenceDevice */
+/** @typedef {import('../answers.js').Pause} Pause */
+/** @typedef {import('../answers.js').Standby} Standby */
+/** @typedef {import('../answers.js').Volume} Volume */
+/** @typedef {import('../words.js').State} State */
+/** @typedef {{pause: Pause, fences: Fence[], devices: FenceDevice[], denied: string}} Data */
+/** @typedef {{standbys: Standby[], setting?: {Failover: string, Own: string}, pause?: Pause}} OfVolume */
+
+const LATEST = 20
+/** Fences. */
+const PAGE = 50
+
+/** @type {import('../shell.js').Page} */
+export const failover = { title: 'Failover', load, draw }
+
+/** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */
+async function load(_, signal) {
+  const [pause, fences, devices, denied] = await Promise.all([
+    get('operator/failover', {}, signal),
+    get('fences', { reverse: true, per_page: LATEST }, signal),
+    get('fence-devices', {}, signal),
+    denial('operator:write'),
+  ])
+  return { pause, fences, devices, denied }
+}
+
+/** @param {Data} data @param {import('../address.js').Address} at */
+function draw({ pause, fences, devices, denied }, at) {
+  const sickFirst = devices.toSorted((one, other) => Number(!one.Problem) - Number(!other.Problem))
+  const { rows, links } = paged(sickFirst, PAGE, at)
+  return [
+    head(
+      'Failover',
+      'If a host with an automatic volume is down and a standby waits, its fence device powers it off first.',
+      pause.Paused ? action('Resume failover', denied, resume, 'main') : action('Pause failover', denied, suspend),
+    ),
+    pauseWarning(pause),
+    fenceList(fences),
+    rows.length
+      ? section('Fence devices', h('ul', { class: 'claims calls' }, rows.map(device)), links)
+      : nothing(
+          'No fence devices',
+          'Without one, a dead host keeps its volumes until you fence it. Set one with ',
+          h('code', {}, 'volstore node fence-device set'),
+          '.',
+        ),
+  ]
+}
+
+/** Says why no host is fenced now; nothing if one would be. @param {Pause} [pause] */
+export function pauseWarning(pause) {
+  const link = h('a', { href: to(['failover']) }, 'Failover')
+  if (pause?.Paused) return warning(link, ` is paused (${pause.Reason}). A dead host keeps its volumes.`)
+  return Boolean(pause?.Brake) && warning(link, ` is held back: ${pause?.Brake}`)
+}
+
+const suspend = () =>
+  confirm({
+    title: 'Pause failover?',
+    consequence: ['No host is powered off until you resume it, so the services of a dead host stay down.'],
+    fields: [{ name: 'reason', label: 'Reason' }],
+    does: 'Pause',
+    act: ({ reason }) => ask('operator/failover', { method: 'PUT', body: { Paused: true, Reason: reason } }),
+  })
+
+const resume = () =>
+  confirm({
+    title: 'Resume failover?',
+    consequence: ['A host that is down now, and has an automatic volume with a standby, is powered off at once.'],
+    does: 'Resume',
+    act: () => ask('operator/failover', { method: 'PUT', body: { Paused: false } }),
+  })
+
+/** @param {FenceDevice} one @returns {State} */
+export function deviceState({ Problem: why, Checks: checks }) {
+  if (why) return { tone: 'bad', word: 'Wouldn’t work', why }
+  return checks.some((one) => one.Result) ? { tone: 'ok', word: 'Answers' } : { tone: 'wait', word: 'Not checked yet' }
+}
+
+/** @param {FenceDevice} one */
+const device = (one) =>
+  h(
+    'li',
+    { key: one.NodeID },
+    h('p', {}, nodeLink(one.NodeID, one.NodeName), h('small', { class: 'line' }, one.Program)),
+    stateOf(deviceState(one)),
+  )
+
+/** @param {Fence} fence @returns {State} */
+function fenceState({ State: state, Attempt: attempt, Error: error, Proof: proof, Ending: ending }) {
+  if (state === 'running') return { tone: 'wait', word: `Powering off, attempt ${attempt}`, why: error }
+  if (state === 'waiting') return { tone: 'bad', word: `Waits for attempt ${attempt + 1}`, why: error }
+  if (state === 'off') return { tone: 'warn', word: 'Confirmed off', why: proof }
+  return { tone: 'idle', word: capital(state), why: [proof, ending].filter(Boolean).join('; ') }
+}
+
+/** @param {Fence} one */
+const fence = (one) =>
+  h(
+    'li',
+    { key: one.ID },
+    h(
+      'p',
+      {},
+      nodeLink(one.NodeID, one.NodeName),
+      h('small', { class: 'line' }, `${one.Program}, `, ago(Date.parse(one.BegunAt ?? '') * 1e6)),
+    ),
+    stateOf(fenceState(one)),
+  )
+
+/** @param {Fence[]} fences */
+export const fenceList = (fences) =>
+  fences.length > 0 && section('Fences', h('ul', { class: 'claims calls' }, fences.map(fence)))
+
+/** @param {string} namespace @param {string} id @param {AbortSignal} signal @returns {Promise<OfVolume>} */
+export async function loadFailover(namespace, id, signal) {
+  const [standbys, setting] = await Promise.all([
+    attempt(get('standbys', { namespace, volume_id: id, per_page: PAGE }, signal)),
+    attempt(get(`volume/csi/${segment(id)}/failover`, { namespace }, signal)),
+  ])
+  const automatic = setting.value?.Failover === 'automatic'
+  const pause = automatic ? (await attempt(get('operator/failover', {}, signal))).value : undefined
+  return { standbys: standbys.value ?? [], setting: setting.value, pause }
+}
+
+/** @param {Volume} volume @param {OfVolume} found @param {string} denied Why the token may not move it. */
+export function failoverCard(volume, { standbys, setting, pause }, denied) {
+  const automatic = setting?.Failover === 'automatic'
+  if (!standbys.length && !automatic) return false
+  const holders = standbys.filter((one) => one.State === 'holding')
+  const waiting = standbys.filter((one) => one.State !== 'holding')
+  const policy = automatic
+    ? `Failover is automatic${setting.Own ? '' : ', by its class'}: a dead holder is powered off, and the next standby takes over.`
+    : 'Failover is manual: a dead holder keeps the volume until you fence its node.'
+  return section(
+    'Holder and standbys',
+    pauseWarning(pause),
+    h('p', { class: 'lead' }, policy, !waiting.length && ' No standby waits.'),
+    standbys.length > 0 &&
+      h(
+        'ul',
+        { class: 'entries' },
+        holders.map((one) => standby(one, { tone: 'busy', word: 'Holder' })),
+        waiting.map((one, place) =>
+          standby(
+            one,
+            standbyState(one, place),
+            one.State === 'waiting' && action('Move here', denied || one.Obstacle, () => move(volume, one)),
+          ),
+        ),
+      ),
+  )
+}
+
+/** @param {Standby} one @param {number} place @returns {State} */
+function standbyState({ State: state, Obstacle: why }, place) {
+  if (state === 'called') return { tone: 'wait', word: 'Taking over' }
+  return { tone: why ? 'warn' : 'idle', word: `Standby ${place + 1}`, why }
+}
+
+/** @param {Standby} one @param {State} state @param {import('../dom.js').Child} [button] */
+const standby = (one, state, button) =>
+  h(
+    'li',
+    { key: one.NodeID },
+    stateOf(state),
+    h('div', {}, nodeLink(one.NodeID, one.NodeName), h('small', { class: 'line' }, 'since ', ago(one.Since))),
+    button,
+  )
+
+/** @param {Volume} volume @param {Standby} target */
+function move(volume, target) {
+  const node = target.NodeName || short(target.NodeID)
+  confirm({
+    title: `Move ${volume.ID} to ${node}?`,
+    consequence: [`Its holder stops its command and unmounts the volume. Then the command starts on ${node}.`],
+    does: 'Move',
+    act: () =>
+      ask(`volume/csi/${segment(volume.ID)}/move`, {
+        method: 'PUT',
+        query: { namespace: volume.Namespace },
+        body: { NodeID: target.NodeID },
+      }),
+  })
+}

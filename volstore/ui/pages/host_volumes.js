@@ -1,0 +1,148 @@
+/** Which host volumes are there, and on which nodes? */
+
+import { hostVolumeAddress, to } from '../address.js'
+import { attempt, get, segment } from '../api.js'
+import { h } from '../dom.js'
+import { icon } from '../icons.js'
+import { listing } from '../parts/listing.js'
+import {
+  copying,
+  dash,
+  facts,
+  head,
+  modes,
+  namespaceTag,
+  nodeLink,
+  nothing,
+  section,
+  settings,
+  stateOf,
+} from '../parts/pieces.js'
+import { ago } from '../parts/time_ago.js'
+import { bytes, capital, counted, requestedSize, short } from '../words.js'
+
+/** @typedef {import('../answers.js').HostVolume & {NodeName?: string}} HostVolume */
+
+/** @param {HostVolume} one @returns {import('../words.js').State} */
+const hostVolumeState = ({ State: state, Error: why }) => ({
+  tone: why || state === 'unavailable' ? 'bad' : state === 'ready' ? 'ok' : 'wait',
+  word: capital(state),
+  why,
+})
+
+/** The rows with the names of their nodes, if the token may read those. @param {HostVolume[]} rows @param {AbortSignal} signal */
+async function withNodeNames(rows, signal) {
+  const ids = [...new Set(rows.map((one) => one.NodeID))]
+  const filter = `ID matches ${JSON.stringify(`^(${ids.map((id) => id.slice(0, 8).replace(/\W/g, '.')).join('|')})`)}`
+  /** @type {import('../answers.js').NodeItem[]} */
+  const nodes = (ids.length > 0 && (await attempt(get('nodes', { filter }, signal))).value) || []
+  const names = new Map(nodes.map((one) => [one.ID, one.Name]))
+  return rows.map((one) => ({ ...one, NodeName: names.get(one.NodeID) }))
+}
+
+/** @param {HostVolume} one */
+const capacity = (one) => (one.CapacityBytes ? bytes(one.CapacityBytes) : dash())
+
+export const hostVolumes = listing({
+  title: 'Host volumes',
+  path: 'host-volumes',
+  from: 'volumes',
+  query: { type: 'host', namespace: '*' },
+  search: ['Name', 'ID', 'NodeID'],
+  completed: withNodeNames,
+  key: (/** @type {HostVolume} */ one) => one.ID,
+  answer: (rows, more) =>
+    `${counted(rows.length, 'host volume')}${more ? ' on this page' : ''}. Each stays on its node.`,
+  columns: [
+    {
+      name: 'Host volume',
+      cell: (one) => [
+        h('a', { class: 'id', href: hostVolumeAddress(one) }, one.Name),
+        h('small', {}, namespaceTag(one.Namespace), h('code', {}, short(one.ID))),
+      ],
+    },
+    { name: 'State', cell: (one) => stateOf(hostVolumeState(one)) },
+    { name: 'Node', wide: 1, cell: (one) => nodeLink(one.NodeID, one.NodeName) },
+    { name: 'Plugin', wide: 2, cell: (one) => one.PluginID },
+    { name: 'Capacity', wide: 1, right: true, cell: capacity },
+  ],
+  empty: [
+    'No host volumes yet',
+    'A host volume is a directory on one node. ',
+    h('code', {}, 'volstore volume init --type=host'),
+    ' writes an example of its file.',
+  ],
+})
+
+/** Those of one node. @param {HostVolume[]} rows */
+export const hostVolumesCard = (rows) =>
+  rows.length > 0 &&
+  section(
+    'Host volumes',
+    h(
+      'ul',
+      { class: 'rows' },
+      rows.map((one) =>
+        h(
+          'li',
+          { key: one.ID },
+          h('a', { href: hostVolumeAddress(one) }, one.Name),
+          stateOf(hostVolumeState(one)),
+          h('span', {}, capacity(one)),
+        ),
+      ),
+    ),
+  )
+
+/** @type {import('../shell.js').Page} */
+export const hostVolume = { title: 'Host volume', load, draw }
+
+/** @param {import('../address.js').Address} at @param {AbortSignal} signal @returns {Promise<HostVolume>} */
+async function load({ path }, signal) {
+  const found = await get(`volume/host/${segment(path[1] ?? '')}`, { namespace: '*' }, signal)
+  return { ...found, NodeName: (await attempt(get(`node/${segment(found.NodeID)}`, {}, signal))).value?.Name }
+}
+
+/** @param {HostVolume} found */
+function draw(found) {
+  const users = (found.Allocations ?? []).map((one) =>
+    h(
+      'li',
+      { key: one.ID },
+      h('a', { href: to(['allocations', one.ID]) }, one.JobID || short(one.ID)),
+      h('code', {}, short(one.ID)),
+      h('span', {}, one.ClientStatus),
+    ),
+  )
+  return [
+    h('a', { class: 'up', href: to(['host-volumes']) }, icon('back'), 'Host volumes'),
+    head(found.Name, stateOf(hostVolumeState(found))),
+    h(
+      'div',
+      { class: 'sides' },
+      section(
+        'Details',
+        facts([
+          ['ID', [h('code', {}, found.ID), copying(found.ID, 'the ID')]],
+          ['Namespace', found.Namespace],
+          ['Node', nodeLink(found.NodeID, found.NodeName)],
+          ['Path', found.HostPath && [h('code', {}, found.HostPath), copying(found.HostPath, 'the path')]],
+          ['Plugin', found.PluginID],
+          ['Capacity', found.CapacityBytes && bytes(found.CapacityBytes)],
+          ['Requested size', requestedSize(found.RequestedCapacityMinBytes ?? 0, found.RequestedCapacityMaxBytes ?? 0)],
+          ['Access modes', modes(found.RequestedCapabilities)],
+          ['Created', ago(found.CreateTime)],
+        ]),
+      ),
+      h(
+        'div',
+        {},
+        section(
+          'Allocations',
+          users.length ? h('ul', { class: 'rows' }, users) : nothing('None', 'Nothing uses it now.'),
+        ),
+        settings('Parameters', found.Parameters),
+      ),
+    ),
+  ]
+}

@@ -1,0 +1,175 @@
+/**
+ * The actions that go to a volume's plugin. Each dialog closes once its operation is in the log, and the volume's page
+ * shows it from there.
+ */
+
+import { volumeAddress } from '../address.js'
+import { ask, attempt, get, segment } from '../api.js'
+import { h } from '../dom.js'
+import { confirm, tell } from '../parts/action.js'
+import { bytes, parseSize } from '../words.js'
+
+/** @typedef {import('../answers.js').Volume} Volume */
+/** @typedef {import('../answers.js').Snapshot} Snapshot */
+/** @typedef {import('../answers.js').VolumeClass} VolumeClass */
+
+const b = (/** @type {string} */ text) => h('b', {}, text)
+const pathOf = (/** @type {string} */ id) => `volume/csi/${segment(id)}`
+
+/**
+ * Create a volume from a class, empty or with a snapshot's content.
+ * @param {{namespace?: string, volumeClass?: string, snapshot?: Snapshot}} given What the page already knows.
+ */
+export async function create({ namespace = 'default', volumeClass, snapshot }) {
+  const title = snapshot ? `Create a volume from snapshot ${snapshot.Name}` : 'Create a volume'
+  const where = { namespace: snapshot?.Namespace }
+  const [listed, namespaces, source] = await Promise.all([
+    attempt(get('classes', where)),
+    attempt(get('namespaces')),
+    snapshot && attempt(get(`${pathOf(snapshot.SourceVolumeID)}/disk`, where)),
+  ])
+  if (listed.error) return tell(title, listed.error.message)
+  /** @type {VolumeClass[]} */
+  const all = listed.value
+  const classes = all.filter((one) => !snapshot || one.PluginID === snapshot.PluginID)
+  if (!classes.length) {
+    const lacks = snapshot ? `There is no class for plugin ${snapshot.PluginID}.` : 'There is no class yet.'
+    return tell(title, [lacks, ' An operator adds one with ', h('code', {}, 'volstore class apply FILE'), '.'])
+  }
+  /** @type {string[]} */
+  const names = namespaces.value?.map((/** @type {{Name: string}} */ one) => one.Name) ?? [namespace]
+  const places = snapshot ? [snapshot.Namespace] : names
+  confirm({
+    title,
+    consequence: [
+      snapshot
+        ? ['The new disk gets the snapshot’s content. Volume ', b(snapshot.SourceVolumeID), ' isn’t changed.']
+        : 'The class’s plugin makes an empty disk.',
+    ],
+    fields: [
+      { name: 'id', label: 'Volume ID', needed: true },
+      {
+        name: 'class',
+        label: 'Class',
+        value: classes.find((one) => one.Name === (volumeClass ?? source?.value?.Class))?.Name,
+        choices: classes.map((one) => [one.Name, `${one.Name} (${classInShort(one)})`]),
+      },
+      {
+        name: 'size',
+        label: 'Size',
+        hint: `Like 10GiB. Empty: the class’s default.${snapshot?.SizeBytes ? ` The snapshot has ${bytes(snapshot.SizeBytes)}.` : ''}`,
+      },
+      {
+        name: 'namespace',
+        label: 'Namespace',
+        value: places.find((one) => one === namespace),
+        choices: places.map((one) => [one, one]),
+      },
+    ],
+    does: 'Create',
+    danger: false,
+    act: async (chosen) => {
+      const id = chosen.id.trim()
+      const size = chosen.size.trim() ? parseSize(chosen.size) : 0
+      const { value } = await ask(`${pathOf(id)}/create`, {
+        method: 'PUT',
+        // Without `if_missing`, a volume that has this ID would be changed.
+        query: { namespace: chosen.namespace, detach: true, if_missing: true },
+        body: { Volumes: [{ ID: id, Class: chosen.class, RequestedCapacityMin: size, SnapshotID: snapshot?.ID }] },
+      })
+      if (!value.Operations.length) throw new Error(`Volume ${id} exists already; choose another ID.`)
+      location.hash = volumeAddress({ Namespace: chosen.namespace, ID: id })
+    },
+  })
+}
+
+/** @param {VolumeClass} one */
+const classInShort = ({ PluginID: plugin, DefaultSize: size, MaxSize: most }) =>
+  [plugin, size && `${bytes(size)} by default`, most && `${bytes(most)} at most`].filter(Boolean).join(', ')
+
+/** @param {Volume} volume */
+export function grow(volume) {
+  const present = volume.Capacity
+  confirm({
+    title: `Grow ${volume.ID}`,
+    consequence: [
+      'The plugin grows the disk. Its file system follows where it is mounted, or at the next mount.',
+      'A volume can’t shrink again.',
+    ],
+    fields: [
+      {
+        name: 'size',
+        label: 'New size',
+        needed: true,
+        hint: `Like 20GiB.${present ? ` It has ${bytes(present)}.` : ''}`,
+      },
+    ],
+    does: 'Grow',
+    danger: false,
+    act: async (chosen) => {
+      const size = parseSize(chosen.size)
+      if (size <= present) throw new Error(`It has ${bytes(present)} already; give a larger size.`)
+      await ask(`${pathOf(volume.ID)}/expand`, {
+        method: 'PUT',
+        query: { namespace: volume.Namespace, detach: true },
+        body: { RequestedCapacityMin: size },
+      })
+    },
+  })
+}
+
+/** @param {Volume} volume */
+export function takeSnapshot(volume) {
+  const time = new Date().toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-')
+  confirm({
+    title: `Take a snapshot of ${volume.ID}`,
+    consequence: ['It holds what is on the disk at that moment, as after a power cut.'],
+    fields: [{ name: 'name', label: 'Name', needed: true, value: `${volume.ID.slice(0, 100)}-${time}` }],
+    does: 'Take snapshot',
+    danger: false,
+    act: async ({ name }) => {
+      const { value } = await ask('volumes/snapshot', {
+        method: 'PUT',
+        query: { namespace: volume.Namespace, detach: true },
+        body: { Snapshots: [{ SourceVolumeID: volume.ID, Name: name.trim() }] },
+      })
+      if (!value.Operations.length) throw new Error(`Snapshot ${name} exists already; choose another name.`)
+    },
+  })
+}
+
+/** @param {Snapshot} snapshot */
+export function deleteSnapshot(snapshot) {
+  const name = snapshot.Name || snapshot.ID
+  confirm({
+    title: `Delete snapshot ${name}?`,
+    consequence: [
+      b('Its content is destroyed at the provider. This can’t be undone.'),
+      ['Volume ', b(snapshot.SourceVolumeID), ' isn’t changed.'],
+    ],
+    does: 'Delete snapshot',
+    typed: name,
+    act: () =>
+      ask('volumes/snapshot', {
+        method: 'DELETE',
+        query: { namespace: snapshot.Namespace, plugin_id: snapshot.PluginID, snapshot_id: snapshot.ID, detach: true },
+      }),
+  })
+}
+
+/** @param {Volume} volume @param {boolean} held */
+export function destroy(volume, held) {
+  confirm({
+    title: `Delete ${volume.ID} and its data?`,
+    consequence: [
+      b('All data on the volume are destroyed. This can’t be undone, not even by restoring a backup of the registry.'),
+      ['Plugin ', b(volume.PluginID), ' deletes the disk ', b(volume.ExternalID), '.'],
+      'To remove the volume from the registry and keep its disk, use Deregister instead.',
+      held && 'It is claimed now, so this is refused until it is released.',
+    ],
+    does: 'Delete volume and data',
+    typed: volume.ID,
+    act: () =>
+      ask(`${pathOf(volume.ID)}/delete`, { method: 'DELETE', query: { namespace: volume.Namespace, detach: true } }),
+  })
+}

@@ -1,0 +1,104 @@
+/** Which snapshots are there: all of them, and those of one volume. */
+
+import { to, volumeAddress } from '../address.js'
+import { ask, attempt, get, segment } from '../api.js'
+import { h } from '../dom.js'
+import { action } from '../parts/action.js'
+import { listing } from '../parts/listing.js'
+import { dash, namespaceTag, section, stateOf } from '../parts/pieces.js'
+import { ago } from '../parts/time_ago.js'
+import { withDenials } from '../rights.js'
+import { bytes, counted, scheduleInWords } from '../words.js'
+import { create, deleteSnapshot } from './lifecycle_actions.js'
+
+/** @typedef {import('../answers.js').Snapshot & {denied: string}} Row `denied`: why the token may not use or delete it. */
+/** @typedef {{rows: Row[], more: boolean, schedule?: import('../answers.js').Schedule}} OfVolume */
+
+const LATEST = 5
+/** The most that a volume's page shows. */
+
+/** @param {Row} one */
+const actions = (one) =>
+  h(
+    'div',
+    { class: 'actions' },
+    action('New volume', one.denied || (one.IsReady ? '' : 'It isn’t ready yet.'), () => create({ snapshot: one })),
+    action('Delete', one.denied, () => deleteSnapshot(one), 'careful'),
+  )
+
+/** @param {Row} one */
+const source = ({ Namespace: namespace, SourceVolumeID: id }) =>
+  h('a', { href: volumeAddress({ Namespace: namespace, ID: id }) }, id)
+
+/** @param {Row} one */
+const taken = (one) => [ago(one.CreateTime * 1e9), one.Scheduled && ', by schedule']
+
+/** @param {Row} one */
+const unready = (one) => !one.IsReady && stateOf({ tone: 'wait', word: 'Not ready' })
+
+export const snapshots = listing({
+  title: 'Snapshots',
+  path: 'snapshots',
+  query: { namespace: '*', reverse: true },
+  search: ['Name', 'SourceVolumeID', 'ID'],
+  completed: withDenials,
+  key: (/** @type {Row} */ one) => `${one.PluginID} ${one.ID}`,
+  answer: (rows, more) => `${counted(rows.length, 'snapshot')}${more ? ' on this page' : ''}, the newest first.`,
+  columns: [
+    {
+      name: 'Snapshot',
+      cell: (one) => [h('span', { class: 'id line' }, one.Name || one.ID), h('small', {}, taken(one)), unready(one)],
+    },
+    { name: 'Volume', wide: 1, cell: (one) => [source(one), h('small', {}, namespaceTag(one.Namespace))] },
+    { name: 'Plugin', wide: 2, cell: (one) => h('a', { href: to(['plugins', one.PluginID]) }, one.PluginID) },
+    { name: 'Size', wide: 1, right: true, cell: (one) => (one.SizeBytes ? bytes(one.SizeBytes) : dash()) },
+    { name: 'Actions', buttons: true, cell: actions },
+  ],
+  empty: ['No snapshots yet', 'Take one on a volume’s page, or give its class a schedule.'],
+})
+
+/** @param {string} namespace @param {string} id @param {AbortSignal} signal @returns {Promise<OfVolume>} */
+export async function loadSnapshots(namespace, id, signal) {
+  const [listed, schedule] = await Promise.all([
+    attempt(ask('snapshots', { query: { namespace, volume_id: id, reverse: true, per_page: LATEST }, signal })),
+    attempt(get(`volume/csi/${segment(id)}/schedule`, { namespace }, signal)),
+  ])
+  return {
+    rows: await withDenials(listed.value?.value ?? []),
+    more: Boolean(listed.value?.next),
+    schedule: schedule.value,
+  }
+}
+
+/** @param {OfVolume} found @param {boolean} exists Whether the volume does: its snapshots may outlive it. */
+export function snapshotsCard({ rows, more, schedule }, exists) {
+  if (!rows.length && !schedule?.Every) return false
+  return section(
+    'Snapshots',
+    exists && h('p', { class: 'lead' }, schedule?.Every ? scheduled(schedule) : 'No schedule.'),
+    rows.length > 0 && h('ul', { class: 'entries' }, rows.map(entry)),
+    more && h('p', {}, h('a', { href: to(['snapshots'], { search: rows[0]?.SourceVolumeID }) }, 'All its snapshots')),
+  )
+}
+
+/** @param {import('../answers.js').Schedule} schedule */
+const scheduled = (schedule) => [
+  `Schedule: ${scheduleInWords(schedule)}`,
+  schedule.Class && [', from class ', h('a', { href: to(['classes', schedule.Class]) }, schedule.Class)],
+  '.',
+]
+
+/** @param {Row} one */
+const entry = (one) =>
+  h(
+    'li',
+    { key: one.ID },
+    h(
+      'div',
+      {},
+      h('span', { class: 'id' }, one.Name || one.ID),
+      h('small', { class: 'line' }, taken(one), one.SizeBytes > 0 && `, ${bytes(one.SizeBytes)}`),
+    ),
+    unready(one),
+    actions(one),
+  )

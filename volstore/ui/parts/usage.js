@@ -1,0 +1,65 @@
+/** How full volumes are. */
+
+import { h } from '../dom.js'
+import { bytes, grouped } from '../words.js'
+import { section, stateOf } from './pieces.js'
+import { ago } from './time_ago.js'
+
+/** @typedef {import('../answers.js').Usage} Usage */
+
+const NEARLY_FULL = 0.9
+
+/** As `df` counts: what is reserved for root isn't there. @param {number} used @param {number} free @param {number} total */
+const share = (used, free, total) => Math.min(1, used / ((free ? used + free : total) || Infinity))
+const ofBytes = (/** @type {Usage} */ one) => share(one.UsedBytes, one.AvailableBytes, one.TotalBytes)
+const ofInodes = (/** @type {Usage} */ one) => share(one.UsedInodes, one.AvailableInodes, one.TotalInodes)
+
+/** The share of bytes or of inodes that is used, whichever is larger. @param {Usage} usage */
+export const fullness = (usage) => Math.max(ofBytes(usage), ofInodes(usage))
+
+const percent = (/** @type {number} */ part) => `${Math.floor(part * 100)}%`
+
+/** @param {number} part From 0 to 1. */
+export const meter = (part) =>
+  h('i', {
+    class: part >= NEARLY_FULL ? 'meter full' : 'meter',
+    role: 'img',
+    'aria-label': `${percent(part)} full`,
+    vars: { '--share': percent(part) },
+  })
+
+/** @param {string} label @param {string} words @param {number} part */
+const gauge = (label, words, part) =>
+  h('div', {}, h('p', {}, h('b', {}, label), h('span', {}, `${words} (${percent(part)})`)), meter(part))
+
+/** A mounted volume's bytes, inodes and condition. @param {import('../answers.js').VolumeUsage} [measured] */
+export function usageCard({ Usage: usage, Abnormal: abnormal } = { Usage: null, Abnormal: [] }) {
+  if (!usage && !abnormal.length) return false
+  return section(
+    'Usage',
+    usage && gauges(usage),
+    abnormal.map((one) => h('p', {}, stateOf({ tone: 'bad', word: 'Condition: abnormal', why: one.Message }))),
+    usage &&
+      h(
+        'p',
+        { class: 'lead' },
+        fullness(usage) >= NEARLY_FULL && [stateOf({ tone: 'bad', word: 'Nearly full.' }), ' '],
+        'Measured ',
+        ago(usage.MeasureTime),
+        abnormal.length ? '.' : '. Condition: no fault reported.',
+      ),
+  )
+}
+
+/** Of a block device only the size is known. @param {Usage} usage */
+function gauges(usage) {
+  const { UsedBytes, AvailableBytes, TotalBytes, UsedInodes, TotalInodes } = usage
+  return h(
+    'div',
+    { class: 'gauges' },
+    UsedBytes + AvailableBytes > 0
+      ? gauge('Space', `${bytes(UsedBytes)} of ${bytes(TotalBytes)}`, ofBytes(usage))
+      : h('p', {}, h('b', {}, 'Size'), bytes(TotalBytes)),
+    TotalInodes > 0 && gauge('Inodes', `${grouped(UsedInodes)} of ${grouped(TotalInodes)}`, ofInodes(usage)),
+  )
+}
