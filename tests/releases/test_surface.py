@@ -9,22 +9,8 @@ from tests.releases import surface, trees
 
 RECORDED = {one: json.loads((trees.RECORDS / one / "surface.json").read_text()) for one in trees.RELEASES}
 
-_WERE_REFUSED = (
-    # The releases answered these with 501. Nomad takes no POST for a create, and no write is stale.
-    "routes / POST /v1/volume/csi/{}/create: gone",
-    *(
-        f"routes / {route} / query and headers / {name}: gone"
-        for name in ("stale", "consistent", "max_stale")
-        for route in (
-            *("PUT /v1/volume/csi/{}/create", "DELETE /v1/volume/csi/{}/delete"),
-            *(f"{method} /v1/volumes/snapshot" for method in ("PUT", "POST", "DELETE")),
-        )
-    ),
-)
 EXCUSED = {
-    "1db1853f": _WERE_REFUSED,
     "a31797f": (
-        *_WERE_REFUSED,
         # The next release had replaced these, and they can't be both.
         "python / volstore.client / Client / members / request / awaited:",
         "python / volstore.metrics / Figures: the parameter",

@@ -62,6 +62,7 @@ def test_every_endpoint_declares_its_rights() -> None:
         # There is nothing to see.
         *(endpoint.name for endpoint in EMPTY_LISTS),
         "applyNodeMeta",
+        "createVolumeByPost",
         "listOwnAclPolicies",
         "listAclRoles",
         "whyAllowed",

@@ -28,14 +28,14 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import rewriting_refusal
 from volstore.core.volumes.rows import Key, Volume
-from volstore.http.auth.rights import READ_VOLUME, Need
-from volstore.http.json.parameters import BOOLEAN, NAMESPACE, READS, WAIT, Parameter
-from volstore.http.json.reader import InvalidBody, read_json
+from volstore.http.auth.rights import READ_VOLUME, Need, nothing
+from volstore.http.json.parameters import BOOLEAN, NAMESPACE, READS, WAIT, WRITING, Parameter
+from volstore.http.json.reader import PIECE_BYTES, InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import REQUESTS, Integer, Object, SchemaError
 from volstore.http.server.call import Call, path_disagrees
 from volstore.http.server.commit import commit, unless
-from volstore.http.server.declaration import NotFound, Read, Write
+from volstore.http.server.declaration import Local, NotFound, Read, Write
 from volstore.http.server.registry import Contact, freshness
 
 WRITES = 'csi-write-volume in {namespace}, and plugin { policy = "read" }'
@@ -219,6 +219,20 @@ def _disk(namespace: str, id: str, state: State) -> DiskView:
     return DiskView(disk.csi_name, disk.class_name, disk.expand_error, disk.expand_to, operations, root_view(disk))
 
 
+def _not_by_post(call: Call) -> Reply:
+    raise ApiError(501, "Invalid method: create volumes by PUT")
+
+
+CREATE_BY_POST = Local(
+    route="POST /v1/volume/csi/{id}/create",
+    name="createVolumeByPost",
+    need=nothing,
+    summary="Not supported, as in Nomad: use PUT",
+    parameters=(NAMESPACE, *WRITING, *READS),
+    largest_body=PIECE_BYTES,
+    statuses=(501,),
+    reply=_not_by_post,
+)
 CREATE_VOLUMES = Write(
     route="PUT /v1/volume/csi/{id}/create",
     by_post=False,
@@ -235,6 +249,7 @@ CREATE_VOLUMES = Write(
         Parameter("if_missing", "Leave an existing volume as it is, and join any create of its ID.", BOOLEAN),
         Parameter("node_id", "Create it where this node can reach it."),
         Parameter("keep_secrets", "An existing volume keeps its secrets if none are given.", BOOLEAN),
+        *READS,
     ),
     statuses=(404, 412, 501, 502),
     body=_CREATE,
@@ -257,7 +272,7 @@ DELETE = Write(
     name="deleteVolume",
     denial=WRITES,
     summary="Delete a volume's disk through its plugin, and then the volume",
-    parameters=(NAMESPACE, DETACH, WAIT),
+    parameters=(NAMESPACE, DETACH, WAIT, *READS),
     statuses=(404, 501, 502),
     takes_secrets=True,
     reply=_delete,
