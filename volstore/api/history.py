@@ -19,7 +19,7 @@ from volstore.api.events.summaries import change_words, shown, who_words
 from volstore.api.volumes.lists import VOLUME
 from volstore.api.volumes.views import nobody, volume_view
 from volstore.api.volumes.watch import VolumeTopic
-from volstore.core.history.changes import NODE, RESTORED, TOKEN, Change
+from volstore.core.history.changes import DELETED, NODE, RESTORED, TOKEN, Change
 from volstore.core.history.reading import AllChanges, Forgotten, as_of, changes_of, end_of, index_at
 from volstore.core.history.table import RESTORES
 from volstore.core.state import State
@@ -150,12 +150,15 @@ def past_moment(text: str) -> Moment:
     return parsed
 
 
+_ENDS = {RESTORED: "it was there until a backup was restored", DELETED: "it was deleted with its disk"}
+
+
 def not_found(state: State, namespace: str, id: str) -> str:
     """The error for an unknown volume. If it was there, the text says until when, and who removed it."""
     last = end_of(state, namespace, id)
     if last is None:
         return "volume not found"
-    did = "it was there until a backup was restored" if last.cause == RESTORED else "it was deregistered"
+    did = _ENDS.get(last.cause, "it was deregistered")
     by = f" by {words}" if (words := who_words(last.who)) else ""
     return f"volume not found: {did} at {go_time(last.date)[:19]}Z{by} (index {last.index})"
 

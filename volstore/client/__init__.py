@@ -21,6 +21,7 @@ if TYPE_CHECKING:
         Row,
         Schedule,
         Snapshot,
+        Usage,
         Volume,
         VolumeClass,
     )
@@ -49,6 +50,7 @@ __all__ = [
     "Snapshot",
     "SyncClient",
     "Unreachable",
+    "Usage",
     "Volume",
     "VolumeClass",
     "from_environment",

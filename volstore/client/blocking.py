@@ -20,7 +20,7 @@ from volstore.client.members import MEMBERS, addresses
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Operation, Snapshot, Volume
+    from volstore.client.rows import Operation, Snapshot, Usage, Volume
 
 T = TypeVar("T")
 
@@ -96,6 +96,9 @@ class SyncClient:
 
     def schedule_snapshots(self, volume_id: str, every: str, keep: str = "", *, namespace: str = "") -> None:
         result_of(self._client.schedule_snapshots(volume_id, every, keep, namespace=namespace))
+
+    def usage(self, volume_id: str, *, namespace: str = "") -> Usage | None:
+        return result_of(self._client.usage(volume_id, namespace=namespace))
 
     def wait(self, operation_id: str, *, progress: Progress | None = None) -> Operation:
         return result_of(self._client.wait(operation_id, progress=progress))

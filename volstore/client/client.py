@@ -15,7 +15,7 @@ from volstore.client.members import Members, new_key
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Operation, Row, Snapshot, Volume
+    from volstore.client.rows import Operation, Row, Snapshot, Usage, Volume
 
 Kind = TypeVar("Kind", bound="Row")
 Mode = Literal["read", "write"]
@@ -206,6 +206,13 @@ class Client:
         """Give a volume its own schedule, in durations like "6h" and "7d". An empty `every` turns snapshots off."""
         path = f"/v1/volume/csi/{segment(volume_id)}/schedule"
         await self.request("PUT", path, _within(namespace), {"Every": every, "Keep": keep})
+
+    async def usage(self, volume_id: str, *, namespace: str = "") -> Usage | None:
+        """A volume's latest figures; None unless it is mounted and measured."""
+        from volstore.client.rows import Measured
+
+        path = f"/v1/volume/csi/{segment(volume_id)}/usage"
+        return Measured.read(await self.request("GET", path, _within(namespace))).usage
 
     async def wait(self, operation_id: str, *, progress: Progress | None = None) -> Operation:
         """The operation, once it is done. Raises OperationFailed if it ends in another way."""

@@ -207,6 +207,28 @@ class Snapshot(Row, frozen=True, kw_only=True):
     scheduled: bool = False
 
 
+class Usage(Struct, frozen=True, rename=_in_the_api):
+    """What a mounted volume uses; volstore's alone. `measure_time`: nanoseconds since 1970. Of a block device only
+    `total_bytes` is known."""
+
+    used_bytes: int = 0
+    available_bytes: int = 0
+    total_bytes: int = 0
+    used_inodes: int = 0
+    available_inodes: int = 0
+    total_inodes: int = 0
+    nearly_full: bool = False
+    node_id: str = ""
+    measure_time: int = 0
+
+
+class Measured(Row, frozen=True, kw_only=True):
+    """The answer that has a volume's usage."""
+
+    id: str = ""
+    usage: Usage | None = None
+
+
 class Operation(Row, frozen=True, kw_only=True):
     """The creation, expansion or deletion of a volume or snapshot; volstore's alone. `state`: queued, assigned, done,
     failed, cancelled or leaked. `step` says in words what it does or waits for."""

@@ -139,6 +139,8 @@ async def run(settings: NodeSettings) -> None:
         raise CannotRun(str(error)) from None
     fencing.got_device = registration.heartbeats.hurry
     reconciler.is_expected = mounting.is_expected
+    expansions = Expansions(reconciler, registry.expansion)
+    mounting.is_growing = expansions.is_growing
     usages = Usages(reconciler, host.table, registry.usage)
     standbys = Standbys(reconciler, registry, holds, boot_id)
     engines = None
@@ -180,7 +182,7 @@ async def run(settings: NodeSettings) -> None:
             host_volumes.run(),
             operations.run(),
             usages.run(),
-            Expansions(reconciler, registry.expansion).run(),
+            expansions.run(),
             fencing.run(),
             mounting.run(),
             holds.run(),

@@ -156,6 +156,21 @@ async def test_wrong_arguments_are_named(volume, words, fault):
     assert (fault in said, "hush" in said) == (True, False), said
 
 
+async def test_the_history_shows_schedules_and_tells_a_delete_from_a_deregister(volume):
+    await volume("create db --class fast")
+    for words in ("--off", "--off", "--as-class", "--every 6h --keep 48h"):
+        await volume(f"snapshot schedule db {words}")
+    await volume("delete db")
+    assert [line[21:].split(", by ")[0] for line in (await volume("history db")).splitlines()] == [
+        "registered",
+        'updated: snapshot_schedule "" → "off"',
+        'updated: snapshot_schedule "off" → ""',
+        'updated: snapshot_schedule "" → "every 6h, kept for 48h"',
+        "deleted with its disk",
+    ]
+    assert "it was deleted with its disk" in await volume("status db", 1)
+
+
 async def test_the_python_client_has_typed_calls(agent):
     async with Client(Connection(agent.api.url, token=MANAGEMENT)) as client:
         await client.put_class({**FAST, "Name": "timed", "SnapshotSchedule": {"Every": "1h", "Keep": "2h"}})

@@ -6,11 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.lifecycle.fleet import Fleet, wanted
+from volstore.api.lifecycle.work import assigned
 from volstore.core.attachments.commands import ReportAttachmentsV2
 from volstore.core.attachments.problems import of_registry
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import ConfirmNodes, NoteRecoveryV2
-from volstore.core.lifecycle import expanding, operations
+from volstore.core.lifecycle import expanding, operations, outcomes
 from volstore.core.lifecycle.reports import RenewLease, ReportCall, ReportExpansion
 from volstore.core.lifecycle.requests import (
     CancelVolumeOperation,
@@ -87,6 +88,18 @@ def test_a_disk_that_was_only_registered_is_never_taken_or_deleted(fleet):
     fleet.done(DELETE)
     fleet.work(3000)
     assert (list(fleet.driver.disks), problems(fleet)) == ([disk.id], [])
+
+
+def test_errors_of_the_driver_never_cost_an_older_disk_of_the_same_name(fleet):
+    disk = fleet.driver._new(fleet.driver.disks, "v", 10)
+    id = fleet.begun(CREATE)
+    for _ in range(outcomes.MOST_REFUSALS):
+        fleet.fail(id, "UNAVAILABLE")
+        fleet.pass_(60)
+    fleet.work(3000)
+    assert (list(fleet.driver.disks), problems(fleet)) == ([disk.id], ["storage-leaked"])
+    fleet.done(CancelVolumeOperation(id))
+    assert fleet.create().external_id == disk.id
 
 
 def test_a_create_that_lands_after_the_delete_is_removed():
@@ -198,6 +211,28 @@ def test_a_delete_is_refused_while_anything_needs_the_disk(fleet):
     fleet.work()
     fleet.done(ReportAttachmentsV2("n2", "boot", fleet.state.index, (), (UnexpectedMount("/x", "p", disk),)))
     assert "node n2 has a mount of it" in refusal(fleet.do(DELETE))
+
+
+def test_a_delete_waits_for_the_clean_up_of_a_snapshot(fleet):
+    fleet.create()
+    taking = fleet.begun(SNAPSHOT)
+    fleet.call(fleet.operation(taking))
+    fleet.fail(taking, "INTERNAL")
+    fleet.done(CancelVolumeOperation(taking))
+    id = fleet.begun(DELETE)
+    fleet.fail(fleet.operation(taking).partner, "UNAVAILABLE")
+    assert not fleet.assigned()
+    fleet.work(60)
+    assert (fleet.operation(id).state, fleet.driver.disks, fleet.driver.snapshots) == ("done", {}, {})
+
+
+def test_a_cancelled_attempt_has_no_time_to_begin_its_call(fleet):
+    fleet.create()
+    id = fleet.begun(DELETE)
+    node_id = fleet.operation(id).executor
+    assert assigned(fleet.state, node_id)[0].lease_ns > 0
+    fleet.done(CancelVolumeOperation(id))
+    assert assigned(fleet.state, node_id)[0].lease_ns == 0
 
 
 def test_nothing_uses_a_disk_that_is_or_may_still_be_deleted(fleet):

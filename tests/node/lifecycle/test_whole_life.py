@@ -114,7 +114,9 @@ def test_a_device_grows_while_it_is_mounted_and_at_its_next_mount(life):
     owner.ended(owner.expand("db1", 3 * MIB))
     until(lambda: "not while in use" in disk()["ExpandError"], host.text)
     host.unmount()
+    fleet.faults(Fault(call="NodeExpandVolume", kind="late", seconds=0.5))
     host.mount()
+    assert size() == 3 * MIB
     until(lambda: not disk()["ExpandTo"], host.text)
     asked = [call["request"]["capacity_range"]["required_bytes"] for call in fleet.calls("NodeExpandVolume")]
     assert (size(), asked) == (3 * MIB, [2 * MIB, 2 * MIB, 3 * MIB, 3 * MIB])

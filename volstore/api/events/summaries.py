@@ -17,6 +17,7 @@ from volstore.core.history.changes import (
     CANCELLED,
     CLUSTER,
     CONDITION,
+    DELETED,
     DETACHED,
     FAILOVER_AUTOMATIC,
     FAILOVER_MANUAL,
@@ -176,7 +177,7 @@ def change_words(change: Change) -> str:
     if change.came:
         return "registered"
     if change.gone:
-        return "deregistered"
+        return "deleted with its disk" if change.cause == DELETED else "deregistered"
     said = [claim_words(moved.allocation_id, moved.old, moved.new) for moved in change.claims[:SHOWN]]
     if len(change.claims) > SHOWN:
         said.append(f"{len(change.claims) - SHOWN} claims more")

@@ -72,8 +72,9 @@ def assigned(state: State, node_id: str) -> list[AssignedView]:
 
 
 def _lease(state: State, one: VolumeOperation) -> int:
-    """Only the next move of log time can count time that has passed already."""
-    return max(0, one.lease_until - MAX_STEP - state.log_time)
+    """Only the next move of log time can count time that has passed already. A cancelled attempt has no time
+    left, so a node that hasn't taken it yet makes no call."""
+    return 0 if one.cancelled else max(0, one.lease_until - MAX_STEP - state.log_time)
 
 
 def root_view(disk: Disk | None) -> RootView | None:

@@ -49,7 +49,7 @@ def find_volume(client: SyncClient, volume_id: str, *, list_matches: bool) -> An
                     raise
                 gone = error.text
     matches = list_volumes(client, type="csi", prefix=volume_id)
-    if not matches and "deregistered" in gone:
+    if not matches and ("deregistered" in gone or "deleted" in gone):
         raise NotFound(f'"{volume_id}": {gone}')
     exact = [item for item in matches if item["ID"] == volume_id]
     found = only_match(exact or matches, volume_id, "volume", volume_table if list_matches else None)

@@ -40,17 +40,17 @@ MOST_CLAIMS = 32
     POWERED_OFF,
     FAILOVER_AUTOMATIC,
     FAILOVER_MANUAL,
-) = range(16)
+    DELETED,
+) = range(17)
 """Causes of a change. Some are changes of their own: PLUGIN_LOST and PLUGIN_BACK of a plugin, RESTORED of everything,
-and the two of failover of that setting."""
+and the two of failover of that setting. DELETED: the volume was removed with its disk."""
 
 ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 """The kind of caller: without a token, with a token, a node by its secret, or the cluster itself."""
 
-CONDITION = "condition"
-"""The name of a field in changes that the volume's row doesn't have: why its plugin finds it abnormal."""
-PROOF = "proof"
-"""Another such field: how it is known that the host of the ended claims is off."""
+CONDITION, PROOF, SNAPSHOT_SCHEDULE = _NOTED = "condition", "proof", "snapshot_schedule"
+"""Texts in changes that the volume's row doesn't have: why its plugin finds it abnormal, how it is known that the host
+of the ended claims is off, and its own schedule."""
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """Fields that aren't recorded: they follow from the others."""
@@ -155,8 +155,8 @@ def beside(context: Context) -> bytes:
     return _encode((context.index, context.date, context.at, context.cause, context.who))
 
 
-def of_condition(context: Context, old: str, new: str) -> bytes:
-    moved = FieldMoved(CONDITION, msgspec.Raw(_encode(old)), msgspec.Raw(_encode(new)))
+def noted(context: Context, name: str, old: str, new: str) -> bytes:
+    moved = FieldMoved(name, msgspec.Raw(_encode(old)), msgspec.Raw(_encode(new)))
     return _encode((context.index, context.date, context.at, context.cause, context.who, False, (moved,)))
 
 
@@ -205,9 +205,7 @@ def undone(row: Volume | None, change: Change) -> Volume | None:
     if row is None:
         raise CanNotUndo
     before: dict[str, Any] = {
-        moved.name: _reader(moved.name)(moved.old)
-        for moved in change.fields
-        if moved.name not in ("secrets", CONDITION, PROOF)
+        moved.name: _reader(moved.name)(moved.old) for moved in change.fields if moved.name not in ("secrets", *_NOTED)
     }
     for place, name in enumerate(_CLAIMS):
         claims = dict(getattr(row, name))
@@ -229,7 +227,7 @@ def values(moved: FieldMoved) -> tuple[Any, Any] | None:
 
 @cache
 def _reader(name: str) -> Any:
-    if name in (CONDITION, PROOF):
+    if name in _NOTED:
         return msgspec.msgpack.Decoder(str).decode
     field = next(field for field in msgspec.structs.fields(DatedVolume) if field.name == name)
     return msgspec.msgpack.Decoder(field.type).decode

@@ -29,7 +29,7 @@ from volstore.core.history.changes import (
     addition,
     beside,
     difference,
-    of_condition,
+    noted,
 )
 from volstore.core.history.table import PLUGINS, RESTORES, Histories, HistoryBounds
 from volstore.core.nodes.rows import Plugin
@@ -111,10 +111,10 @@ class Recorder:
         for volume in volumes:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at)
 
-    def condition(self, state: Present, key: tuple[str, str], old: str, new: str) -> None:
-        """Record why a volume is abnormal; "" if it isn't."""
+    def note(self, state: Present, key: tuple[str, str], name: str, old: str, new: str) -> None:
+        """Record a change of a volume's CONDITION or SNAPSHOT_SCHEDULE."""
         context = self._context_of(state)
-        self.table.add(key, of_condition(context, old, new), context.index, context.at)
+        self.table.add(key, noted(context, name, old, new), context.index, context.at)
 
     def plugin(self, state: Present, old: Plugin | None, new: Plugin | None) -> None:
         """Record that the plugin's volumes can no longer be mounted, or can again."""

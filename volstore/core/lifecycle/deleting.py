@@ -7,8 +7,9 @@ from msgspec.structs import replace
 from volstore.core.attachments import claiming
 from volstore.core.backups.restored import silence, silent_host, unchecked
 from volstore.core.claims.holders import holders
+from volstore.core.history.changes import DELETED
 from volstore.core.lifecycle import clean_ups, operations, placement
-from volstore.core.lifecycle.rows import CREATE_VOLUME, DELETE, DELETE_VOLUME, DONE, Disk, VolumeOperation
+from volstore.core.lifecycle.rows import CLEAN_UP, CREATE_VOLUME, DELETE, DELETE_VOLUME, DONE, Disk, VolumeOperation
 from volstore.core.nodes.executors import CREATE_DELETE
 from volstore.core.nodes.plugins import release_plugin
 from volstore.core.rules import Refusal
@@ -44,6 +45,8 @@ def begin(state: State, volume: Volume, secrets: dict[str, str]) -> str | Refusa
     if why := in_use(state, volume):
         return Refusal(409, f"volume in use: {volume.id}: {why}")
     for one in lifecycle.on_disk(volume.plugin_id, volume.external_id):
+        if one.kind == CLEAN_UP and one.of_snapshot:  # `assign` lets the delete wait for it
+            continue
         if one.kind != DELETE or one.cancelled:
             return Refusal(409, f"volume in use: {volume.id}: operation {one.id} ({one.kind}) isn't finished")
         lifecycle.store_quietly(replace(one, secrets=one.secrets | secrets))
@@ -86,6 +89,7 @@ def succeeded(state: State, one: VolumeOperation) -> None:
         state.lifecycle.remove_disk(disk)
         if disk.may_return:
             _watch(state, one, volume, disk)
+    state.recorder.begin(one.caller, DELETED)
     state.remove_volume(volume.namespace, volume.id)
     release_plugin(state, volume.plugin_id)
     operations.end(state, one, DONE)

@@ -16,6 +16,7 @@ from volstore.core.lifecycle.rows import (
     CLEAN_UP,
     CREATE_VOLUME,
     CUT_SNAPSHOT,
+    DELETE,
     LEAKED,
     OPERATION_PREFIX,
     QUEUED,
@@ -100,6 +101,8 @@ def assign(state: State, plugin_id: str) -> None:
             break
         if one.external_id and (one.external_id in disks or lifecycle.running(plugin_id, one.external_id)):
             continue
+        if one.kind == DELETE and len(lifecycle.on_disk(plugin_id, one.external_id)) > 1:
+            continue  # a snapshot's clean-up needs the disk to find what it looks for
         if (needs := placement.abilities(one)) not in able:
             able[needs] = executors(state, plugin_id, *needs)
         if able[needs] and (executor := placement.choose(state, one, able[needs])):

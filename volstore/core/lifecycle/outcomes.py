@@ -86,12 +86,23 @@ def _fail(state: State, one: VolumeOperation, code: str, message: str, open_at: 
     is_busy = one.kind == CLEAN_UP and code == "FAILED_PRECONDITION"
     if one.cancelled:
         _give_up(state, one, CANCELLED, creating.cancellation(one))
+    elif one.refusals >= MOST_REFUSALS and _may_be_older(state, one):
+        clean_ups.leak(state, one, f"it may be older than this request, so it isn't deleted: {refusal.text}")
     elif (is_certain and code in texts.FINAL and not is_busy) or one.refusals >= MOST_REFUSALS:
         _give_up(state, one, FAILED, refusal)
     elif one.kind == CREATE and one.copies and not is_certain and (open_at or code != _PENDING):
         creating.begin_again(state, one)
     else:
         operations.rest(state, one, min(2 ** min(one.failures - 1, 6), 60 if is_refusal else 15))
+
+
+def _may_be_older(state: State, one: VolumeOperation) -> bool:
+    """Whether a clean-up might find, under the user's own name, what somebody made without this registry."""
+    if one.csi_name != one.name or not one.doubt:
+        return False
+    if one.kind == SNAPSHOT:
+        return not (one.scheduled or one.snapshot_id)
+    return one.kind == CREATE and state.lifecycle.disk_named(one.plugin_id, one.name) is None
 
 
 def _in_doubt(one: VolumeOperation) -> VolumeOperation:

@@ -7,7 +7,7 @@ import re
 from volstore.core.acl.callers import is_node_of_all
 from volstore.core.attachments.rows import Condition
 from volstore.core.commands import Command, Declaration
-from volstore.core.history.changes import NODE_REPORTED
+from volstore.core.history.changes import CONDITION, NODE_REPORTED
 from volstore.core.quota import LOOKED_AT
 from volstore.core.state import State
 
@@ -37,7 +37,7 @@ def _report(state: State, command: ReportConditions) -> None:
         state.attachments.put_condition(condition, state.index)
         for key in sorted(row.volumes):
             if state.volume(*key) is not None:
-                state.recorder.condition(state, key, before, condition.message)
+                state.recorder.note(state, key, CONDITION, before, condition.message)
 
 
 Declaration(

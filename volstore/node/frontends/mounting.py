@@ -77,6 +77,8 @@ class Mounting:
         self.claims = Claims(reconciler)
         self.held_by: Callable[[Claim], str] = lambda claim: ""
         """Names the holds that use a claim, or are about to; "" if there are none."""
+        self.is_growing: Callable[[VolumeKey], bool] = lambda key: False
+        """A mount waits for this within its time: the service may need the space at its start."""
         self._ending: Counter[str] = Counter()
         """The number of running unmounts, by allocation."""
         self._asking: Counter[str] = Counter()
@@ -340,10 +342,11 @@ class Mounting:
         """Follow a claim that the registry took at `index`. Nothing is awaited between a look and the wait for news."""
         reasons, told, listed = _Reasons(self._reconciler), set[str](), False
         while True:
-            found = self.claims.find(allocation_id)
+            found, left = self.claims.find(allocation_id), deadline - asyncio.get_running_loop().time()
             if found is not None and not found.claim.released:
                 listed = True
-                if name := next((name for name in self._reached(found) if name not in told), None):
+                name = next((name for name in self._reached(found) if name not in told), None)
+                if name and not (name == PUBLISHED and left > 0 and self.is_growing(found.key)):
                     told.add(name)
                     yield Step("step", name)
                     if name == PUBLISHED:
@@ -360,7 +363,6 @@ class Mounting:
                     continue
             elif listed or self._knows(index):
                 raise Failed("it was released meanwhile")
-            left = deadline - asyncio.get_running_loop().time()
             if left <= 0:
                 raise Failed(reasons.last())
             await self._news(left)

@@ -34,12 +34,19 @@ class Expansions:
         self._report = report
         self._begun: dict[VolumeKey, tuple[tuple[int, str], asyncio.Task[None]]] = {}
         """The size and target of each volume's last expansion, while the registry asks for one."""
+        self._tried: dict[VolumeKey, tuple[int, str]] = {}
+        """The same, once a call for it has ended."""
+
+    def is_growing(self, key: VolumeKey) -> bool:
+        """Whether the first call for a mounted volume's new size is still to end."""
+        return self._due(key) not in (None, self._tried.get(key))
 
     async def run(self) -> None:
         """Until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 asked = {key: one for key, one in self._reconciler.wanted.items() if one.expand_to}
+                self._tried = {key: due for key, due in self._tried.items() if due == self._due(key)}
                 for key, (begun, task) in list(self._begun.items()):
                     if task.done() and (key not in asked or begun != self._due(key)):
                         del self._begun[key]
@@ -67,6 +74,7 @@ class Expansions:
             failed = await self._call(key, due)
             if failed is not None and self._due(key) != due:
                 continue
+            self._tried[key] = due
             result = Expansion(
                 plugin_id=key.plugin_id, external_id=key.external_id, capacity_bytes=due[0], error=str(failed or "")
             )
