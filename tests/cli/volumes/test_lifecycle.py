@@ -156,6 +156,24 @@ async def test_wrong_arguments_are_named(volume, words, fault):
     assert (fault in said, "hush" in said) == (True, False), said
 
 
+async def test_exported_files_grow_their_disks_and_never_take_that_back(volume, agent, cli):
+    ids = [f"v{number}" for number in range(101)]
+    for part in (ids[:1], ids[1:]):
+        body = {"Volumes": [{"ID": id, "Class": "fast"} for id in part]}
+        assert (await agent.admin("PUT", f"/v1/volume/csi/{part[0]}/create", body))[0] == 200
+    one = await volume("export v0")
+    write("all.hcl", (await volume("export")).replace('capacity_min = "1MiB"', 'capacity_min = "2MiB"'))
+    assert (await volume("apply all.hcl")).endswith("101 changed\n")
+    assert {disk.size for disk in agent.driver.disks.values()} == {2 * MIB}
+    again = await cli("volume", "apply", "all.hcl")
+    assert (again.stdout, again.stderr) == ("101 unchanged\n", "")
+    write("old.hcl", one)
+    assert "take capacity out of its file" in await volume("apply old.hcl", 1)
+    write("new.hcl", one.replace("1MiB", "3MiB"))
+    await volume("apply new.hcl")
+    assert max(disk.size for disk in agent.driver.disks.values()) == 3 * MIB
+
+
 async def test_the_history_shows_schedules_and_tells_a_delete_from_a_deregister(volume):
     await volume("create db --class fast")
     for words in ("--off", "--off", "--as-class", "--every 6h --keep 48h"):

@@ -12,7 +12,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.http.auth.rights import EVERY, READ_VOLUME, Need
-from volstore.http.json.parameters import BLOCKING, NAMESPACE, NEXT_TOKEN
+from volstore.http.json.parameters import BLOCKING, NAMESPACE, NEXT_TOKEN, PER_PAGE
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
 from volstore.http.server.declaration import Query, Read
@@ -27,6 +27,7 @@ class ListDetails(Struct, frozen=True):
 
     namespace: str
     after: str
+    most: int
 
     def topic(self, state: State) -> tuple[Topic, str]:
         return VolumeQuery(self.namespace), ""
@@ -36,24 +37,24 @@ class ListDetails(Struct, frozen=True):
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         after = (self.namespace, self.after) if self.after else None
-        rows = list(islice(state.volumes(VolumeQuery(self.namespace), after), PAGE))
+        rows = list(islice(state.volumes(VolumeQuery(self.namespace), after), self.most))
         views = ([volume_view(state, row, state.plugin_row(row.plugin_id), nobody)] for row in rows)
-        return Reply(json=Json(await rendered(views)), headers={NEXT: rows[-1].id} if len(rows) == PAGE else {})
+        return Reply(json=Json(await rendered(views)), headers={NEXT: rows[-1].id} if len(rows) == self.most else {})
 
 
 def _list(call: Call) -> Query:
     if call.query.namespace == EVERY:
         raise ApiError(400, "validation: details are of one namespace: ask for each")
-    return ListDetails(call.query.namespace, call.query.text("next_token"))
+    return ListDetails(call.query.namespace, call.query.text("next_token"), min(call.query.per_page or PAGE, PAGE))
 
 
 LIST = Read(
     route="GET /v1/volumes/details",
     name="listVolumeDetails",
     need=Need(READ_VOLUME),
-    summary="A namespace's volumes as their reads show them, without allocations, in pages of 1,000",
+    summary="A namespace's volumes as their reads show them, without allocations, in pages of at most 1,000",
     answer=list[VolumeView],
-    parameters=(NAMESPACE, NEXT_TOKEN, *BLOCKING),
+    parameters=(NAMESPACE, PER_PAGE, NEXT_TOKEN, *BLOCKING),
     statuses=(400,),
     ask=_list,
 )

@@ -19,6 +19,8 @@ T = TypeVar("T")
 _MOST_ROWS, _MOST_BYTES, _MOST_VALUES = 500, 300_000, 10_000
 """The most of one request. A server stores 1,000 rows, 1 MiB and 20,000 values. An allocation's IDs count twice, and so
 does a row with text beyond ASCII."""
+_MOST_EXPANDED = 100
+"""A server expands no volume of a larger request."""
 _OF_ONE_VOLUME = (
     HTTPStatus.BAD_REQUEST,
     HTTPStatus.NOT_FOUND,
@@ -42,11 +44,11 @@ def register(client: SyncClient, changes: Iterable[Change]) -> Iterator[Outcome]
     """Register volumes. Each keeps the secrets that its change doesn't include. Raises ClientError for errors that
     concern all volumes."""
 
-    def apart(one: Change) -> tuple[str, bool]:
-        return one.key[0], one.kind != CREATED and "Secrets" not in one.body
+    def apart(one: Change) -> tuple[str, bool, bool]:
+        return one.key[0], one.kind != CREATED and "Secrets" not in one.body, one.grows
 
-    for (namespace, keep), group in groupby(sorted(changes, key=apart), key=apart):
-        for batch in batches(group, lambda change: change.body):
+    for (namespace, keep, grows), group in groupby(sorted(changes, key=apart), key=apart):
+        for batch in batches(group, lambda change: change.body, _MOST_EXPANDED if grows else _MOST_ROWS):
             yield from _put(client, namespace, batch, keep_secrets=keep)
 
 
@@ -63,14 +65,16 @@ def deregister(client: SyncClient, keys: Iterable[Key]) -> Iterator[Outcome]:
         yield Outcome(REMOVED, f"{namespace}/{id}", refusal)
 
 
-def batches(rows: Iterable[T], body_of: Callable[[T], object] = lambda row: row) -> Iterator[list[T]]:
+def batches(
+    rows: Iterable[T], body_of: Callable[[T], object] = lambda row: row, most: int = _MOST_ROWS
+) -> Iterator[list[T]]:
     """Group volumes or allocations so that a server takes each group in one request."""
     batch: list[T] = []
     size = values = 0
     for one in rows:
         text = json.dumps(body_of(one)).encode()
         weight = weight_at_most(text)
-        if batch and (len(batch) == _MOST_ROWS or size + len(text) > _MOST_BYTES or values + weight > _MOST_VALUES):
+        if batch and (len(batch) == most or size + len(text) > _MOST_BYTES or values + weight > _MOST_VALUES):
             yield batch
             batch, size, values = [], 0, 0
         batch.append(one)
@@ -107,4 +111,8 @@ def _not_taken(wanted: Change, row: dict[str, object] | None) -> str:
         return ""
     shown = {name: value for name, value in wanted.body.items() if name != "Failover"}  # no answer has it
     left = change(shown, row, hidden=True)
-    return f"it exists, and stays: {', '.join(left.differences)}; deregister it first" if left.kind == CHANGED else ""
+    if left.kind != CHANGED:
+        return ""
+    if left.body.get("Capacity") not in (None, row.get("Capacity")):
+        return f"its plugin gave it {row.get('Capacity')} bytes: take capacity out of its file, and use capacity_min"
+    return f"it exists, and stays: {', '.join(left.differences)}; deregister it first"

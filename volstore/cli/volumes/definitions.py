@@ -162,12 +162,14 @@ _NEVER = frozenset(("Name", "ExternalID", "CloneID", "SnapshotID", "PluginID", "
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """`body`: the volume to register. `differences`: in words, without secrets."""
+    """`body`: the volume to register. `differences`: in words, without secrets. `grows`: it asks for a larger
+    disk."""
 
     key: Key
     kind: str
     body: dict[str, Any]
     differences: list[str]
+    grows: bool = False
 
     @property
     def name(self) -> str:
@@ -186,6 +188,9 @@ def change(given: dict[str, Any], there: dict[str, Any] | None, *, hidden: bool)
     body = {**{name: there[name] for name in _GIVEN_AGAIN if name in there}, **given}
     if "MountOptions" in there:
         body["MountOptions"] = there["MountOptions"] | given.get("MountOptions", {})
+    least, capacity = given.get("RequestedCapacityMin", 0), there.get("Capacity", 0)
+    if given.get("Capacity", 0) < least <= capacity:  # the file is from before the expansion that it asks for
+        body.pop("Capacity", None)
     unseen = ["secrets"] if hidden and "Secrets" in given else []
     if hidden and _flags(there) == [REDACTED] != _flags(body):
         unseen.append("mount flags")
@@ -193,7 +198,7 @@ def change(given: dict[str, Any], there: dict[str, Any] | None, *, hidden: bool)
     if top_level and "RequestedCapabilities" in given and not any(_REFUSED_NOTE in one for one in differences):
         body = _with_top_level_modes(body)
     if differences:
-        return Change(key, CHANGED, body, differences)
+        return Change(key, CHANGED, body, differences, grows=least > capacity)
     if unseen:
         return Change(key, UNKNOWN, body, [f"{' and '.join(unseen)} can't be compared without --secrets"])
     return Change(key, SAME, body, [])

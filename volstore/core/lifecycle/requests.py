@@ -23,7 +23,7 @@ from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.outcomes import Outcome
-from volstore.core.volumes.commands import RegisterVolumesV4, check_merge, merge_volumes
+from volstore.core.volumes.commands import RegisterVolumesV4, check_merge, merge_volumes, stated_capacity
 from volstore.core.volumes.rows import Key, Volume
 
 MOST = 100
@@ -166,7 +166,7 @@ def _asks_for_more(state: State, given: Volume) -> bool:
     existing = state.volume(given.namespace, given.id)
     return (
         existing is not None
-        and given.capacity < given.requested_capacity_min
+        and stated_capacity(state, existing, given) < given.requested_capacity_min
         and expanding.grows(existing, *_bounds(given))
     )
 
@@ -181,8 +181,9 @@ def merge_refusal(state: State, command: RegisterVolumesV4) -> Refusal | None:
     """As check_merge, with sizes as Nomad's expansion words them."""
     for given in command.volumes:
         old = state.volume(given.namespace, given.id)
-        is_moved = old is not None and not given.capacity and _bounds(old) != _bounds(given)
-        if old is not None and is_moved and (refusal := expanding.bounds_refusal(old, *_bounds(given))):
+        if old is None or stated_capacity(state, old, given) or _bounds(old) == _bounds(given):
+            continue
+        if refusal := expanding.bounds_refusal(old, *_bounds(given)):
             return refusal
     return check_merge(state, command)
 

@@ -433,6 +433,13 @@ _REDACTED_FLAGS = (
 )
 
 
+def stated_capacity(state: State, existing: Volume, given: Volume) -> int:
+    """The capacity that a register sets; 0 for none. For a disk that was made here, only its plugin's word counts: an
+    older file would take an expansion back, and a larger number would prevent one."""
+    disk = state.lifecycle.disk_of(existing) if given.capacity and existing.capacity else None
+    return 0 if disk is not None and disk.csi_name else given.capacity
+
+
 def _change_refusal(state: State, existing: Volume, given: Volume) -> Refusal | None:
     """The refusal of a change to a registered volume, with all its reasons."""
     against = _identity(existing, given)
@@ -456,7 +463,7 @@ def _change_refusal(state: State, existing: Volume, given: Volume) -> Refusal | 
         against.append(_REDACTED_FLAGS)
     if existing.topologies and _asked(existing) != _asked(given):
         against.append("volume topology request update was not compatible with existing topology")
-    current, high = given.capacity or existing.capacity, given.requested_capacity_max
+    current, high = stated_capacity(state, existing, given) or existing.capacity, given.requested_capacity_max
     moved = (given.requested_capacity_min, high) != (existing.requested_capacity_min, existing.requested_capacity_max)
     if moved and 0 < high < current:
         against.append(f"max requested capacity ({size(high)}) less than or equal to current ({size(current)})")
@@ -661,7 +668,7 @@ def _merged(state: State, existing: Volume, given: Volume) -> DatedVolume:
         requested_capabilities=capabilities,
         requested_capacity_min=bounds.requested_capacity_min,
         requested_capacity_max=bounds.requested_capacity_max,
-        capacity=given.capacity or existing.capacity,
+        capacity=stated_capacity(state, existing, given) or existing.capacity,
         provider_version=_plugin_of(state, given).version,
         modify_index=state.index,
         touch_index=state.index,
