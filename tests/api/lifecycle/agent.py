@@ -26,8 +26,8 @@ class Agent:
     """`faults`: by method, the code and message with which it answers, and whether it does the work first. Calls
     wait until `open` is set. A pause before the next attempt passes at once."""
 
-    def __init__(self, api, id="n1"):
-        self.api, self.id = api, id
+    def __init__(self, api, id="n1", secret=NODE_SECRET):
+        self.api, self.id, self.secret = api, id, secret
         self.drivers, self.faults, self.nodes, self.controllers = {}, {}, {}, {}
         self.open = asyncio.Event()
         self.open.set()
@@ -49,7 +49,7 @@ class Agent:
 
     async def report(self):
         body = {
-            "SecretID": NODE_SECRET,
+            "SecretID": self.secret,
             "Status": "ready",
             "ManagesVolumes": True,
             "Attributes": {f"csi.{plugin}.controller_calls": "8" for plugin in self.controllers},
@@ -60,7 +60,7 @@ class Agent:
         assert status == 200, answer
 
     async def own(self, method, path, body=None):
-        status, answer = await self.admin(method, path, body, NODE_SECRET)
+        status, answer = await self.admin(method, path, body, self.secret)
         assert status == 200, answer
         return answer
 

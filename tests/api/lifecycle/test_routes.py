@@ -55,6 +55,20 @@ async def test_an_operation_outlives_its_request_and_shows_its_step(agent):
     assert (await agent.admin("GET", "/v1/volume/csi/v/disk"))[1]["CSIName"] == "v"
 
 
+async def test_a_registered_disk_is_deleted_on_the_host_that_has_it(agent):
+    near = await agent.runs("local", topology={"host": "n1"})
+    async with Agent(agent.api, "n2", "33333333-3333-3333-3333-333333333333").running() as other:
+        far = await other.runs("local", topology={"host": "n2"})
+        disk = far._new(far.disks, "old", 10)
+        assert (await agent.admin("PUT", "/v1/volume/csi/v", body(PluginID="local", ExternalID=disk.id)))[0] == 200
+        await other.runs("local", topology={"host": "n2"}, healthy=False)
+        status, text = await agent.admin("DELETE", "/v1/volume/csi/v/delete")
+        assert (status, "can't be asked" in text) == (409, True)
+        await other.runs("local", topology={"host": "n2"})
+        assert (await agent.admin("DELETE", "/v1/volume/csi/v/delete"))[0] == 200
+    assert (far.disks, "DeleteVolume" in dict(near.calls)) == ({}, False)
+
+
 async def test_a_delete_during_a_create_leaves_no_disk(agent):
     agent.open.clear()
     (one,) = (await create(agent, query="detach=true"))["Operations"]

@@ -178,12 +178,16 @@ async def test_the_history_shows_schedules_and_tells_a_delete_from_a_deregister(
     await volume("create db --class fast")
     for words in ("--off", "--off", "--as-class", "--every 6h --keep 48h"):
         await volume(f"snapshot schedule db {words}")
+    await volume("snapshot create db monday")
+    await volume("snapshot delete monday")
     await volume("delete db")
     assert [line[21:].split(", by ")[0] for line in (await volume("history db")).splitlines()] == [
         "registered",
         'updated: snapshot_schedule "" → "off"',
         'updated: snapshot_schedule "off" → ""',
         'updated: snapshot_schedule "" → "every 6h, kept for 48h"',
+        "snapshot monday taken",
+        "snapshot monday deleted",
         "deleted with its disk",
     ]
     assert "it was deleted with its disk" in await volume("status db", 1)

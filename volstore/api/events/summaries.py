@@ -31,6 +31,7 @@ from volstore.core.history.changes import (
     POWERED_OFF,
     PROOF,
     RESTORED,
+    SNAPSHOT_NAME,
     SWEPT,
     TOKEN,
     Change,
@@ -174,6 +175,8 @@ def change_words(change: Change) -> str:
         return _BESIDE[change.cause]
     if change.fields and change.fields[0].name == CONDITION and (said_of_it := values(change.fields[0])):
         return f"abnormal, says its plugin: {said_of_it[1]}" if said_of_it[1] else "normal again, says its plugin"
+    if change.fields and change.fields[0].name == SNAPSHOT_NAME and (names := values(change.fields[0])):
+        return f"snapshot {names[1]} taken" if names[1] else f"snapshot {names[0]} deleted"
     if change.came:
         return "registered"
     if change.gone:

@@ -1,4 +1,5 @@
-"""What a register does if a node agent runs the plugin's controller: it asks the driver first, and expands."""
+"""What a register does if a node agent runs the plugin's controller: it asks the driver first, and expands. A delete
+asks in the same way where a registered disk is."""
 
 from __future__ import annotations
 
@@ -14,8 +15,8 @@ from volstore.api.lifecycle.operations import Waiting
 from volstore.api.lifecycle.work import capabilities_of
 from volstore.api.volumes.watch import work_of
 from volstore.core.attachments.rows import AttachmentKey
-from volstore.core.lifecycle import expanding, placement, texts
-from volstore.core.lifecycle.requests import MOST, RegisterAndExpand, merge_refusal, operations_in
+from volstore.core.lifecycle import deleting, expanding, placement, texts
+from volstore.core.lifecycle.requests import MOST, DeleteVolume, RegisterAndExpand, merge_refusal, operations_in
 from volstore.core.lifecycle.rows import DONE, EXPAND, VALIDATE, Question
 from volstore.core.nodes import executors as able
 from volstore.core.rules import quoted
@@ -117,22 +118,53 @@ async def validate(call: Call, command: RegisterVolumesV4) -> Warnings:
         if not placement.is_served(state, given.plugin_id):
             continue
         volume = _as_registered(state, given, keep_secrets=command.keep_secrets)
-        executors = able.executors(state, volume.plugin_id, able.VALIDATE)
-        fitting = placement.fitting(executors, volume.topologies) or executors
-        places = list({tuple(sorted(one.topology.items())): one for one in reversed(fitting)}.values())
-        if not places:
+        nodes, is_all = _to_ask(state, volume)
+        if not nodes:
             warnings.append((given.id, f"it isn't checked: {able.why_no_executor(state, volume.plugin_id)}"))
             continue
-        plugin = state.plugin(volume.plugin_id)
-        is_all = len(places) <= _PLACES and plugin is not None and plugin.controllers_expected == len(executors)
-        asked.append((volume, len(places[:_PLACES]), is_all or not any(one.topology for one in places)))
-        questions += [_question(volume, one.node_id) for one in places[:_PLACES]]
+        asked.append((volume, len(nodes), is_all))
+        questions += [_question(volume, node_id) for node_id in nodes]
     answers = await ask(call, questions, _VALIDATE_SECONDS) if questions else []
     for volume, count, is_all in asked:
         if text := _judged(volume, answers[:count], is_all=is_all):
             warnings.append((volume.id, f"it isn't checked: {text}"))
         del answers[:count]
     return warnings
+
+
+def _to_ask(state: State, volume: Volume) -> tuple[list[str], bool]:
+    """A node in each topology that may have the disk, and whether no other controller may know it."""
+    executors = able.executors(state, volume.plugin_id, able.VALIDATE)
+    fitting = placement.fitting(executors, volume.topologies) or executors
+    places = list({tuple(sorted(one.topology.items())): one for one in reversed(fitting)}.values())
+    plugin = state.plugin(volume.plugin_id)
+    is_all = len(places) <= _PLACES and plugin is not None and plugin.controllers_expected == len(executors)
+    return [one.node_id for one in places[:_PLACES]], is_all or not any(one.topology for one in places)
+
+
+async def located(call: Call, command: DeleteVolume) -> DeleteVolume:
+    """With the home of a registered disk without a topology. A driver that keeps disks on their host would say anywhere
+    else that it has deleted it. Raises ApiError if the disk may be where nobody can be asked."""
+    if call.service.registry.state.volume(command.namespace, command.id) is None:
+        await call.barrier()
+    state = call.service.registry.state
+    volume = state.volume(command.namespace, command.id)
+    if volume is None or volume.topologies or not volume.external_id or deleting.in_use(state, volume):
+        return command
+    disk, (nodes, is_all) = state.lifecycle.disk_of(volume), _to_ask(state, volume)
+    is_begun = state.lifecycle.barring(volume.plugin_id, volume.external_id, state.log_time) is not None
+    if (disk is not None and disk.csi_name) or is_begun or (is_all and len(nodes) < 2):
+        return command
+    volume = replace(volume, secrets=volume.secrets | command.secrets)
+    answers = await ask(call, [_question(volume, node_id) for node_id in nodes], _VALIDATE_SECONDS)
+    codes = [one.code if one is not None else "" for one in answers]
+    if "OK" in codes:
+        is_everywhere = is_all and set(codes) == {"OK"}
+        return command if is_everywhere else replace(command, home=nodes[codes.index("OK")])
+    if "NOT_FOUND" in codes and not (is_all and set(codes) == {"NOT_FOUND"}):
+        text = f"volume {volume.id} may lie at a controller of plugin {volume.plugin_id} that can't be asked"
+        raise ApiError(409, f"controller delete volume: {text}: repeat this later, or deregister the volume")
+    return command
 
 
 def _as_registered(state: State, given: Volume, *, keep_secrets: bool) -> Volume:

@@ -16,7 +16,7 @@ from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.common.views import View, encode
 from volstore.api.lifecycle.asking import header_secrets
 from volstore.api.lifecycle.operations import DETACH, OperationView, Waiting, named_view
-from volstore.api.lifecycle.registering import until_grown
+from volstore.api.lifecycle.registering import located, until_grown
 from volstore.api.lifecycle.work import root_view
 from volstore.api.volumes.body import REGISTER, listed
 from volstore.api.volumes.endpoints import MISSING_ID, caller_rights, may_register, placed
@@ -174,7 +174,8 @@ async def _expand(call: Call) -> Reply:
 
 async def _delete(call: Call) -> Reply:
     waiting = Waiting(call)
-    done = await commit(call, DeleteVolume(call.query.namespace, call.path_id(MISSING_ID), header_secrets(call)))
+    command = DeleteVolume(call.query.namespace, call.path_id(MISSING_ID), header_secrets(call))
+    done = await commit(call, command, located)
     ids = operations_in(done.outcome)
     if waiting.detached:
         return answer(call, BegunView(waiting.views(ids)))

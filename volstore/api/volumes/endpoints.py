@@ -38,6 +38,7 @@ from volstore.api.volumes.views import (
 from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights, sees_allocation
 from volstore.core.attachments.claiming import listed_refusal
+from volstore.core.history.changes import DELETED
 from volstore.core.history.reading import own_changes
 from volstore.core.history.table import RESTORES
 from volstore.core.lifecycle.requests import MOST
@@ -546,6 +547,8 @@ async def _last_row(admin: ClusterAdmin, state: State, namespace: str, id: str) 
         raise _exists(id)
     gone = [change for change in own_changes(state, (namespace, id)) if change.gone][-1:]
     later = [one for one in state.recorder.table.changes(RESTORES) if not gone or one.index > gone[0].index]
+    if gone and not later and gone[0].cause == DELETED:
+        raise ApiError(409, f"volume {id} was deleted with its disk: only a snapshot of it brings its data back")
     for removal in (*reversed(later), *gone):
         try:
             past = await admin.as_of(removal.index - 1, None)

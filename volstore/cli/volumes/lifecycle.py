@@ -210,6 +210,8 @@ def _kind_of(client: SyncClient, volume_id: str) -> str:
         hosts = _if_there(client, "/v1/volumes", type="host", prefix=volume_id)
         if hosts is None:  # a whole ID needs no right to list
             return "host" if not is_csi and len(volume_id) == 36 and volume_id.count("-") == 4 else "csi"
+        if hosts and not is_csi:  # to repeat the delete of a CSI volume must not hit a host volume
+            is_csi = bool(_if_there(client, "/v1/volumes/operations", volume_id=volume_id))
     if hosts and is_csi:
         raise click.UsageError(f'"{volume_id}" is a CSI volume, and the beginning of a host volume\'s ID: give --type')
     return "host" if hosts else "csi"

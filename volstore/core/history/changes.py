@@ -48,9 +48,9 @@ and the two of failover of that setting. DELETED: the volume was removed with it
 ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 """The kind of caller: without a token, with a token, a node by its secret, or the cluster itself."""
 
-CONDITION, PROOF, SNAPSHOT_SCHEDULE = _NOTED = "condition", "proof", "snapshot_schedule"
+CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME = _NOTED = "condition", "proof", "snapshot_schedule", "snapshot"
 """Texts in changes that the volume's row doesn't have: why its plugin finds it abnormal, how it is known that the host
-of the ended claims is off, and its own schedule."""
+of the ended claims is off, its own schedule, and a snapshot that was taken or deleted."""
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """Fields that aren't recorded: they follow from the others."""

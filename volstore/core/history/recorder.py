@@ -112,7 +112,7 @@ class Recorder:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at)
 
     def note(self, state: Present, key: tuple[str, str], name: str, old: str, new: str) -> None:
-        """Record a change of a volume's CONDITION or SNAPSHOT_SCHEDULE."""
+        """Record a change of a volume's CONDITION, SNAPSHOT_SCHEDULE or SNAPSHOT_NAME."""
         context = self._context_of(state)
         self.table.add(key, noted(context, name, old, new), context.index, context.at)
 

@@ -37,8 +37,8 @@ def in_use(state: State, volume: Volume) -> str:
     return ""
 
 
-def begin(state: State, volume: Volume, secrets: dict[str, str]) -> str | Refusal:
-    """Queue the delete, or join the running one. `secrets` override the volume's."""
+def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> str | Refusal:
+    """Queue the delete, or join the running one. `secrets` override the volume's. `home` as in DeleteVolume."""
     lifecycle, disk = state.lifecycle, state.lifecycle.disk_of(volume)
     if not volume.external_id:
         return Refusal(400, f"validation: volume {volume.id} has no external ID, so it has no disk: deregister it")
@@ -65,6 +65,7 @@ def begin(state: State, volume: Volume, secrets: dict[str, str]) -> str | Refusa
     if disk is not None and disk.late_until > state.log_time:
         lifecycle.put_disk(replace(disk, may_return=True))
     earlier = lifecycle.barring(volume.plugin_id, volume.external_id, state.log_time)
+    there = placement.topology_of(state, home, volume.plugin_id)
     one = VolumeOperation(
         kind=DELETE,
         call=DELETE_VOLUME,
@@ -75,8 +76,8 @@ def begin(state: State, volume: Volume, secrets: dict[str, str]) -> str | Refusa
         csi_name=disk.csi_name if disk else "",
         external_id=volume.external_id,
         secrets=volume.secrets | secrets,
-        place=volume.topologies,
-        home=disk.home if disk else "",
+        place=volume.topologies or ((there,) if there else ()),
+        home=home or (disk.home if disk else ""),
         late_until=earlier.late_until if earlier else 0,
     )
     return operations.begin(state, one)

@@ -322,11 +322,12 @@ def _expand(state: State, command: ExpandVolume) -> Refusal | None:
 
 class DeleteVolume(Command, frozen=True, tag="delete-volume"):
     """Delete a volume's disk, and then the volume. A create of the ID that still runs is cancelled instead. `secrets`
-    override the volume's."""
+    override the volume's. `home`: the node whose controller knows the disk, if not all do."""
 
     namespace: str
     id: str
     secrets: dict[str, str] = field(default_factory=dict)
+    home: str = ""
 
     def __repr__(self) -> str:
         return f"DeleteVolume({self.namespace}/{self.id})"
@@ -338,7 +339,7 @@ def _delete(state: State, command: DeleteVolume) -> Refusal | None:
     volume = state.volume(command.namespace, command.id)
     if volume is None:
         return _deleted_already(state, command) or Refusal(404, f"volume not found: {short(command.id)}")
-    id = deleting.begin(state, volume, command.secrets)
+    id = deleting.begin(state, volume, command.secrets, command.home)
     if isinstance(id, Refusal):
         return id
     operations.assign(state, volume.plugin_id)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from volstore.core.history.changes import SNAPSHOT_NAME
 from volstore.core.lifecycle import clean_ups, guards, operations, placement, texts
 from volstore.core.lifecycle.creating import cancellation
 from volstore.core.lifecycle.rows import (
@@ -114,6 +115,8 @@ def cut(state: State, one: VolumeOperation, result: CallResult) -> None:
         operations.end(state, one, FAILED, Refusal(409, f"{text}: the plugin answered with another snapshot"))
         return
     row = old or _new(state, one, result)
+    if old is None:
+        _record(state, row, "", row.name)
     row = replace(row, size=result.size, ready=result.ready, late_until=max(row.late_until, one.late_until))
     if row != old:
         state.lifecycle.put_snapshot(replace(row, modify_index=state.index))
@@ -146,6 +149,12 @@ def _new(state: State, one: VolumeOperation, result: CallResult) -> VolumeSnapsh
         subdirectory=(one.root or Root()).subdirectory,
         create_index=state.index,
     )
+
+
+def _record(state: State, row: VolumeSnapshot, old: str, new: str) -> None:
+    """Scheduled ones would push all else out of their volume's history."""
+    if not row.scheduled and _source(state, row.namespace, row.volume_id, row.plugin_id, row.external_id):
+        state.recorder.note(state, (row.namespace, row.volume_id), SNAPSHOT_NAME, old, new)
 
 
 def _source(state: State, namespace: str, id: str, plugin_id: str, external_id: str) -> Volume | None:
@@ -219,6 +228,7 @@ def drop(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NOTHING) -
 def dropped(state: State, one: VolumeOperation) -> None:
     if (row := state.lifecycle.snapshot(one.plugin_id, one.snapshot_id)) is not None:
         state.lifecycle.remove_snapshot(row, state.index)
+        _record(state, row, row.name, "")
         if row.may_return:
             again = replace(one, call=CUT_SNAPSHOT, parameters=row.parameters, late_until=row.late_until)
             clean_ups.begin(state, again)
