@@ -6,12 +6,11 @@ import gc
 import os
 import socket
 from collections.abc import Callable
-from fnmatch import fnmatch
 from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import SingleDash
+from volstore.cli.common.arguments import SingleDash, sections_of
 from volstore.cli.common.output import complain
 from volstore.server.config.config import AgentConfig, ConfigError, load
 from volstore.server.config.settings import CONFIG_VARIABLE, DEV_DEFAULTS, SETTINGS, TABLE
@@ -36,16 +35,6 @@ _SECTIONS = {
     "Nodes": "*_heartbeat_ttl heartbeat_grace max_heartbeats_* node_gc_*",
     "Raft": "heartbeat_interval election_* snapshot_* follow_moves remove_dead_after",
 }
-"""The help's titles, with patterns of their settings. The first title that fits counts."""
-
-
-def _sections() -> dict[str, str]:
-    titles: dict[str, str] = {}
-    for title, patterns in _SECTIONS.items():
-        for setting in SETTINGS:
-            if any(fnmatch(setting.name, pattern) for pattern in patterns.split()):
-                titles.setdefault(setting.name, title)
-    return titles
 
 
 def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -68,7 +57,7 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
 
 @click.command(
     cls=SingleDash,
-    sections=_sections(),
+    sections=sections_of([setting.name for setting in SETTINGS], _SECTIONS),
     examples=["volstore agent --dev", "volstore agent --config /etc/volstore/volstore.toml"],
 )
 @click.option("--config", "config_file", metavar="FILE", help=f"TOML file with settings. [{CONFIG_VARIABLE}]")

@@ -21,6 +21,7 @@ from volstore.cli.common.arguments import (
     output_options,
     read_parsed,
     reading,
+    sections_of,
 )
 from volstore.cli.common.output import Failed, Form, complain, echo, table
 from volstore.cli.common.paging import Paging, choice_options
@@ -32,6 +33,13 @@ from volstore.node.settings import SETTINGS
 
 _CONFIG_VARIABLE = "VOLSTORE_NODE_CONFIG"
 _LONGEST_SLEEP = 60.0
+_SECTIONS = {
+    "The servers": "servers *_file refresh",
+    "This node": "name datacenter node_class node_pool meta",
+    "CSI plugins": "plugins plugin_dir trust_read_only unverified *_only controller_calls",
+    "Docker and podman": "engine_*",
+    "Places": "*_dir socket",
+}
 
 
 def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -45,6 +53,7 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
 @click.command(
     "run",
     cls=SingleDash,
+    sections=sections_of([setting.name for setting in SETTINGS], _SECTIONS),
     examples=[
         "volstore node run --address https://s1:4646 --plugin nfs=/run/nfs/csi.sock --token-file /etc/volstore/token"
     ],

@@ -7,10 +7,11 @@ import importlib
 import os
 import re
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from datetime import datetime, time, timedelta
+from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -124,6 +125,16 @@ class SingleDash(click.Command):
         super().format_epilog(ctx, formatter)
 
 
+def sections_of(names: Sequence[str], patterns: Mapping[str, str]) -> dict[str, str]:
+    """The `sections` of a command, from the patterns of each title. The first title that fits a name counts."""
+    titles: dict[str, str] = {}
+    for title, some in patterns.items():
+        for name in names:
+            if any(fnmatch(name, pattern) for pattern in some.split()):
+                titles.setdefault(name, title)
+    return titles
+
+
 def _by_one_name(option: click.Option) -> click.Option:
     shown = copy(option)
     further = [name for name in option.opts if name.startswith("--")][1:]
@@ -155,7 +166,21 @@ def _double_dashes(args: list[str], short: set[str], switches: set[str]) -> list
 
 class Commands(SingleDash, click.Group):
     """A group that takes other words for some commands, and answers an unknown command with its list of commands, or
-    with an alternative."""
+    with an alternative. `titles`: the names that its help shows under each title."""
+
+    def __init__(self, *args: Any, titles: Mapping[str, Collection[str]] | None = None, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._titles = titles or {}
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        every = self.list_commands(ctx)
+        width = max(map(len, every))
+        others = [name for name in every if not any(name in names for names in self._titles.values())]
+        for title, names in {**self._titles, "Commands": others}.items():
+            commands = {name: command for name in names if (command := self.get_command(ctx, name))}
+            if rows := [(name.ljust(width), one.get_short_help_str()) for name, one in commands.items()]:
+                with formatter.section(title):
+                    formatter.write_dl(rows)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -178,16 +203,8 @@ class LazyGroup(Commands):
 
     def __init__(self, *args: Any, modules: Mapping[str, Mapping[str, str]], **kwargs: Any) -> None:
         """`modules`: title in the help → command name → "module:attribute"."""
-        super().__init__(*args, **kwargs)
-        self._titles = modules
+        super().__init__(*args, titles=modules, **kwargs)
         self._modules = {name: place for some in modules.values() for name, place in some.items()}
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        width = max(map(len, self._modules))
-        for title, names in self._titles.items():
-            commands = {name: command for name in names if (command := self.get_command(ctx, name))}
-            with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), one.get_short_help_str()) for name, one in commands.items()])
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self._modules)
@@ -405,6 +422,7 @@ _SCHEDULED = "volstore runs nothing: a scheduler does, and reports its allocatio
 
 SAME_AS = {
     "node list": "status",
+    "operator failover list": "status",
     "operator raft list": "list-peers",
     "plugin list": "status",
     "server list": "members",

@@ -23,10 +23,17 @@ from volstore.cli.nodes.pools import pool
 from volstore.cli.volumes.views import show_allocations
 from volstore.client import SyncClient, segment
 
+_TITLES = {
+    "The cluster's nodes": ("status", "volumes", "drain", "eligibility", "pool", "report"),
+    "After a failure": ("fence", "fence-device", "cancel", "hosts-checked"),
+    "On this host": ("run", "doctor", "plugins", "wait", "adopt"),
+    "Run by systemd and mount(8)": ("release", "mount-helper", "umount-helper"),
+}
 
-@click.group(cls=Group)
+
+@click.group(cls=Group, titles=_TITLES)
 def node() -> None:
-    """Inspect client nodes, and the plugins on this host."""
+    """Inspect, drain and fence nodes; run this host's node agent."""
 
 
 node.add_command(doctor)

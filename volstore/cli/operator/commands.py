@@ -67,7 +67,15 @@ def set_bounds(client: SyncClient, **given: int | None) -> None:
 _LOOK_EVERY = 1.0
 
 
-@click.group(cls=Group)
+_TITLES = {
+    "Look": ("health", "debug", "api"),
+    "Backups and the past": ("backup", "snapshot", "diff", "history", "compact"),
+    "Servers and failover": ("raft", "replace", "move-peer", "restart-plan", "failover"),
+    "On a server's data directory": ("recover", "reset-bootstrap", "encrypt"),
+}
+
+
+@click.group(cls=Group, titles=_TITLES)
 def operator() -> None:
     """Operate the cluster itself."""
 

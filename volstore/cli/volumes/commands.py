@@ -48,13 +48,20 @@ from volstore.cli.volumes.views import (
 from volstore.client import ClientError, SyncClient, segment
 from volstore.client.exchange import CREATE_ONLY
 
+_TITLES = {
+    "Look": ("status", "history"),
+    "At the storage": ("create", "expand", "snapshot", "delete", "operation"),
+    "In the registry": ("init", "register", "apply", "export", "deregister", "restore"),
+    "Who has a volume": ("claim", "release", "detach", "move", "failover"),
+    "Host volumes of Nomad's jobs": ("claim list", "claim delete"),
+}
 
-@click.group(cls=VolumeGroup)
+
+@click.group(cls=VolumeGroup, titles=_TITLES)
 def volume() -> None:
     """Create, register, inspect, claim, snapshot and delete volumes.
 
     \b
-    Long flags may have one dash or two: -json, --json.
     -t TEMPLATE accepts this part of Go's templates: {{.Field}}, paths like
     {{.NodeInfo.ID}}, {{range .X}}…{{end}}, {{if .X}}…{{else}}…{{end}},
     {{with .X}}…{{end}}, {{len .X}} and quoted text like {{"\\n"}}.
