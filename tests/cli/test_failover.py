@@ -62,9 +62,16 @@ async def test_a_device_is_set_from_arguments_and_a_file_and_shows_no_value(regi
     for wrong, why in (("hunter2", "argument 3: write it as NAME=VALUE"), ("action=hunter2", "chooses the action")):
         said = (await cli("node", "fence-device", "set", "n1", "fence_ipmilan", wrong)).stderr
         assert (why in said, "hunter2" in said) == (True, False)
-    write("login.txt", b"# the BMC\n")
-    said = (await cli("node", "fence-device", "set", "n1", "fence_ipmilan", "--options-file", "login.txt")).stderr
-    assert ("login.txt has none" in said, registry.state.failover.devices.get("n1").options) == (True, options)
+    for line, why in (
+        ("password='hunter2'", "line 1: the value has single quotes"),
+        ("password=“hunter2”", "line 1: the value has curly quotes"),
+        ('password="hunter2" # of the BMC', "may begin a comment"),
+        ("# password=hunter2", "login.txt has none"),
+    ):
+        write("login.txt", line.encode())
+        said = (await cli("node", "fence-device", "set", "n1", "fence_ipmilan", "--options-file", "login.txt")).stderr
+        assert (why in said, "hunter2" in said) == (True, False)
+    assert registry.state.failover.devices.get("n1").options == options
     await ok("node", "fence-device", "delete", "n1")
     assert await ok("node", "fence-device", "list") == "No fence devices\n"
 

@@ -186,8 +186,8 @@ def test_a_nodes_certificate_names_only_its_id_and_a_name_has_one_machine(site):
     own = site.client(secret=body["SecretID"])
     assert own.get("/v1/volumes", type="csi") == []
     assert status_of(own, "GET", "/v1/acl/tokens") == 403
-    code, said = site.run(*site.server("twin", "--join", site.printed["server"], "--name", "s1"))
-    assert (code, "s1 is a member already" in said) == (1, True)
+    code, said = site.run(*site.server("twin", "--join", site.printed["server"], "--name", "S1"))
+    assert (code, "S1 is a member already" in said) == (1, True)
 
 
 def test_a_server_of_another_authority_gets_no_secret(site):

@@ -147,7 +147,7 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
         body, signing = _read(call, _SERVER), present()
         name = _name(body)
         await call.barrier()
-        if any(server.name == name for server in call.service.registry.cluster().servers):
+        if any(server.name.lower() == name.lower() for server in call.service.registry.cluster().servers):
             remove = command_line("operator raft remove-peer", **{"peer-id": name})
             raise ApiError(
                 409, f"{name} is a member already: choose another --name, or, if its disk is lost, run `{remove}` first"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Any
 
@@ -20,6 +21,11 @@ def fence_device() -> None:
 
 
 _NODE = click.argument("node", metavar="NODE")
+_UNCLEAR = {
+    "'.*'": "single quotes",
+    "[“”„‘’].*[“”‘’]": "curly quotes",
+    r'(?!".*"$).*\s#.*': "a # after a space, which may begin a comment",
+}
 
 
 def _path(client: SyncClient, node: str) -> str:
@@ -42,12 +48,7 @@ def set_device(client: SyncClient, node: str, program: str, options: tuple[str, 
     """
     given = [(f"argument {number}", text) for number, text in enumerate(options, 3)]
     if options_file is not None:
-        text, source = read_file(options_file)
-        lines = ((number, line.strip()) for number, line in enumerate(text.split("\n"), 1))
-        filed = [(f"{source}, line {number}", line) for number, line in lines if line and not line.startswith("#")]
-        if not filed:  # as after a failed export: the device would lose its password
-            raise Failed(f"Error reading the options: {source} has none")
-        given += filed
+        given += _lines(*read_file(options_file))
     body = {"Program": program, "Options": _options(given)}
     with failing("setting fence device"):
         client.put(_path(client, node), body)
@@ -55,6 +56,23 @@ def set_device(client: SyncClient, node: str, program: str, options: tuple[str, 
     echo(f"Node {node} is powered off by {program} when it must be fenced")
     if failover["Paused"]:
         complain(f"Warning: failover is paused ({failover['Reason']}): volstore operator failover resume")
+
+
+def _lines(text: str, source: str) -> list[tuple[str, str]]:
+    """The options of a file, as `_options` takes them. Raises Failed if a password might be misread."""
+    lines = ((number, line.strip()) for number, line in enumerate(text.split("\n"), 1))
+    found = [(f"{source}, line {number}", line) for number, line in lines if line and not line.startswith("#")]
+    if not found:  # as after a failed export: the device would lose its password
+        raise Failed(f"Error reading the options: {source} has none")
+    for place, line in found:
+        value = line.partition("=")[2].strip()
+        for pattern, what in _UNCLEAR.items():
+            if re.fullmatch(pattern, value):
+                raise Failed(
+                    f"Error reading the options: {place}: the value has {what}; write the value alone between "
+                    'straight double quotes (")'
+                )
+    return found
 
 
 def _options(given: Iterable[tuple[str, str]]) -> dict[str, str]:
