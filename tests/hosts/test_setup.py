@@ -31,6 +31,8 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
         as_after_pip(host)
 
     assert "Would write /etc/systemd/system/volstore.service" in typed(s3, "volstore setup server --dry-run")
+    assert "`chmod -R a+rX /root/venv`" in s3.run("chmod 750 /root/venv; volstore setup server").stdout
+    s3.sh("chmod -R a+rX /root/venv")
     assert s3.run("ls /etc/volstore || id volstore").returncode != 0
     as_server, as_node = re.findall(r"^  (volstore setup \w+ --join \S+)", typed(s1, "volstore setup server"), re.M)
     with ThreadPoolExecutor() as pool:

@@ -149,6 +149,7 @@ def test_expired_and_revoked_tokens_get_nothing(site):
     assert gone in listed
     assert gone not in site.done("setup", "token", "list")
     for token in (expired, revoked):
+        assert "has expired, was revoked" in site.run("setup", "token", "revoke", f" {token}\r\n")[1]
         code, said = site.run(*site.server("late", "--join", token))
         assert (code, "has expired, was revoked" in said) == (1, True)
         assert {path.name for path in site.files("late")} == {"admin-token", "server-key.pem"}
@@ -168,6 +169,7 @@ def test_a_token_serves_one_role_whatever_its_text_says(site):
         ("GET", "/v1/operator/raft/configuration"),
         ("PUT", "/v1/join/token", {}, {"Role": "server", "TTL": "1h"}),
         ("PUT", "/v1/join/refresh", {}, {}),
+        ("PUT", "/v1/acl/token/onetime"),
     ):
         assert status_of(site.client(secret=for_node.secret), *request) == 403
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests.core.acl.test_access import DENIED, NOT_FOUND, do_as, hashed, prepared, refusal
 from tests.core.machine import SECOND, node
-from volstore.core.acl.commands import DeleteAclToken, OfferSession, OpenSession, PutAclPolicy
+from volstore.core.acl.commands import DeleteAclToken, OfferSession, PutAclPolicy
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import Caller
 from volstore.core.joining.commands import JoinNode, JoinServer, ParsedPolicy, PutJoinToken
@@ -82,10 +82,8 @@ def test_an_expired_or_revoked_token_gets_nothing(machine):
     assert refusal(do_as(machine, AS_SERVER, JoinServer("s2", "id", hashed("new")))) == NOT_FOUND
 
 
-def test_a_session_of_a_join_token_admits_nobody(machine):
-    assert do_as(machine, AS_SERVER, OfferSession("as server", hashed("once"))).status == 200
-    machine.done(OpenSession(hashed("once"), "session", hashed("session"), 100 * SECOND))
-    assert refusal(do_as(machine, Caller("session"), JoinServer("s2", "id", hashed("new")))) == DENIED
+def test_a_join_token_gets_no_session(machine):
+    assert refusal(do_as(machine, AS_SERVER, OfferSession("as server", hashed("once")))) == DENIED
 
 
 def test_a_new_server_ends_the_token_of_an_earlier_one_with_its_name(machine):

@@ -6,6 +6,7 @@ import ipaddress
 import re
 import socket
 from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 
 import click
@@ -13,8 +14,9 @@ import click
 from volstore.cli.common.arguments import Duration, Group, connected, output_options, read_file, reading
 from volstore.cli.common.output import Failed, Form, NotFound, complain, echo, failing, table
 from volstore.cli.common.paging import Paging, choice_options
-from volstore.client import SyncClient, segment
+from volstore.client import HttpError, SyncClient, segment
 from volstore.common.join_token import ROLES, TTLS, JoinToken, parse_join_token
+from volstore.common.text import bare_token
 
 _TYPE = "join-"
 """With a role after it, the type of a join token."""
@@ -174,7 +176,7 @@ def create(client: SyncClient, role: str, ttl: float | None, form: Form) -> None
         made = client.put("/v1/join/token", {"Role": role, "TTL": TTLS[role] if ttl is None else round(ttl * 1e9)})
     if not form.prints(made):
         echo(made["Token"])
-        complain(f"Its ID is {made['AccessorID']}. Until {made['ExpirationTime']}: volstore setup {role} --join TOKEN")
+        complain(f"Its ID is {made['AccessorID']}. Until {_end(made)}: volstore setup {role} --join TOKEN")
 
 
 @tokens.command("list", examples=["volstore setup token list"])
@@ -187,7 +189,7 @@ def list_tokens(client: SyncClient, paging: Paging, form: Form) -> None:
     if form.prints(found):
         return
     if found:
-        rows = [[one["AccessorID"], one["Type"].removeprefix(_TYPE), one["ExpirationTime"]] for one in found]
+        rows = [[one["AccessorID"], one["Type"].removeprefix(_TYPE), _end(one)] for one in found]
         table(["ID", "Role", "Expires"], rows)
     else:
         complain("No join tokens; see volstore setup token create --help")
@@ -203,7 +205,7 @@ def revoke(client: SyncClient, id: str) -> None:
     """
     with failing("revoking the join token"):
         found = [one["AccessorID"] for one in _listed(client) if id and one["AccessorID"].startswith(id)]
-        if id.startswith("volstore-"):
+        if bare_token(id).startswith("volstore-"):
             found = [_id_of(client, id)]
         if not found:
             raise NotFound(f"No join token has the ID {id!r}; see volstore setup token list")
@@ -218,9 +220,19 @@ def _listed(client: SyncClient) -> list[dict[str, str]]:
         return list(client.get("/v1/acl/tokens", filter=" or ".join(f'Type == "{_TYPE}{role}"' for role in ROLES)))
 
 
+def _end(token: dict[str, str]) -> str:
+    """When it expires, in local time."""
+    return f"{datetime.fromisoformat(token['ExpirationTime']).astimezone():%Y-%m-%d %H:%M:%S}"
+
+
 def _id_of(client: SyncClient, text: str) -> str:
     try:
         token = parse_join_token(text)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
-    return str(SyncClient(replace(client.connection, token=token.secret)).get("/v1/acl/token/self")["AccessorID"])
+    try:
+        return str(SyncClient(replace(client.connection, token=token.secret)).get("/v1/acl/token/self")["AccessorID"])
+    except HttpError as error:
+        if error.status != 403:
+            raise
+        raise NotFound("This join token has expired, was revoked, or is another cluster's") from None

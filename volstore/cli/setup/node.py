@@ -64,7 +64,7 @@ class NodeSetup:
     def run(self) -> None:
         if os.geteuid() != 0:
             raise Failed("Error: a node mounts file systems: run this as root")
-        self._services.check()
+        self._services.check(self._agent)
         with self._machine.changing():
             present = self._check()
             if self._token is not None and (present is None or not self._is_known(present)):

@@ -67,7 +67,7 @@ class ServerSetup:
         self._services.plan([self._service])
 
     def run(self) -> None:
-        self._services.check()
+        self._services.check(self._service)
         with self._machine.changing():
             self._check()
             if not self._settings.exists():

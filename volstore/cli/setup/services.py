@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import shlex
 import shutil
 import signal
 import subprocess
@@ -44,7 +45,7 @@ class Service:
 class Services(Protocol):
     """All methods raise Failed and OSError."""
 
-    def check(self) -> None:
+    def check(self, service: Service) -> None:
         """Refuse a machine on which this can't work, before anything is written."""
 
     def plan(self, services: Sequence[Service]) -> None: ...
@@ -82,13 +83,15 @@ def wait_for(services: Services, service: Service, why_not: Callable[[], str]) -
 
 
 class Systemd:
-    def check(self) -> None:
+    def check(self, service: Service) -> None:
         if os.geteuid() != 0:
             raise Failed("Error: this writes /etc/volstore and starts units: run it as root, or try it with --dir DIR")
         if not Path("/run/systemd/system").is_dir():
             raise Failed("Error: systemd doesn't run on this machine: with --dir DIR, this starts plain processes")
         if not _PACKAGED.exists() and not (_home() / "bin/volstore").exists():
             raise Failed(f"Error: units need {_home()}/bin/volstore: install volstore into a virtual environment")
+        if f"{service.name}.service" in _SANDBOXED:
+            _check_readable()
 
     def plan(self, services: Sequence[Service]) -> None:
         if not _has_user():
@@ -158,10 +161,26 @@ def _is_older(file: shipped.File) -> bool:
     return _MARK in text and (text != file.text or file.path.stat().st_mode & 0o777 != file.mode)
 
 
+def _places_of_program() -> list[Path]:
+    return sorted({Path(place) for place in (sys.prefix, sys.base_prefix, Path(shipped.__file__).parents[2])})
+
+
+def _check_readable() -> None:
+    """After an install with the umask 027, a server's unit couldn't start the program."""
+    group = pwd.getpwnam(USER).pw_gid if _has_user() else None
+    for place in _places_of_program():
+        found = place.stat()
+        needed = 0o050 if found.st_gid == group else 0o005
+        if found.st_mode & needed != needed:
+            raise Failed(
+                f"Error: a server runs as the user {USER}, who can't read {place}: run "
+                f"`chmod -R a+rX {shlex.quote(str(place))}`, and repeat this command"
+            )
+
+
 def _ways_into_sandboxes() -> list[shipped.File]:
     """Let a server see the program, if that is in a home directory, as after `pipx install` or `make run`."""
-    places = {Path(place) for place in (sys.prefix, sys.base_prefix, Path(shipped.__file__).parents[2])}
-    hidden = sorted(place for place in places if any(place.is_relative_to(folder) for folder in _HIDDEN))
+    hidden = [place for place in _places_of_program() if any(place.is_relative_to(folder) for folder in _HIDDEN)]
     binds = "".join(f'BindReadOnlyPaths="{str(place).replace("%", "%%")}"\n' for place in hidden)
     text = f"[Service]\nProtectHome=tmpfs\n{binds}"
     return [shipped.File(_UNITS / f"{unit}.d/program.conf", text, 0o644) for unit in _SANDBOXED if hidden]
@@ -187,7 +206,7 @@ class Processes:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
 
-    def check(self) -> None:
+    def check(self, service: Service) -> None:
         """Every machine can run processes."""
 
     def plan(self, services: Sequence[Service]) -> None:

@@ -526,7 +526,9 @@ def _offer_session(state: State, command: OfferSession) -> Refusal | None:
 
 
 def _is_own_token(state: State, rights: Rights, command: OfferSession) -> bool:
-    return rights.token is not None and rights.token.accessor_id == command.accessor_id
+    """A join token, which has a type of its own, gets no session."""
+    token = rights.token
+    return token is not None and token.accessor_id == command.accessor_id and token.type in TOKEN_TYPES
 
 
 Declaration(

@@ -26,7 +26,7 @@ READER_POLICY = "joined-nodes"
 
 
 def joins_as(rights: Rights, kind: str) -> bool:
-    """Whether the caller has a join token of this type. A session of one has the type of a client."""
+    """Whether the caller has a join token of this type."""
     return rights.token is not None and rights.token.type == kind
 
 
