@@ -188,6 +188,11 @@ def test_a_nodes_certificate_names_only_its_id_and_a_name_has_one_machine(site):
     own = site.client(secret=body["SecretID"])
     assert own.get("/v1/volumes", type="csi") == []
     assert status_of(own, "GET", "/v1/acl/tokens") == 403
+    joining.put("/v1/join/node", node_body("h8"))
+    path, report = f"/v1/node/{body['NodeID']}", {"Name": "s1", "SecretID": body["NodeSecretID"]}
+    assert status_of(own, "PUT", path, {}, report | {"Name": "h8"}) == 409
+    own.put(path, report)
+    assert status_of(site.client(secret=body["NodeSecretID"]), "PUT", path, {}, report | {"Name": "H8"}) == 409
     code, said = site.run(*site.server("twin", "--join", site.printed["server"], "--name", "S1"))
     assert (code, "S1 is a member already" in said) == (1, True)
 

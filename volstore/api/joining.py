@@ -19,6 +19,7 @@ from volstore.api.common.views import View, encode
 from volstore.common.join_token import JoinToken
 from volstore.common.text import command_line, printable, shortened
 from volstore.core.acl.policy import parse_policy
+from volstore.core.acl.rows import GrantedToken
 from volstore.core.attachments.problems import Problem
 from volstore.core.joining.commands import (
     NODE_TYPE,
@@ -29,7 +30,7 @@ from volstore.core.joining.commands import (
     PutJoinToken,
     joins_as,
 )
-from volstore.core.nodes.rows import ReportedNode
+from volstore.core.nodes.rows import Node, ReportedNode
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.caller import hash_secret
@@ -255,6 +256,16 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
             ),
         )
     )
+
+
+def check_name(state: State, node: Node) -> None:
+    """Refuse the report of a node that takes the name with which another machine has joined. Raises ApiError."""
+    old = state.node(node.id)
+    if old is not None and old.name == node.name:
+        return
+    token = state.access.tokens.get(_accessor("node", node.name))
+    if isinstance(token, GrantedToken) and token.node_id != node.id:
+        raise ApiError(409, f"another machine has joined as {printable(node.name)}: choose another name")
 
 
 def renewal_problems(state: State) -> Iterator[Problem]:

@@ -20,6 +20,7 @@ from volstore.api.common.parameters import NODE_ID, OS, RESOURCES
 from volstore.api.common.resource import Events, Resource, Right, Search, Watched, immediate
 from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.common.views import encode
+from volstore.api.joining import check_name
 from volstore.api.nodes.body import REPORT, STATUS, TEXTS, read_node, read_status
 from volstore.api.nodes.views import (
     NODE,
@@ -208,6 +209,7 @@ async def _vouched(call: Call, command: ReportNodeV2) -> ReportNodeV2:
     if not call.caller.restricted:
         return command
     state = call.service.registry.state
+    check_name(state, command.node)
     agent = command.manages or state.attachments.host(command.node.id) is not None
     if may_control(state, call.caller.rights(state), command.node.id, agent=agent):
         return command
