@@ -95,3 +95,23 @@ async def test_the_version_is_told_by_a_flag_too(cli: Cli) -> None:
     told = [(await cli(flag)).stdout for flag in ("version", "--version", "-version", "-v")]
     assert told[0].startswith("volstore v")
     assert set(told) == {told[0]}
+
+
+@pytest.mark.parametrize(
+    ("words", "shown", "older"),
+    [
+        ("mount", "--access-mode", "--mode"),
+        ("mount", "--attachment-mode", "--attachment"),
+        ("operator api", "--dry-run", "--dryrun"),
+        ("volume status", "--plugin", "--plugin-id"),
+    ],
+)
+def test_help_shows_one_name_of_an_option_and_the_older_one_stays(words: str, shown: str, older: str) -> None:
+    command, context = ALL[words]
+    assert [shown, older] in [parameter.opts for parameter in command.params]
+    assert {shown, older} & set(command.get_help(context).split()) == {shown}
+
+
+async def test_long_lists_of_commands_are_grouped_whole(cli: Cli) -> None:
+    for group in ("volume", "node", "operator"):
+        assert "\nCommands:" not in (await cli(group, "--help")).stdout

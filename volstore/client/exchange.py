@@ -120,6 +120,6 @@ def accepted(answer: Answer, connection: Connection) -> Answer:
     if answer.status == 400 and "no CSI plugin named" in text:
         text += (
             "; no node has reported it: volstore plugin list shows the known ones, and volstore setup node --plugin "
-            "NAME=SOCKET adds one to a host"
+            "ID=SOCKET adds one to a host"
         )
     raise HttpError(answer.status, text)

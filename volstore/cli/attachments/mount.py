@@ -124,8 +124,21 @@ _wait = click.option(
 @click.option(
     "--ro", "read_only", is_flag=True, help="To read only, in the mode multi-node-reader-only if it has that."
 )
-@click.option("--mode", default="", metavar="MODE", help="One of the volume's access modes, as single-node-writer.")
-@click.option("--attachment", type=click.Choice(["file-system", "block-device"]), help="If the volume can be both.")
+@click.option(
+    "--access-mode",
+    "--mode",
+    "mode",
+    default="",
+    metavar="MODE",
+    help="One of the volume's access modes, as single-node-writer.",
+)
+@click.option(
+    "--attachment-mode",
+    "--attachment",
+    "attachment",
+    type=click.Choice(["file-system", "block-device"]),
+    help="If the volume can be both.",
+)
 @click.option(
     "--class", "volume_class", default="", metavar="CLASS", help="Create it from this class if it is missing."
 )

@@ -426,6 +426,7 @@ SAME_AS = {
     "operator raft list": "list-peers",
     "plugin list": "status",
     "server list": "members",
+    "umount": "unmount",
     "volume list": "status",
 }
 """Commands that people type, and the word for which each stands."""

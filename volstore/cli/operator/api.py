@@ -39,7 +39,9 @@ _LONGEST_WAIT = 700.0
 @click.option("-H", "--header", "headers", metavar="'NAME: VALUE'", multiple=True, help="Add or replace a header.")
 @click.option("--filter", "expression", metavar="EXPRESSION", default="", help="The filter of a list.")
 @click.option("--verbose", is_flag=True, help="Show the request and the answer's headers on stderr.")
-@click.option("--dryrun", is_flag=True, help="Send nothing; print the request as a command for curl.")
+@click.option(
+    "--dry-run", "--dryrun", "dryrun", is_flag=True, help="Send nothing; print the request as a command for curl."
+)
 @connected
 def api(
     client: SyncClient,

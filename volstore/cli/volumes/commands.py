@@ -85,7 +85,9 @@ _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 )
 @click.argument("volume_id", metavar="[ID]", required=False, shell_complete=complete_volume)
 @click.option("--type", "kind", type=click.Choice(["csi", "host"]), help="Only volumes of this type.")
-@click.option("--plugin-id", metavar="ID", help="List the volumes of plugins whose ID begins with this.")
+@click.option(
+    "--plugin", "--plugin-id", "plugin_id", metavar="ID", help="List the volumes of plugins whose ID begins with this."
+)
 @click.option("--node", "node_id", metavar="NODE", help="List the volumes that this node (name or ID) uses or owns.")
 @click.option("--node-pool", metavar="NAME", help="List host volumes of this node pool.")
 @click.option("--short", is_flag=True, help="Omit topologies, capabilities, allocations and claims.")
@@ -112,7 +114,7 @@ def status(
     if volume_id is not None:
         if plugin_id or node_id or node_pool or paging.given:
             raise click.UsageError(
-                "--plugin-id, --node, --filter and the options of pages are for lists; leave the ID out"
+                "--plugin, --node, --filter and the options of pages are for lists; leave the ID out"
             )
         _show_one(client, volume_id, kind, short=short, verbose=verbose, form=form)
         return
