@@ -63,6 +63,6 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
     h1.shut_down()
     h1.boot()
     until(lambda: h1.run("volstore node wait --wait 1s").returncode == 0, "the node is back")
-    assert typed(h1, "volstore run db1 /srv/db -- cat /srv/db/f").endswith("hi\n")
+    assert typed(h1, "volstore run db1 /srv/db -- cat /srv/db/f 2>/dev/null") == "hi\n"
     for host in (s2, s3, h1):
         assert host.sh("systemctl --failed --no-legend") == ""
