@@ -293,9 +293,16 @@ def test_remove_deletes_only_what_a_class_allows_and_nobody_uses(fleet):
     assert podman.remove("scratch") == {}
     assert not podman.has("scratch")
 
+    disks = set(fleet.driver_settings.volumes.iterdir())
+    fleet.faults(Fault(call="CreateVolume", kind="delay", seconds=1))  # usually the Remove comes first
     assert docker.create("brief", **{"class": "scratch"}) == docker.remove("brief") == {}
-    until(lambda: all(one["State"] == "done" for one in fleet.ask("GET", "/v1/volumes/operations")), "all is done")
+
+    def states():
+        return {one["State"] for one in fleet.ask("GET", "/v1/volumes/operations")}
+
+    until(lambda: states() <= {"done", "cancelled"}, lambda: str(states()))
     assert listed(fleet) == ["db1", "kept"]
+    assert set(fleet.driver_settings.volumes.iterdir()) == disks
 
 
 def test_with_access_control_a_nodes_own_policy_is_enough(tmp_path):

@@ -241,7 +241,8 @@ class VolumePlugin:
         try:
             its_class = (await self._read(f"/v1/volume/csi/{segment(name)}/disk"))["Class"]
         except Refused as error:
-            if error.status != 404 or (order := self._names.ordered(name)) is None:
+            order = self._names.being_created(name) or self._names.ordered(name)  # another host's may have been first
+            if error.status != 404 or order is None:
                 raise
             its_class = order.volume_class  # it is still being made
         return bool(its_class and (await self._read(f"/v1/class/{segment(its_class)}"))["DeleteOnRemove"])
