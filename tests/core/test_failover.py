@@ -16,7 +16,7 @@ from volstore.common.fence_devices import ATTRIBUTE
 from volstore.core.attachments.commands import FenceNodeV3, ReportOutcomeV5
 from volstore.core.backups.commands import BeginRestore, ConfirmNodes, NoteRecoveryV2, RestoreBackupV2, RestorePiece
 from volstore.core.claims.allocation_commands import PutAllocationsV4
-from volstore.core.claims.commands import ClaimVolumeV4
+from volstore.core.claims.commands import ClaimVolumeV4, ReleaseClaim
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover import tables
 from volstore.core.failover.commands import (
@@ -193,6 +193,40 @@ def test_the_dead_hosts_own_attach_holds_the_takeover_up_for_seconds_only():
     for call in machine.state.attachments.assigned_to("b"):
         machine.done(ReportOutcomeV5(call.id, call.attempt, "OK"))
     assert machine.state.standbys.get(*KEY, "b").state == "called"
+
+
+def handed_over(machine):
+    """a shuts down: it has let go of v, and is gone before the detach has ended."""
+    (attach,) = machine.state.attachments.calls
+    machine.done(ReportOutcomeV5(attach.id, attach.attempt, "OK"))
+    report(machine, "a", "a", staged=True)
+    machine.done(ReleaseClaim(*KEY, "a", 3))
+    report(machine, "a")
+    (detach,) = machine.state.attachments.calls
+    return detach
+
+
+def test_a_host_that_hands_over_and_shuts_down_gets_no_call_and_no_fence():
+    machine = fleet(attaches=True)
+    detach = handed_over(machine)
+    assert (detach.kind, detach.executor) == ("detach", "b")
+    machine.done(SetNodeStatus("a", "down"))
+    assert ("no standby waits" in begin(machine).text, "isn't fenced" in problems(machine)) == (True, False)
+    machine.done(SetNodeStatus("a", "ready"))
+    machine.done(ReportOutcomeV5(detach.id, detach.attempt, "OK"))
+    machine.done(ClaimVolumeV4(*KEY, "b", WRITE))
+    assert [(call.kind, call.executor) for call in machine.state.attachments.calls] == [("attach", "b")]
+
+
+def test_a_host_that_dies_in_its_own_detach_is_fenced():
+    machine = fleet(attaches=True)
+    for id in "bc":
+        machine.done(SetNodeStatus(id, "down"))
+    assert handed_over(machine).executor == "a"
+    machine.done(SetNodeStatus("b", "ready"))
+    answer(begun(machine))
+    machine.pass_(1)
+    assert [call.kind for call in machine.state.attachments.assigned_to("b")] == ["detach"]
 
 
 def test_an_automatic_volume_comes_to_no_node_without_a_device():

@@ -120,7 +120,7 @@ def assign(state: State, plugin_id: str) -> None:
     """Assign the plugin's due calls to a node, oldest first, while it may have more and a node can make them."""
     queue, most = state.attachments.queue, min(executors.at_once(state, plugin_id), MOST_AT_ONCE)
     while (running := len(queue.running(plugin_id))) < most and (due := queue.oldest_due(plugin_id, state.log_time)):
-        node = state.node(executor_of(state, plugin_id) or "")
+        node = state.node(_executor_for(state, due) or "")
         if node is None or (running and not controller_calls(node, plugin_id)):  # an older agent makes one at a time
             return
         _begin_attempt(state, due, node.id)
@@ -140,10 +140,22 @@ def _begin_attempt(state: State, due: Operation, executor: str) -> None:
     )
 
 
-def executor_of(state: State, plugin_id: str) -> str | None:
+def _executor_for(state: State, call: Operation) -> str | None:
+    """A service's disk is attached by its new host, and detached by any other than its old one, if they can. The old
+    one may be shutting down, and would keep a call for its whole lease."""
+    row = state.attachments.get(call.attachment_key)
+    if row is not None and any(map(state.standbys.has_queue, row.volumes)):
+        if call.kind == ATTACH and _can_call(state, call.node_id, call.plugin_id):
+            return call.node_id
+        if call.kind == DETACH and (other := executor_of(state, call.plugin_id, but=call.node_id)):
+            return other
+    return executor_of(state, call.plugin_id)
+
+
+def executor_of(state: State, plugin_id: str, *, but: str = "") -> str | None:
     """The first node, by ID, with an agent and a healthy controller of the plugin."""
     controllers, _ = state.instances.node_ids(plugin_id)
-    return next((id for id in sorted(controllers) if _can_call(state, id, plugin_id)), None)
+    return next((id for id in sorted(controllers) if id != but and _can_call(state, id, plugin_id)), None)
 
 
 def _can_call(state: State, node_id: str, plugin_id: str) -> bool:

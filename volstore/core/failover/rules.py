@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from volstore.common.fence_devices import ATTRIBUTE
 from volstore.common.text import command_line
+from volstore.core.attachments.rows import ASSIGNED, DETACHING, Attachment, WatchedAttachment
 from volstore.core.backups.restored import cause
 from volstore.core.classes.rows import AUTOMATIC, MANUAL
 from volstore.core.classes.use import class_of
@@ -35,9 +36,19 @@ def is_automatic(state: State, volume: Volume) -> bool:
 
 def automatic_on(state: State, node_id: str) -> list[Volume]:
     """The automatic volumes that a node with an agent has, by namespace and ID."""
-    keys = {key for row in state.attachments.on_node(node_id) if not row.fenced for key in row.volumes}
+    keys = {key for row in state.attachments.on_node(node_id) if _holds_up(state, row) for key in row.volumes}
     volumes = (state.volume(*key) for key in sorted(keys))
     return [volume for volume in volumes if volume is not None and is_automatic(state, volume)]
+
+
+def _holds_up(state: State, row: Attachment) -> bool:
+    """Whether others wait for the node itself. A host that has let go of a disk, as at a reboot, isn't switched off
+    while another one detaches that."""
+    if row.fenced or row.state != DETACHING:
+        return not row.fenced
+    call = state.attachments.call(row.operation_id)
+    calls = call is not None and call.state == ASSIGNED and call.executor == row.node_id
+    return calls or (isinstance(row, WatchedAttachment) and row.attach_by == row.node_id)
 
 
 def mount_refusal(state: State, volume: Volume, node_id: str) -> str:
