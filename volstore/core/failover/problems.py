@@ -51,7 +51,7 @@ def _brake_ahead(state: State) -> Iterator[Problem]:
     idle = sorted(id for id in hosts if _is_down(state, id) and not fencing.is_wanted(state, id))
     why = too_many_silent(len(idle) + 1, len(hosts))
     if why and any(not _is_down(state, id) and automatic_on(state, id) for id in hosts):
-        text = f"the next node that fails wouldn't be fenced: with it, {why}. Node {idle[0]} is down"
+        text = f"the next node that fails wouldn't be fenced: with it, {why}; node {idle[0]} counts"
         yield Problem(FENCE_DEVICE, for_people(state, text) + fence_advice(state, idle[0], "; "), idle[0])
 
 
