@@ -8,6 +8,7 @@ from contextlib import nullcontext
 from functools import partial
 
 from tests.node.simulation.holds import HoldsWorld
+from tests.node.simulation.lifecycle import LifecycleWorld
 from tests.node.simulation.mistakes import MISTAKES, made
 from tests.node.simulation.world import World
 from volstore.core.store.levels import LEVEL
@@ -23,6 +24,7 @@ def main() -> int:
     parser.add_argument("--loses", action="store_true", help="the registry is recovered from an outdated disk")
     parser.add_argument("--forgets", action="store_true", help="agents that are killed lose their records")
     parser.add_argument("--holds", action="store_true", help="holds use the volumes, in place of a scheduler")
+    parser.add_argument("--lifecycle", action="store_true", help="volumes are created, snapshotted and deleted, too")
     parser.add_argument("--mistake", choices=list(MISTAKES), help="switch this rule of the product off")
     parser.add_argument("--level", type=int, default=LEVEL, help="the feature level of the oldest member")
     parser.add_argument("--calls", type=int, default=1, help="the most that a controller gets at once")
@@ -38,7 +40,7 @@ def _say(text: str) -> None:
 
 def _run(asked: argparse.Namespace) -> int:
     world = partial(
-        HoldsWorld if asked.holds else World,
+        HoldsWorld if asked.holds else LifecycleWorld if asked.lifecycle else World,
         restores=asked.restores,
         loses=asked.loses,
         forgets=asked.forgets,
