@@ -38,7 +38,7 @@ async def test_no_command_is_a_wrong_argument_and_shows_the_help(cli: Cli) -> No
     for arguments in ([], ["volume"]):
         result = await cli(*arguments)
         assert (result.code, result.stdout) == (2, "")
-        assert "On this host:" in result.stderr
+        assert "  status  " in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -251,19 +251,8 @@ async def test_commands_and_ids_are_completed(server: RecordedServer) -> None:
     assert await completed("volstore vol") == ["volume"]
     assert await completed("volstore volume status -wa") == ["-watch"]
     assert await completed("volstore volume ") == [
-        "apply",
-        "claim",
-        "create",
-        "delete",
-        "deregister",
-        "detach",
-        "export",
-        "history",
-        "init",
-        "register",
-        "release",
-        "restore",
-        "status",
+        *("apply", "claim", "create", "delete", "deregister", "detach", "expand", "export", "failover", "history"),
+        *("init", "move", "operation", "register", "release", "restore", "snapshot", "status"),
     ]
     assert await completed("volstore volume status v") == ["v1", "v2"]
     assert await completed("volstore plugin status e") == ["ebs"]
