@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import resource
+import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterable
@@ -60,6 +61,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _measure(name: str, options: Options, *, write: bool) -> None:
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that it stops its servers, and unmounts
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     part, machine = PARTS[name], report.machine()
