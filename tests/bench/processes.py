@@ -2,21 +2,14 @@
 
 from __future__ import annotations
 
-import os
+import time
 from collections.abc import Iterable
 from pathlib import Path
 
-_TICK = os.sysconf("SC_CLK_TCK")
-
 
 def processor_seconds(pids: Iterable[int]) -> float:
-    """User and system time of all of them together, in steps of a hundredth of a second as a rule."""
-    total = 0
-    for pid in pids:
-        # The program's name is before the last parenthesis and may contain anything.
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        total += int(fields[11]) + int(fields[12])
-    return total / _TICK
+    """User and system time of all of them together, without their children's."""
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)  # the clock that clock_getcpuclockid(3) names
 
 
 def resident_mib(pids: Iterable[int]) -> float:
