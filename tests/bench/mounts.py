@@ -182,7 +182,7 @@ async def one_more_hold(host, sizes):
 
     with contextlib.closing(Alone(host)) as alone:
         await registered(host, alone, 10)
-    found, taken, times = [], 0, 100
+    found, taken, times = [], 0, max(10, sizes[-1] // 2)
     for size in sizes:
         for number in range(taken, taken := max(size, 10)):
             await ask("hold", number)

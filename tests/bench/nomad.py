@@ -56,6 +56,7 @@ class NomadAgent:
             "advertise": dict.fromkeys(("http", "rpc", "serf"), "127.0.0.1"),
             "disable_update_check": True,
             "consul": dict.fromkeys(("auto_advertise", "server_auto_join", "client_auto_join"), False),
+            "autopilot": {"cleanup_dead_servers": False},  # a killed server returns with its vote
             "tls": {"rpc": True, **files},
             **role,
         }
