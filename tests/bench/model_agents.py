@@ -43,7 +43,8 @@ class ModelAgent:
         for one in work["Operations"]:
             result = self._driver.call(one["Kind"], one["Args"])
             outcome = {"Attempt": one["Attempt"], "Code": "OK", "Result": result}
-            await self._ask("PUT", f"/v1/operation/{one['ID']}/outcome", outcome)
+            once = f"idempotency_token={one['ID']}-{one['Attempt']}"  # a request that loses its server is sent again
+            await self._ask("PUT", f"/v1/operation/{one['ID']}/outcome?{once}", outcome)
 
     async def allocate(self, allocation_id: str) -> None:
         stub = {"ID": allocation_id, "NodeID": self.id, "JobID": "job", "ClientStatus": "running"}
