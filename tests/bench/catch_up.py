@@ -21,7 +21,7 @@ import uvloop
 
 from tests.bench.bulk import fill, volume_id
 from tests.bench.connections import request, send_all
-from tests.process.agents import add_plugin, agents, digests_agree, get, leader, until, volume
+from tests.process.agents import add_plugin, agents, digests_agree, formed, get, until, volume
 
 
 def _register(id: str) -> bytes:
@@ -34,7 +34,7 @@ async def run(writes: int, *, by_snapshot: bool) -> dict[str, object]:
         async with aiohttp.ClientSession() as session:
             for node in nodes:
                 node.start()
-            lead = await leader(session, nodes)
+            lead = await formed(session, nodes)
             await add_plugin(session, lead.url)
             absent = next(node for node in nodes if node is not lead)
             absent.kill()
