@@ -14,7 +14,7 @@ from tests.ui.conftest import run, watched
 from tests.ui.fleet import HOSTILE
 from tests.ui.hosts import GIB, Host, send
 from tests.ui.tabs import Tabs
-from tests.ui.test_looks import for_everybody
+from tests.ui.test_looks import PICTURES, for_everybody
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -58,7 +58,9 @@ def submit(page: Page, fields: dict[str, str]) -> None:
     page.keyboard.press("Enter")
 
 
-def fits_everybody(page: Page) -> None:
+def fits_everybody(page: Page, name: str) -> None:
+    """Also keep a picture, for people to judge."""
+    page.screenshot(path=PICTURES / f"{name}-390-light.png")
     assert page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0
     assert page.locator("img, main script").count() == 0
     for_everybody(page)
@@ -72,7 +74,7 @@ def test_a_volume_is_created_grown_copied_and_deleted(page: Page, host: Host) ->
     for size in "2", "1,5GiB":
         submit(page, {"Volume ID": "db", "Size": size})
         expect(refusal).to_contain_text(f"“{size}” is not a size")
-    fits_everybody(page)
+    fits_everybody(page, "create")
     submit(page, {"Size": "1.5 GiB"})
     expect(state).to_have_text("Being created")
     expect(card(page, "Operations")).to_contain_text("Creating the disk, by node db-1")
@@ -109,7 +111,7 @@ def test_a_volume_is_created_grown_copied_and_deleted(page: Page, host: Host) ->
 
     page.goto("#/snapshots?search=monday")
     expect(page.locator("tbody tr")).to_have_count(1)
-    fits_everybody(page)
+    fits_everybody(page, "snapshots")
     press(page, "Delete")
     submit(page, {"Type monday": "monday"})
     host.answer()
@@ -131,7 +133,7 @@ def test_an_operation_is_cancelled_and_its_leak_stands_out_until_it_is_dismissed
     expect(card(page, "Under way")).to_contain_text("Clean up after stuck")
     host.answer("PERMISSION_DENIED", HOSTILE)
     expect(page.locator(".leaked")).to_contain_text(re.compile("that nothing lists.*onerror"))
-    fits_everybody(page)
+    fits_everybody(page, "leaked")
     press(page, "Dismiss")
     submit(page, {"Type": page.locator("dialog label code").inner_text()})
     expect(page.locator(".leaked")).to_have_count(0)
@@ -148,7 +150,7 @@ def test_a_volume_shows_its_usage_and_standbys_and_moves_to_one(page: Page, host
     expect(card(page, "Usage")).to_contain_text(re.compile(r"978 MiB of 1 GiB \(95%\).*21,480 of.*bad sectors.*Nearly"))
     queue = card(page, "Holder and standbys").get_by_role("listitem")
     expect(queue).to_contain_text(["Holderdb-1", "Standby 1db-2"])
-    fits_everybody(page)
+    fits_everybody(page, "standbys")
     page.goto("#/")
     expect(card(page, "Used space")).to_contain_text("978 MiBof 1 GiB on 1 mounted volume1 nearly full")
     expect(card(page, "Last backup")).to_be_in_viewport()
@@ -168,7 +170,7 @@ def test_fences_their_devices_and_a_pause_are_seen(page: Page, host: Host) -> No
     press(page, "Pause failover")
     submit(page, {"Reason": "new switch"})
     expect(page.locator(".warning")).to_contain_text("paused (new switch)")
-    fits_everybody(page)
+    fits_everybody(page, "failover")
     page.goto("#/")
     expect(page.locator(".problems")).to_contain_text("Failover is paused (new switch)")
     page.go_back()
@@ -190,7 +192,7 @@ def test_a_host_volume_is_found_and_its_node_shows_it(page: Page, host: Host) ->
     page.keyboard.insert_text("build-c")
     page.get_by_role("option", name="build-cache").click()
     expect(card(page, "Details")).to_contain_text("/srv/cache")
-    fits_everybody(page)
+    fits_everybody(page, "host-volume")
     page.get_by_role("link", name="db-1").click()
     expect(card(page, "Host volumes")).to_contain_text("build-cache")
 
