@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.bench import processes
 from tests.bench.options import Options
 from tests.bench.report import Row
 from tests.csi.fleet import Host, fleet_of
@@ -70,8 +71,9 @@ class RealHost(Host):
 
 
 def processor_seconds(pid):
+    """With those of its children that have ended."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+    return processes.processor_seconds([pid]) + sum(map(int, fields[13:15])) / os.sysconf("SC_CLK_TCK")
 
 
 async def cost(host, jobs, at_once):

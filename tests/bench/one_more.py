@@ -1,7 +1,7 @@
 """The cost of one more claim, operation, snapshot or standby, among few and among many of its kind.
 
 The server is in this process, without a log or sockets. The figure is the processor time of the requests, and of what
-they wake: the median of `TIMES` in a row.
+they wake: the median of `TIMES`.
 """
 
 from __future__ import annotations
@@ -162,23 +162,32 @@ CASES = (
 )
 
 
-async def _cost_us(case: Case, rows: int) -> float:
+async def _filled(case: Case, rows: int) -> Callable[[int], Awaitable[float]]:
+    """A function that adds a further row to a server with so many, and returns its microseconds."""
     server = Server()
     step = await case.begin(server, rows + TIMES)
     for number in range(rows):
         await step(number)
-    gc.collect()
-    costs = []
-    for number in range(rows, rows + TIMES):
+
+    async def cost_us(further: int) -> float:
         began = server.clock()
-        await step(number)
-        costs.append(server.clock() - began)
-    return median(costs) * 1e6
+        await step(rows + further)
+        return (server.clock() - began) * 1e6
+
+    return cost_us
+
+
+async def _medians(case: Case, *sizes: int) -> list[float]:
+    """The sizes take turns, as the machine's speed drifts."""
+    servers = [await _filled(case, rows) for rows in sizes]
+    gc.collect()
+    costs = [[await cost_us(further) for cost_us in servers] for further in range(TIMES)]
+    return [median(some) for some in zip(*costs, strict=True)]
 
 
 def rows(options: Options) -> Iterator[Row]:
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING))
     for case in CASES:
         few, many = options.scaled(case.few), options.scaled(case.many)
-        large, small = (asyncio.run(_cost_us(case, rows)) for rows in (many, few))
+        large, small = asyncio.run(_medians(case, many, few))
         yield Row(f"{case.name}: among {many:,}, against {few:,}", large, " µs", small, most=FLAT, note=case.grows)
