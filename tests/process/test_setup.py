@@ -375,3 +375,12 @@ def test_certificates_renew_under_load_without_the_first_server_and_after_their_
         for who in ("s3", "node h1"):
             wanted = f"{who} can't renew its certificate"
             until(lambda wanted=wanted: any(wanted in problem for problem in site.problems("s2")), site.logs)
+
+
+def test_the_directory_plugin_is_started_only_if_it_is_asked_for(site):
+    own = f"dir={site.folder}/dry/plugins/dir/csi.sock"
+    said = [
+        site.done(*site.node("dry", "--plugin", one), "--join", site.printed["node"], "--dry-run")
+        for one in ("dir", own)
+    ]
+    assert ["volstore-dir" in one or "plugin dir" in one for one in said] == [True, False]

@@ -41,12 +41,12 @@ class NodeSetup:
         self._settings, self._state = machine.etc / "node.toml", machine.lib / "node"
         self._secret = self._state / "token"
         self._certificate, self._key = self._state / "node.pem", self._state / "node-key.pem"
-        self._dir_socket = str(machine.run / "plugins/dir/csi.sock")
-        self._plugins = _sockets([f"dir={self._dir_socket}" if one == DIR_PLUGIN else one for one in plugins])
+        self._runs_dir = DIR_PLUGIN in plugins
+        """Not for a socket at the same path: that is the user's own plugin, perhaps on a shared directory."""
+        dir_socket = str(machine.run / "plugins/dir/csi.sock")
+        self._plugins = _sockets([f"dir={dir_socket}" if one == DIR_PLUGIN else one for one in plugins])
         self._agent = Service("volstore-node", ("node", "run", "--config", str(self._settings)))
-        self._dir = Service(
-            "volstore-dir", ("plugin", "dir", str(machine.lib / "volumes"), "--socket", self._dir_socket)
-        )
+        self._dir = Service("volstore-dir", ("plugin", "dir", str(machine.lib / "volumes"), "--socket", dir_socket))
 
     def plan(self) -> None:
         present = self._check()
@@ -59,7 +59,7 @@ class NodeSetup:
         else:
             show_plan([self._settings])
         echo(f"Would keep a context in {context_file(self._machine)}")
-        self._services.plan([self._dir, self._agent] if self._dir_socket in self._plugins.values() else [self._agent])
+        self._services.plan([self._dir, self._agent] if self._runs_dir else [self._agent])
 
     def run(self) -> None:
         if os.geteuid() != 0:
@@ -73,7 +73,7 @@ class NodeSetup:
                 write(self._settings, changed)
             settings = self._load()
             self._services.install()
-            if any(plugin.socket == self._dir_socket for plugin in settings.plugins.values()):
+            if self._runs_dir:
                 self._services.start(self._dir)
             # Again, as it may run with older settings. Its volumes stay mounted.
             self._services.start(self._agent, again=True)
