@@ -52,6 +52,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--seconds", type=int, default=5, help="the length of each run of wrk")
     add("--scale", type=float, default=1, help="multiplies all sizes: 0.02 tries a bench")
     add("--largest", type=int, default=1_000_000, help="the most volumes of growth; a million take some 3 GiB")
+    add("--most-mounts", type=int, default=1000, help="the mounts that are held against a tenth as many")
     add("--fleet-seconds", type=int, default=300, help="the length of the fleet's load")
     add("--nomad", default="nomad", metavar="PROGRAM", help="default: the one on PATH")
     add("--etcd", action="append", default=[], metavar="PROGRAM", help="default: the one on PATH, and version 3.5")

@@ -193,7 +193,7 @@ async def one_more_hold(host, sizes):
 
 
 def rows(options: Options) -> Iterator[Row]:
-    few, some, many = map(options.scaled, (100, 200, 1000))
+    few, some, many = map(options.scaled, (options.most_mounts // 10, 200, options.most_mounts))
     costs, driver = measure(some, options.hostpath, alone_too=True), driver_name(options.hostpath)
     for what in ("mount", "unmount"):
         ours, alone = costs[what], costs[f"{what} alone"]

@@ -13,6 +13,7 @@ class Options:
     seconds: int
     scale: float
     largest: int
+    most_mounts: int
     fleet_seconds: int
     nomad: str
     etcd: list[str]
