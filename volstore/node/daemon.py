@@ -15,6 +15,7 @@ from typing import Any
 
 import structlog
 
+from volstore.common.descriptors import raise_descriptor_limit
 from volstore.common.fence_devices import ATTRIBUTE
 from volstore.common.libraries import UnfitLibrary, check_node_agent
 from volstore.csi.sockets import make_room
@@ -68,6 +69,7 @@ async def run(settings: NodeSettings) -> None:
     """Run until SIGTERM or SIGINT. Raises CannotRun."""
     _check_system()
     _keep_out_of_core_dumps()
+    raise_descriptor_limit()
     try:
         check_node_agent()
         host = Host(Paths(settings.base_dir))

@@ -20,6 +20,7 @@ import structlog
 import uvloop
 
 from cluster.api import LogError
+from volstore.common.descriptors import raise_descriptor_limit
 from volstore.common.libraries import UnfitLibrary, check_server
 from volstore.core.store.errors import NoLeader
 from volstore.server import gc_policy, logs
@@ -81,7 +82,7 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
     loop = asyncio.get_running_loop()
     dev_node = DevNode()
     loop.set_exception_handler(lambda loop, context: _report(context, lambda error: None))
-    _raise_descriptor_limit()
+    raise_descriptor_limit()
     if exposed := config.exposed():
         _log.warning(
             "listening_unprotected",
@@ -225,16 +226,6 @@ def _is_a_duty(error: Exception) -> bool:
             return module in _OF_THE_NODE or not module.startswith(_OF_CONNECTIONS)
         trace = trace.tb_next
     return False
-
-
-def _raise_descriptor_limit() -> None:
-    """Every waiting client needs an open file, and the default limit of a shell is low."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        try:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        except (OSError, ValueError) as error:
-            _log.warning("descriptor_limit_not_raised", limit=soft, reason=str(error))
 
 
 def _notify(state: str) -> None:

@@ -192,10 +192,10 @@ LATE_SECONDS = 600.0
 """Seconds after its negation for which a failed call may still take effect. The end of the driver's process doesn't end
 it: a child, such as `mount`, may outlive the driver."""
 REPORT_APART_SECONDS = 0.05
-SECONDS_A_STEP = 0.005
-"""Each report, and each answer to a poll, covers all volumes. So both are further apart while many steps run."""
+SECONDS_A_STEP, SECONDS_A_LISTENER = 0.005, 0.001
+"""Each report, and each answer to a poll, covers all volumes and wakes all who wait for news. So both are further
+apart while many steps run, or many requests wait."""
 LONGEST_REPORT_APART, LONGEST_POLL_APART = 2.0, 1.0
-FEW_STEPS = 8
 REGISTRY_RETRY = Backoff(0.2, 10)
 
 log = structlog.get_logger()
@@ -244,6 +244,7 @@ class Reconciler:
         self.held_by: Callable[[Claim], str] = lambda claim: ""
         """Names the holds that use a claim. If it is released, its target stays until they have ended."""
         self._news = asyncio.Event()
+        self._listeners = 0
         self._desired: dict[VolumeKey, Attachment] = {}
         self._revoked: dict[VolumeKey, bool] = {}
         """Whether this node agent has had a record of the volume since the fence."""
@@ -302,11 +303,12 @@ class Reconciler:
                 self._operations.disown(work.operations)
             self._operations.take(work.operations, sent_at, work.held_ns, work.index)
             failures, index = 0, work.index
-            if (running := self._running()) > FEW_STEPS:
-                await asyncio.sleep(min(running * SECONDS_A_STEP, LONGEST_POLL_APART))
+            if (apart := self._apart()) > REPORT_APART_SECONDS:
+                await asyncio.sleep(min(apart, LONGEST_POLL_APART))
 
-    def _running(self) -> int:
-        return sum(volume.task is not None for volume in self._volumes.values())
+    def _apart(self) -> float:
+        running = sum(volume.task is not None for volume in self._volumes.values())
+        return running * SECONDS_A_STEP + self._listeners * SECONDS_A_LISTENER
 
     def take(self, work: Work) -> None:
         """Take new work from the registry."""
@@ -562,11 +564,8 @@ class Reconciler:
         failures = 0
         while True:
             await self._to_report.wait()
-            running = self._running()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(
-                    max(REPORT_APART_SECONDS, min(running * SECONDS_A_STEP, LONGEST_REPORT_APART))
-                ):
+                async with asyncio.timeout(max(REPORT_APART_SECONDS, min(self._apart(), LONGEST_REPORT_APART))):
                     await self._awaited.wait()
             self._awaited.clear()
             self._to_report.clear()
@@ -614,7 +613,11 @@ class Reconciler:
 
     async def news(self) -> None:
         """Wait until `work` or `seen` changes."""
-        await self._news.wait()
+        self._listeners += 1
+        try:
+            await self._news.wait()
+        finally:
+            self._listeners -= 1
 
     @property
     def wanted(self) -> Mapping[VolumeKey, Attachment]:

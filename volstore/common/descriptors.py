@@ -1,0 +1,19 @@
+"""The limit of a process's open files."""
+
+from __future__ import annotations
+
+import resource
+
+import structlog
+
+_log = structlog.get_logger()
+
+
+def raise_descriptor_limit() -> None:
+    """Every waiting client needs an open file, and the default limit of a shell or a unit is low."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft != hard:
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        except (OSError, ValueError) as error:
+            _log.warning("descriptor_limit_not_raised", limit=soft, reason=str(error))
