@@ -98,7 +98,7 @@ def test_a_host_that_dies_with_the_leader_is_fenced_once_its_device_works(waitin
         leader.kill()
     assert [row["NodeName"] for row in fleet.ask("GET", "/v1/fences")] == ["h1"]
     assert "its status was off" in fence(fleet)["Proof"]
-    assert "confirmed that the host is off" in json.dumps(fleet.ask("GET", "/v1/volume/csi/db1/history"))
+    assert fence(fleet)["Proof"] in json.dumps(fleet.ask("GET", "/v1/volume/csi/db1/history"))
     audit = "".join(file.read_text() for file in tmp_path.glob("*.audit"))
     assert [word in audit for word in ("fenceBegun", "fenceConfirmed", "its status was off", SECRET)] == [1, 1, 1, 0]
     types = []

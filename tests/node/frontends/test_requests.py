@@ -65,7 +65,7 @@ def test_a_request_that_gives_up_leaves_the_mount_to_one_that_waits(fleet: Fleet
         assert one.stderr is not None
         assert "a fault of the test" in one.stderr.readline()
     first.kill()
-    assert "a fault of the test" in host.run("mounts")[1]
+    until(lambda: "a fault of the test" in host.run("mounts")[1], "the next attempt has failed")
     fleet.faults()
     host.mount()
     assert second.wait(60) == 0
@@ -148,8 +148,10 @@ def test_readers_share_a_volume_that_has_a_mode_for_a_writer_too(fleet: Fleet) -
 def test_final_errors_end_the_wait(fleet: Fleet, attaches: bool) -> None:
     fleet.driver_settings.attaches = attaches
     host = one_host(fleet)
-    register(fleet, "typo", ExternalID="nosuch")
-    register(fleet, "bare")
+    for id, disk, fields in (("typo", "nosuch", {"ExternalID": "nosuch"}), ("bare", "bare", {})):
+        (folder := fleet.driver_settings.volumes / disk).mkdir()  # a register asks the driver
+        register(fleet, id, **fields)
+        folder.rmdir()
     register(fleet, "site", "multi-node-reader-only", ExternalID="db1")
     fleet.faults(Fault(call="ControllerPublishVolume", kind="fails", code="NOT_FOUND"))
     for volume, reason in {"typo": "NOT_FOUND", "bare": "has no external ID", "site": "takes no writers"}.items():
