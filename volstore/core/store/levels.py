@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-LEVEL = 9
+LEVEL = 10
 """The level of this build."""
 
 FLOOR = 8
