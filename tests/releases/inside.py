@@ -30,8 +30,8 @@ def modules_with(pattern, *packages):
 
 
 def module_of(name):
-    """The module that defines the class of this name."""
-    (module,) = modules_with(rf"^class {name}\b", "volstore")
+    """The module that defines the class or function of this name."""
+    (module,) = modules_with(rf"^(class|def) {name}\b", "volstore")
     return importlib.import_module(module)
 
 

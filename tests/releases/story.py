@@ -1,4 +1,4 @@
-"""A life of a registry in which every kind of command is applied, and none is refused.
+"""A life of a registry in which every kind of command is applied.
 
 A server of the recorded release proposes it (`inside.py serve_story`). Commands are named by their tags and fields, so
 it depends on no module's place. A new kind of command needs a line here before its release can be recorded.
@@ -54,29 +54,42 @@ class Teller:
         self.log, self.machine = log, machine
         self.kinds, self.format = inside.command_kinds(), inside.module_of("Stamped")
         self.rules = inside.module_of("PolicyError").parse_policy(POLICY)
+        self.decode_outcome = inside.module_of("decode_outcome").decode_outcome
 
     @property
     def state(self):
         return self.machine.state
 
     async def __call__(self, tag, **fields):
+        outcome = await self.attempt(tag, **fields)
+        assert outcome.status == 200, (tag, outcome)
+        return outcome.text
+
+    async def refused(self, tag, **fields):
+        """A refusal's status and text are stored, so they must stay as they are too."""
+        outcome = await self.attempt(tag, **fields)
+        assert outcome.status != 200, tag
+
+    async def attempt(self, tag, **fields):
         command = built(msgspec.inspect.type_info(self.kinds[tag]), fields)
         entry = self.format.encode(self.format.Stamped(time.time_ns(), command))
         answer = await self.log.propose(entry, asyncio.get_running_loop().time() + 60)
-        outcome = self.format.decode_outcome(answer.result)
-        assert outcome.status == 200, (tag, outcome)
+        return self.decode_outcome(answer.result)
 
-    async def restore(self, tag, **fields):
-        """Restore the present state."""
-        data = b"".join(self.machine.capture().chunks())
+    def backup(self):
+        return b"".join(self.machine.capture().chunks())
+
+    async def restore(self, tag, data=None, **fields):
+        """Restore the backup `data`, or else the present state."""
+        data = data or self.backup()
         await self("begin-restore", id=tag, size=len(data), digest=hashlib.sha256(data).digest())
         await self("restore-piece", id=tag, number=1, data=data)
         await self(tag, id=tag, **fields)
 
-    async def report(self, tag, node_id, *volumes):
+    async def report(self, tag, node_id, *volumes, boot_id="boot"):
         """As a node agent that has read its work."""
         index = self.state.attachments.host(node_id).work_index
-        await self(tag, node_id=node_id, boot_id="boot", work_index=index, volumes=volumes)
+        await self(tag, node_id=node_id, boot_id=boot_id, work_index=index, volumes=volumes)
 
     async def end_operation(self, tag, code="OK", **fields):
         (operation,) = self.state.attachments.calls
@@ -123,7 +136,13 @@ async def tell(log, machine):
     await log.snapshot_now()
     await first_level(do)
     if "take-claim" in do.kinds:
-        for chapter in (restores, access, claims, nodes, attachments, host_volumes):
+        await restores(do)
+    if "create-volumes" in do.kinds:
+        import story_of_level_9  # It imports this module.
+
+        await story_of_level_9.tell(do)
+    if "take-claim" in do.kinds:
+        for chapter in (access, claims, nodes, attachments, host_volumes):
             await chapter(do)
     say_that_it_is_told()
 

@@ -59,6 +59,8 @@ def identity(row):
 
 def differences(server, store, *, restored):
     for read in store["reads"]:
+        if restored and read["path"].startswith(("/v1/fences", "/v1/fence/")):
+            continue  # Fences belong to the cluster in which they happened, so a restore leaves them out.
         body, token, was = read.get("body"), store["tokens"][read["token"]], read.get("answer")
         if "work" in read:  # A node agent's report names the index of its work.
             body = {**body, "WorkIndex": server.ask("GET", read["work"], token=token)[1]["Index"]}
