@@ -6,7 +6,7 @@ import contextlib
 from unittest import mock
 
 from volstore.core.attachments import fences
-from volstore.core.failover import fencing, rules
+from volstore.core.failover import demand, fencing, rules
 from volstore.core.failover.rows import Fence
 from volstore.core.failover.tables import Failover
 from volstore.node.plugins.fence_programs import OFF, FencePrograms
@@ -36,7 +36,7 @@ BREACHES = {
     "a fence ends while a program may run": ("off after its fence", (Fence, "open_until", property(lambda fence: 0))),
     "a fence is lifted without a new boot": ("lifted early", _returning(fencing, "_is_clean", True)),
     "manual volumes count": ("no automatic volume", _returning(rules, "is_automatic", True)),
-    "nobody needs to wait": ("no standby", _returning(fencing, "next_up", True)),
+    "nobody needs to wait": ("no standby", _returning(demand, "wants_volume", True)),
     "several at a time": ("two at a time", _returning(fencing, "others_turn", "")),
     "no brake": ("many are silent", _returning(planning.FencePlanner, "_is_braked", False), _NO_BRAKE),
     "only hosts that are down count as silent": ("many are silent", _ALL_ARE_HEARD, _NONE_IS_OVERDUE),

@@ -9,10 +9,10 @@ from volstore.core.attachments import fences, operations
 from volstore.core.attachments.rows import Host
 from volstore.core.backups import unlisted
 from volstore.core.events import HostChanged
+from volstore.core.failover.demand import is_wanted
 from volstore.core.failover.rows import CANCELLED, LIFTED, OFF, ON, RUNNING, WAITING, Fence
-from volstore.core.failover.rules import automatic_on, can_execute, paused
+from volstore.core.failover.rules import can_execute, paused
 from volstore.core.rules import Refusal, short
-from volstore.core.standbys.queue import next_up
 from volstore.core.state import State
 from volstore.core.wording import node_name
 
@@ -23,11 +23,6 @@ LEASE = (OFF_SECONDS + STATUS_SECONDS + 10) * SECOND + MARGIN
 LONGEST_PAUSE = 30
 """Seconds between two attempts. The first pause is a second, and each is twice the one before."""
 LONGEST_ERROR = 1024
-
-
-def is_wanted(state: State, node_id: str) -> bool:
-    """Whether a standby waits for an automatic volume of this node."""
-    return any(next_up(state, one.namespace, one.id, but=node_id) for one in automatic_on(state, node_id))
 
 
 def obstacle(state: State, node_id: str) -> str:

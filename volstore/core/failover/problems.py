@@ -8,6 +8,7 @@ from volstore.common.text import command_line
 from volstore.core.attachments.operations import attaches
 from volstore.core.attachments.problems import Problem
 from volstore.core.failover import fencing
+from volstore.core.failover.demand import is_wanted
 from volstore.core.failover.rows import FAILED, OFF, FenceDevice
 from volstore.core.failover.rules import automatic_on, can_execute, counted_hosts, paused, too_many_silent
 from volstore.core.nodes.executors import can_call
@@ -48,7 +49,7 @@ def brake(state: State) -> str:
 def _brake_ahead(state: State) -> Iterator[Problem]:
     """Hosts that no standby waits for are never fenced, so they count as silent for as long as they are off."""
     hosts = counted_hosts(state)
-    idle = sorted(id for id in hosts if _is_down(state, id) and not fencing.is_wanted(state, id))
+    idle = sorted(id for id in hosts if _is_down(state, id) and not is_wanted(state, id))
     why = too_many_silent(len(idle) + 1, len(hosts))
     if why and any(not _is_down(state, id) and automatic_on(state, id) for id in hosts):
         text = f"the next node that fails wouldn't be fenced: with it, {why}; node {idle[0]} counts"
@@ -63,7 +64,7 @@ def _is_down(state: State, node_id: str) -> bool:
 def _blocked(state: State, node_id: str, braked: str) -> str:
     """Why the node isn't fenced; "" while the first attempt is under way, and if no standby waits."""
     fence = state.failover.fence_of(node_id)
-    if not fencing.is_wanted(state, node_id):
+    if not is_wanted(state, node_id):
         return ""
     failure = f"attempts of {fence.id} fail: {fence.error}" if fence is not None and fence.error else ""
     if fence is not None and fence.lease_until:

@@ -1,0 +1,29 @@
+"""Who wants a host switched off.
+
+Cutting a host's power is the last resort, so it needs somebody who gains by it. The functions here are the only places
+that say who does. They read nothing but the state, because the appliers of fences ask them too: a new kind of demand
+must rest on rows that only commands of a new feature level write.
+"""
+
+from __future__ import annotations
+
+from volstore.core.failover.rules import automatic_on
+from volstore.core.standbys.queue import next_up
+from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
+
+
+def wants_volume(state: State, volume: Volume, *, holder: str) -> bool:
+    """Whether something on another node than `holder` waits for the volume, and could use it at once."""
+    return next_up(state, volume.namespace, volume.id, but=holder) is not None
+
+
+def is_wanted(state: State, node_id: str) -> bool:
+    """Whether something waits for an automatic volume of this node."""
+    return any(wants_volume(state, volume, holder=node_id) for volume in automatic_on(state, node_id))
+
+
+def sickness(state: State, node_id: str) -> str:
+    """Why a host must be switched off although its heartbeats arrive; "" if it need not. The text becomes the cause of
+    its fence. The leader asks this four times a second for each host that has a fence device."""
+    return ""
