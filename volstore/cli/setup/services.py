@@ -26,7 +26,8 @@ USER = "volstore"
 WAIT_SECONDS = 180.0
 _STOP_SECONDS = 30.0
 _UNITS, _PACKAGED = Path("/etc/systemd/system"), Path("/lib/systemd/system/volstore.service")
-_MARK = "# `volstore setup` replaces this file as long as it has this line.\n"
+MARK = "# `volstore setup` replaces this file as long as it has this line.\n"
+"""The last line of each unit, drop-in and helper that setup writes. `volstore setup remove` finds them by it."""
 _HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 """The directories that the sandbox of a server's unit hides."""
 _SANDBOXED = ("volstore.service", "volstore-backup.service")
@@ -152,13 +153,13 @@ def _outdated() -> list[shipped.File]:
     if _PACKAGED.exists():
         return []
     wanted = [*shipped.files(str(_UNITS), str(_home())), *_ways_into_sandboxes()]
-    marked = [shipped.File(file.path, file.text + _MARK, file.mode) for file in wanted]
+    marked = [shipped.File(file.path, file.text + MARK, file.mode) for file in wanted]
     return [file for file in marked if not file.path.exists() or _is_older(file)]
 
 
 def _is_older(file: shipped.File) -> bool:
     text = file.path.read_text(errors="replace")
-    return _MARK in text and (text != file.text or file.path.stat().st_mode & 0o777 != file.mode)
+    return MARK in text and (text != file.text or file.path.stat().st_mode & 0o777 != file.mode)
 
 
 def _places_of_program() -> list[Path]:
